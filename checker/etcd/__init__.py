@@ -1,7 +1,8 @@
-"""etcd's promises, judged by the reports of its robustness tests (harness/history/formats/etcd_report.py).
+"""Check etcd's guarantees against the reports of its robustness tests.
 
-The revision in each answer says where the operation belongs. So no order has to be found:
-`revision_order.py` compares revisions with real time, `replay.py` does all requests again on a
-model of the store (`store.py`), and `watch.py` compares what watches were told with the changes
-that result.
+The report format is in `harness/history/formats/etcd_report.py`. The revision in each response
+fixes the operation's place in the order, so there is no need to search for a linearization.
+`revision_order.py` compares revisions with real time, `checker.py` replays all requests on a model
+of the store (`model.py`), and `watch.py` compares the events that watches received with the
+replayed changes.
 """

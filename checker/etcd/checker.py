@@ -1,9 +1,10 @@
-"""The checker `etcd`: replays all requests of a report in the order of their revisions.
+"""The `etcd` checker, which replays the requests of a report in revision order.
 
-A *gap* is a revision that no answered transaction made. A lease was revoked there, or a request
-took effect whose answer was lost. A watch of all keys tells what changed in a gap, and etcd's tests
-always have such watches. Where none saw it, the requests that fit are tried one after another, and
-a contradiction counts only once all have been tried. Only that can take long.
+A *gap* is a revision that no answered transaction created: a lease was revoked, or a request took
+effect but its response was lost. A watch on all keys shows what changed in a gap, and etcd's tests
+always have such watches. If no watch saw a gap, the checker tries each request that fits, and
+reports a contradiction only after all have failed. This backtracking is the only step that can be
+slow.
 """
 
 from __future__ import annotations
@@ -34,16 +35,16 @@ from weaklink.harness.history.formats.etcd_report import (
 )
 from weaklink.harness.history.history import History
 
-BUDGET_CHECK_INTERVAL = 256  # steps, at the budget
+BUDGET_CHECK_INTERVAL = 256  # Steps between two checks of the budget.
 
 
 class EtcdChecker:
-    """The checker `etcd`, of runs of the workload `etcd-robustness`."""
+    """Checks the histories of the `etcd-robustness` workload."""
 
     name = "etcd"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """As `check_report`; the cause also says where the history shows it."""
+        """Run `check_report`, and add the locations of the first violation to the message."""
         try:
             result = check_report(report_from_history(history), budget)
         except UserError as error:
@@ -55,8 +56,14 @@ class EtcdChecker:
 
 
 def check_report(report: EtcdReport, budget: CheckBudget) -> CheckResult:
-    """Whether etcd kept its promises. `data` says how much was judged, and under `broken` it has
-    the first finding of each promise (finding.told). Raises UserError for what cannot be read."""
+    """Check an etcd robustness report against etcd's guarantees.
+
+    The result's `data` counts what was checked. `data["broken"]` has the first violation of each
+    guarantee, in the format of `serialize_discrepancy`.
+
+    Raises:
+        UserError: If the report is malformed.
+    """
     analysis = _ReportAnalysis(report, budget)
     try:
         with gc_paused():
@@ -66,7 +73,10 @@ def check_report(report: EtcdReport, budget: CheckBudget) -> CheckResult:
         if (gaps := analysis.gaps) and gaps.has_backtracked:
             ambiguous = gaps.first_ambiguous
             gap_name = "a revision" if ambiguous == INFINITY else f"revision {ambiguous}"
-            message = f"{unknown_reason} while trying which unanswered requests made {gap_name}"
+            message = (
+                f"{unknown_reason} while searching for the unanswered request that created "
+                f"{gap_name}"
+            )
             unknown_reason = replace(expired.limit, message=message)
     earliest = sorted(
         analysis.discrepancies.earliest.values(),
@@ -83,7 +93,7 @@ def check_report(report: EtcdReport, budget: CheckBudget) -> CheckResult:
 
 
 def format_locations(violation: dict[str, Any]) -> list[str]:
-    """Where a finding is shown, a line for each place."""
+    """Return one line for each location in the report that shows a serialized violation."""
     return [
         f"{location['file']}:{location['line']}: client {location['client']}"
         + (f", member {location['member']}" if location["member"] else "")
@@ -93,7 +103,7 @@ def format_locations(violation: dict[str, Any]) -> list[str]:
 
 
 class _BudgetExpiredError(Exception):
-    """The budget is used up."""
+    """The check exceeded its budget."""
 
     def __init__(self, limit: Finding) -> None:
         super().__init__(limit)
@@ -101,7 +111,7 @@ class _BudgetExpiredError(Exception):
 
 
 class _DiscrepancyCollector:
-    """The sure findings: the earliest for each guarantee, and their number."""
+    """The earliest confirmed discrepancy for each guarantee, and the number found."""
 
     def __init__(self) -> None:
         self.earliest: dict[str, EtcdDiscrepancy] = {}
@@ -124,7 +134,7 @@ class _ReportAnalysis:
         self.gaps: RevisionGapFiller | None = None
 
     def run(self) -> Finding | None:
-        """Collect the findings. Return the reason if their absence would prove nothing."""
+        """Collect discrepancies, and return the reason if the check is inconclusive."""
         report, discrepancies = self._report, self.discrepancies
         timeline = RevisionTimeline(report, self._tick)
         discrepancies.add([*timeline.discrepancies, *timeline.check_real_time_order()])
@@ -145,7 +155,7 @@ class _ReportAnalysis:
         }
         if not timeline.response_count:
             return FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
-                "too little observed: no request was answered"
+                "too little observed: no request received a response"
             )
         store = EtcdModel()
         gaps = self.gaps = RevisionGapFiller(
@@ -153,7 +163,7 @@ class _ReportAnalysis:
         )
         if not gaps.explains_first_revision():
             return FindingCode.INCOMPLETE_HISTORY.finding(
-                "the store was not empty at the start: no request made its first revisions"
+                "the store was not empty at the start: no request created its first revisions"
             )
         responses = EtcdResponseChecker(report, timeline, store, gaps.assigned)
         _RevisionReplay(
@@ -168,7 +178,10 @@ class _ReportAnalysis:
 
 
 class _RevisionReplay:
-    """Replays the revisions in order. A finding is *sure* if it holds however gaps are filled."""
+    """Replays the revisions in order, backtracking over the assignments of requests to gaps.
+
+    A discrepancy is *certain* if it holds under every assignment, and *tentative* otherwise.
+    """
 
     def __init__(
         self,
@@ -191,7 +204,7 @@ class _RevisionReplay:
         self._tick = tick
 
     def run(self) -> None:
-        """Try one assignment of the gaps after another, until one fits or a finding is sure."""
+        """Try assignments of the gaps until one fits or a discrepancy is certain."""
         furthest: EtcdDiscrepancy | None = None
         self._check_reads(1)
         while True:
@@ -212,7 +225,7 @@ class _RevisionReplay:
                 return
 
     def _advance(self) -> EtcdDiscrepancy | None:
-        """Replay up to the last revision or the first finding. Return that if it is not sure."""
+        """Replay up to the last revision or the first discrepancy; return it if tentative."""
         for revision in range(self._store.revision + 1, self._last_revision + 1):
             self._tick()
             writer = self._timeline.writer_of.get(revision)
@@ -227,7 +240,8 @@ class _RevisionReplay:
                 self._store.rewind(revision - 1)
                 return None
             if writer is None and revision not in self._gaps.creators:
-                return None  # A watch disagrees with the applied request. `compare` reports that.
+                # A watch disagrees with the applied request. `compare_with_log` reports that.
+                return None
             if tentative := self._check_reads(revision):
                 return tentative
         return None
@@ -239,14 +253,17 @@ class _RevisionReplay:
         yield from timeline.check_compactions(earliest, self._last_revision)
         for op_id, request in timeline.unanswered.items():
             revision = self._gaps.assigned.get(op_id)
-            if revision or _always_writes(request):  # it may also come after all others
+            # An unassigned write may come after all others.
+            if revision or _always_writes(request):
                 slot = 2 * revision if revision else 2 * self._last_revision + 1
                 if timeline.return_time[op_id] < earliest[slot]:
-                    message = "a write was persisted, but no revision can be its own"
+                    message = (
+                        "a write was persisted, but it cannot have created any of the revisions"
+                    )
                     yield EtcdDiscrepancy("durable", self._last_revision, message, (op_id,))
 
     def _check_reads(self, revision: int) -> EtcdDiscrepancy | None:
-        """Check all operations that observed `revision`. Return a finding that is not sure."""
+        """Check the operations that read `revision`; return the first tentative discrepancy."""
         timeline = self._timeline
         op_ids = timeline.readers.get(revision, [])
         if revision in timeline.possible_writers:
@@ -262,6 +279,7 @@ class _RevisionReplay:
         return None
 
     def _add_if_certain(self, discrepancy: EtcdDiscrepancy) -> bool:
+        """Record a discrepancy if it holds however the gaps are filled; return whether it does."""
         is_certain = discrepancy.is_certain
         if is_certain is None:
             is_certain = discrepancy.revision < self._gaps.first_ambiguous
@@ -271,7 +289,7 @@ class _RevisionReplay:
 
 
 def _always_writes(request: TxnRequest | LeaseRevokeRequest) -> bool:
-    """Whether a request makes a revision, whatever the store holds."""
+    """Return whether a request creates a revision in every state of the store."""
     return isinstance(request, TxnRequest) and all(
         {step.put.lease for step in request.branch(failed) if step.type == PUT} == {0}
         for failed in ((False, True) if request.conditions else (False,))

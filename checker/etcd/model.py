@@ -22,7 +22,7 @@ from weaklink.harness.history.formats.etcd_report import (
     ValueOrHash,
 )
 
-MIN_HASHED_BYTES = 20  # bytes of a value, from which a report has its hash
+MIN_HASHED_BYTES = 20  # Reports store values of this size or more as a hash.
 _EMPTY_RESULT, _DELETED_RESULT, _ABSENT_KV = (
     RangeResponse(),
     RangeResponse(deleted=1),
@@ -31,7 +31,7 @@ _EMPTY_RESULT, _DELETED_RESULT, _ABSENT_KV = (
 
 
 class KeyChange(Struct, frozen=True, gc=False):
-    """What a revision did to a key; None is no key."""
+    """The change that one revision made to a key. None means that the key is absent."""
 
     key: str
     new: EtcdKeyValue | None
@@ -40,7 +40,7 @@ class KeyChange(Struct, frozen=True, gc=False):
 
     @property
     def effect(self) -> KeyEffect:
-        """The key, and the value that it got."""
+        """The key and its new value, which is None after a deletion."""
         return self.key, self.new.value if self.new else None
 
 
@@ -48,22 +48,22 @@ KeyEffect = tuple[str, ValueOrHash | None]
 
 
 class EtcdModel:
-    """Empty at revision 1. `log[r]` has the changes of revision r."""
+    """A key-value store that is empty at revision 1. `log[r]` has the changes of revision r."""
 
     def __init__(self) -> None:
         self.log: list[tuple[KeyChange, ...]] = [(), ()]
         self.kvs: dict[str, EtcdKeyValue] = {}
         self.lease_by_key: dict[str, int] = {}
-        self._sorted_keys: list[str] = []  # sorted
+        self._sorted_keys: list[str] = []
         self._keys_by_lease: dict[int, set[str]] = defaultdict(set)
 
     @property
     def revision(self) -> int:
-        """That of the last change."""
+        """The revision of the most recent change."""
         return len(self.log) - 1
 
     def read_range(self, request: RangeRequest) -> RangeResponse:
-        """The answer to a range, at the store's own revision."""
+        """Return the response to a range request at the current revision."""
         if request.end:
             first, is_unbounded = bisect_left(self._sorted_keys, request.start), request.end == "\0"
             end = (
@@ -82,7 +82,7 @@ class EtcdModel:
         return RangeResponse(tuple(kvs), count) if count else _EMPTY_RESULT
 
     def has_false_condition(self, txn: TxnRequest) -> bool:
-        """Whether one of its conditions is false."""
+        """Return whether any condition of the transaction is false in the current state."""
         for condition in txn.conditions or ():
             kv = self.kvs.get(condition.key, _ABSENT_KV)
             if condition.expected_version > 0:
@@ -93,7 +93,7 @@ class EtcdModel:
         return False
 
     def apply(self, request: RequestBody) -> TxnResponse:
-        """Do a transaction or a revocation, which makes a revision if it changes anything."""
+        """Apply a transaction or lease revocation. Any change creates a new revision."""
         changes: list[KeyChange] = []
         results: list[RangeResponse] = []
         failed = False
@@ -143,10 +143,14 @@ class EtcdModel:
 
 
 def hash_if_long(value: ValueOrHash) -> ValueOrHash:
-    """A long value as its hash (FNV-1a). Reports hash what is read, but not all that is put.
+    """Replace a long value with its FNV-1a hash.
 
-    >>> hash_if_long(ValueOrHash("short")).hash, hash_if_long(ValueOrHash("The quick brown fox jumps over the lazy dog"))
-    (0, ValueOrHash(value='', hash=76545936))
+    Reports hash all long values that are read, but not all that are put.
+
+    >>> hash_if_long(ValueOrHash("short")).hash
+    0
+    >>> hash_if_long(ValueOrHash("The quick brown fox jumps over the lazy dog"))
+    ValueOrHash(value='', hash=76545936)
     """
     data = value.value.encode()
     if len(data) < MIN_HASHED_BYTES:
@@ -158,7 +162,10 @@ def hash_if_long(value: ValueOrHash) -> ValueOrHash:
 
 
 def kv_matches(expected: EtcdKeyValue | None, actual: EtcdKeyValue | None) -> bool:
-    """Whether a client saw a key as the store has it. Older reports do not say its version."""
+    """Return whether the key-value pair that a client saw matches the model's.
+
+    The version is ignored if it is 0, because older reports do not record it.
+    """
     if expected is None or actual is None:
         return expected is actual
     return (

@@ -123,7 +123,10 @@ class EtcdResponseChecker:
                         not kv_matches(want, EtcdKeyValue(key, got.value, got.mod_revision)) or None
                     )
                 ops = (op_id,) if writer in (None, op_id) else (op_id, writer)
-                message = f"key {quote_text(key)} was read wrongly at revision {revision}"
+                message = (
+                    f"a read of key {quote_text(key)} returned the wrong result at revision "
+                    f"{revision}"
+                )
                 return EtcdDiscrepancy(
                     guarantee,
                     revision,
@@ -137,7 +140,7 @@ class EtcdResponseChecker:
         for name in ("count", "deleted"):
             texts = [str(getattr(result, name)) for result in (expected, actual)]
             if texts[0] != texts[1]:
-                message = f"{name.title()} is wrong in an answer at revision {revision}"
+                message = f"{name.title()} is wrong in a response at revision {revision}"
                 return EtcdDiscrepancy(
                     guarantee, revision, message, (op_id,), None, texts[0], texts[1]
                 )

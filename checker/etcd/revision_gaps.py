@@ -73,7 +73,8 @@ class RevisionGapFiller:
             for effect, lease in _possible_effects(request):
                 self._by_effect[effect].append(op_id)
                 leases[effect].add(lease)
-        # Gaps that watches do not fully determine: they saw only a part, or leases differ.
+        # Gaps that the watches do not fully determine, because they saw only some keys or because
+        # the candidate requests have different leases.
         self._underdetermined = {
             revision
             for revision in range(2, self._last_revision + 1)
@@ -111,14 +112,15 @@ class RevisionGapFiller:
     def explains_first_revision(self) -> bool:
         """Return whether a client saw the empty store, or a request can have created revision 2."""
         timeline = self._timeline
-        lowest = (min(filter(None, timeline.slot), default=3) - 1) // 2  # That a client saw.
+        # The lowest revision that a client saw.
+        lowest = (min(filter(None, timeline.slot), default=3) - 1) // 2
         return lowest <= 1 or (
             lowest <= 1 + len(timeline.unanswered) + len(timeline.possible_writers)
             and any(self._matches_observations(2, op_id) for op_id in self._iter_candidates(2))
         )
 
     def backtrack(self, discrepancy: EtcdDiscrepancy) -> bool:
-        """Refill the last gap before a finding. Return False if no alternative is left."""
+        """Reassign the last gap before a discrepancy. Return False if no alternative is left."""
         # A compaction or a lost write is not wrong at one revision: any gap may be to blame.
         max_revision = (
             INFINITY if discrepancy.guarantee in ("compaction", "durable") else discrepancy.revision
@@ -139,7 +141,7 @@ class RevisionGapFiller:
         )
 
     def fill(self, revision: int) -> EtcdDiscrepancy | None:
-        """Apply a request that creates the gap `revision`. Return a finding if none can."""
+        """Apply a request that creates the gap `revision`. Return a discrepancy if none can."""
         if revision not in self.creators:
             candidates = self._iter_candidates(revision)
             if not self._assign_next_candidate(revision, candidates):
@@ -246,9 +248,9 @@ class RevisionGapFiller:
         )
 
     def _explain_unfillable(self, revision: int) -> EtcdDiscrepancy | None:
-        """Return the finding that no request can have created a revision.
+        """Return a discrepancy that says that no request can have created `revision`.
 
-        If a request explains a part of what the watches saw, the watch is at fault instead. That
+        If a request explains part of what the watches saw, the watch is at fault instead. That
         request is then applied, and the result is None.
         """
         candidates, observed = (
@@ -263,11 +265,14 @@ class RevisionGapFiller:
                 if observed & {item.effect for item in self._preview_changes(op_id)}:
                     self._store.apply(self._get_request(op_id))
                     return None
-        timeline, message = self._timeline, f"no request can have made revision {revision}"
+        timeline, message = self._timeline, f"no request can have created revision {revision}"
         watch = next(iter(self._watches.observations.get(revision, {}).values()), None)
         evidence = timeline.possible_writers.get(revision) or timeline.readers.get(revision) or []
         if observed:
-            message += f", which was seen to {' and '.join(sorted(format_change(*item) for item in observed))}"
+            message += (
+                ", which was seen to "
+                f"{' and '.join(sorted(format_change(*item) for item in observed))}"
+            )
         elif not evidence:  # Cite whatever shows that the store passed this revision.
             later = [(slot, n) for n, slot in enumerate(timeline.slot) if slot > 2 * revision]
             if not later and timeline.newest[0] >= revision and timeline.newest[1] is not None:

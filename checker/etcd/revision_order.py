@@ -1,8 +1,9 @@
-"""Where each operation belongs among the revisions, and whether real time allows that.
+"""Order etcd operations by revision, and check that order against real time.
 
-Moment 2r is that of the write which made revision r. Moment 2r + 1 is that of all operations which
-found revision r and changed nothing; their order does not matter. A compaction has no revision in
-its answer, but it cannot have happened before the revision that it names.
+Each operation is assigned a *slot*. Slot 2r holds the write that created revision r. Slot 2r + 1
+holds all operations that saw revision r and changed nothing; their relative order does not matter.
+The response to a compaction has no revision, but the compaction cannot precede the revision that it
+names.
 """
 
 from __future__ import annotations
@@ -32,40 +33,45 @@ from weaklink.harness.history.formats.etcd_report import (
     TxnResponse,
 )
 
-MINUS_INFINITY, INFINITY = -(1 << 63), (1 << 63) - 1  # times before and after all others
+MINUS_INFINITY, INFINITY = -(1 << 63), (1 << 63) - 1  # Sentinel timestamps.
 
 
 class RevisionTimeline:
-    """The operations of a report, by number, sorted by what they say of the revisions. Making it
-    reads all of them once; `tick` is called for each, and may raise."""
+    """The operations of a report, indexed by the revisions that they read or created.
+
+    An operation's id is its index in the report. The constructor reads each operation once, and
+    calls `tick` for each, which may raise to enforce the budget.
+    """
 
     def __init__(self, report: EtcdReport, tick: Callable[[], None]) -> None:
         count = len(report.operations)
         self._report = report
-        # a revision that so few requests cannot reach: higher ones are cut
+        # This many requests cannot reach this revision. Higher revisions are clamped to it.
         self.revision_limit = count + 2
-        self.call_time, self.return_time = array("q"), array("q")  # of each operation
-        self.slot = array("q")  # of each operation; 0 where it has none
-        self.writer_of: dict[int, int] = {}  # by revision: the answered transaction that made it
-        # may have made their revision
+        self.call_time, self.return_time = array("q"), array("q")  # By operation.
+        self.slot = array("q")  # By operation; 0 if it has no slot.
+        self.writer_of: dict[int, int] = {}  # The answered transaction that created a revision.
+        # By revision: the operations that returned it, and may or may not have created it.
         self.possible_writers: dict[int, list[int]] = defaultdict(list)
-        self.readers: dict[int, list[int]] = defaultdict(list)  # by the revision that they read
+        self.readers: dict[int, list[int]] = defaultdict(list)  # By the revision read.
         self.unanswered: dict[int, TxnRequest | LeaseRevokeRequest] = {}
-        self.grants: dict[int, list[int]] = defaultdict(list)  # by lease
+        self.grants: dict[int, list[int]] = defaultdict(list)  # By lease.
         self.revokes: dict[int, list[int]] = defaultdict(list)
-        self.newest: tuple[int, int | None] = (0, None)  # revision, and who says so
-        self.first_duplicate = INFINITY  # the first revision that two writes got
+        # The highest revision, and the op that shows it.
+        self.newest: tuple[int, int | None] = (0, None)
+        self.first_duplicate = INFINITY  # The first revision that two writes share.
         self.response_count = 0
         self.discrepancies: list[EtcdDiscrepancy] = []
-        # reads at a revision: it, and their number
+        # The next three lists hold `(revision, op_id)`. For a "compacted" error, the revision is
+        # the lowest compaction that would justify it.
         self._historical_reads: list[tuple[int, int]] = []
         self._compactions: list[tuple[int, int]] = []
-        self._compacted_errors: list[tuple[int, int]] = []  # the compaction that they need at least
-        self._future_errors: dict[int, int] = {}  # refused as too early, by number: the revision
+        self._compacted_errors: list[tuple[int, int]] = []
+        self._future_errors: dict[int, int] = {}  # By op: the revision rejected as a future one.
         for op_id in range(count):
             tick()
             self._add_op(op_id, report.read_operation(op_id))
-        # the last call of each moment
+        # The latest call time in each slot.
         self._last_call_by_slot = np.full(2 * self.revision_limit + 3, MINUS_INFINITY)
         np.maximum.at(self._last_call_by_slot, self.slot, self.call_time)
         self._last_call_by_slot[0] = MINUS_INFINITY
@@ -74,12 +80,15 @@ class RevisionTimeline:
         for revision, op_id in self._compactions:
             slot = self._read_slot(revision)
             first_return[slot] = min(first_return[slot], self.return_time[op_id])
-        # By when each moment was over: the first return of an operation there or later.
+        # The time by which each slot was over: the first return in that slot or a later one.
         self.deadline = array("q", np.minimum.accumulate(first_return[::-1])[::-1].tobytes())
 
     def check_real_time_order(self) -> list[EtcdDiscrepancy]:
-        """The first operation that was called after one of a later moment had returned, as often as
-        there are such operations."""
+        """Find operations that were called after an operation in a later slot had returned.
+
+        Only the first is described. Its discrepancy is repeated once per stale operation, so that
+        the caller can count them.
+        """
         late = [
             (slot, self.call_time[op_id], op_id)
             for op_id, slot in enumerate(self.slot)
@@ -88,17 +97,25 @@ class RevisionTimeline:
         return [self._explain_stale_response(min(late)[2])] * len(late) if late else []
 
     def earliest_times(self, creators: Mapping[int, int]) -> array[int]:
-        """For each moment, the last call of an operation there or earlier. `creators` are the
-        operations that are taken to have made revisions, by revision."""
+        """Return a lower bound on the time of each slot: the last call in it or before it.
+
+        Args:
+            creators: The operation that is assumed to have created each gap revision.
+        """
         latest = self._last_call_by_slot.copy()
         for revision, op_id in creators.items():
             latest[2 * revision] = self.call_time[op_id]
         return array("q", np.maximum.accumulate(latest).tobytes())
 
     def resolve_compactions(self, watched_revision: int) -> list[EtcdDiscrepancy]:
-        """What is wrong with compactions, whoever made the revisions. A refusal may need an
-        unanswered compaction of a revision that nobody saw, nor `watched_revision`: that becomes the
-        `newest`."""
+        """Return the compaction discrepancies that hold whichever requests created the gaps.
+
+        A "compacted" error may be explained only by an unanswered compaction of a revision that no
+        client saw. The store must then have reached that revision, so it becomes `newest`.
+
+        Args:
+            watched_revision: The highest revision that a watch saw.
+        """
         earliest, max_observed = self.earliest_times({}), max(self.newest[0], watched_revision)
         discrepancies = [*self.check_compactions(earliest, max_observed)]
         unobserved = sorted(
@@ -119,14 +136,16 @@ class RevisionTimeline:
     def check_compactions(
         self, earliest: array[int], max_revision: int
     ) -> Iterator[EtcdDiscrepancy]:
-        """What is wrong with compactions, if the store did not go beyond revision `max_revision`.
+        """Yield compaction discrepancies, assuming that the store never passed `max_revision`.
 
-        Each is taken to happen as early as it can: after its own revision, after lower compactions,
-        and after all reads that were served below it."""
+        Each compaction is assumed to happen as early as possible: after the revision that it names,
+        after lower compactions, and after all reads that were served below it. `earliest` is the
+        result of `earliest_times`.
+        """
         acknowledged = {
             revision for revision, op_id in self._compactions if self.return_time[op_id] < INFINITY
         }
-        possible = [(-1, MINUS_INFINITY)]  # revision and time, of those that may have
+        possible = [(-1, MINUS_INFINITY)]  # `(revision, time)` of each possible compaction.
         latest, latest_op, previous = MINUS_INFINITY, -1, (-1, -1)
         compactions = [(revision, False, op_id) for revision, op_id in self._compactions]
         reads = [(revision, True, op_id) for revision, op_id in self._historical_reads]
@@ -159,12 +178,15 @@ class RevisionTimeline:
         ]
         for revision, op_id in self._compacted_errors:
             if soonest[bisect_left(possible, (revision, MINUS_INFINITY))] > self.return_time[op_id]:
-                message = f"a request was refused before anybody had compacted revision {revision}"
+                message = (
+                    "a request was rejected as compacted before any client had compacted "
+                    f"revision {revision}"
+                )
                 yield EtcdDiscrepancy("compaction", revision, message, (op_id,))
 
     def _add_op(self, op_id: int, op: EtcdOperation) -> None:
         request, output = op.input.request, op.output
-        # its answer; the request took effect
+        # The request took effect, but its response was lost.
         is_response_lost = output.persisted or output.partial_response
         revision = output.persisted_revision or output.revision
         is_indeterminate = output.error and not (is_response_lost and revision > 0)
@@ -179,7 +201,7 @@ class RevisionTimeline:
                 self._add_rejected(op_id, request, output.client_error)
             return
         if type(request) is CompactRequest:
-            if is_response_lost:  # it may have been refused
+            if is_response_lost:  # It may have been rejected.
                 self.return_time[op_id] = INFINITY
             self._compactions.append((request.revision, op_id))
             if self.return_time[op_id] < INFINITY and request.revision > self.newest[0]:
@@ -194,7 +216,7 @@ class RevisionTimeline:
         elif not (is_indeterminate or is_response_lost) and isinstance(
             request, (RangeRequest, TxnRequest)
         ):
-            self._add_discrepancy(0, "an answer has no revision", op_id)
+            self._add_discrepancy(0, "a response has no revision", op_id)
         elif isinstance(request, (TxnRequest, LeaseRevokeRequest)):
             self.unanswered[op_id] = request
 
@@ -203,9 +225,8 @@ class RevisionTimeline:
             self._compacted_errors.append(
                 (request.revision + isinstance(request, RangeRequest), op_id)
             )
-        elif (
-            FUTURE_REVISION_ERROR in error
-        ):  # at the moment before that revision, or at any earlier one
+        elif FUTURE_REVISION_ERROR in error:
+            # The request belongs in the slot before that revision, or in any earlier one.
             self._future_errors[op_id] = request.revision
             self.slot[op_id], self.return_time[op_id] = (
                 self._read_slot(request.revision - 1),
@@ -213,14 +234,16 @@ class RevisionTimeline:
             )
             if request.revision <= 1:
                 self._add_discrepancy(
-                    1, f"revision {request.revision} was refused as a future one", op_id
+                    1, f"revision {request.revision} was rejected as a future revision", op_id
                 )
 
     def _add_answered(
         self, op_id: int, request: RequestBody, output: EtcdResponse | None, revision: int
     ) -> None:
-        """An operation whose revision is known; `output` is None where the rest of its answer is
-        lost."""
+        """Index an operation whose revision is known.
+
+        `output` is None if the rest of the response was lost.
+        """
         if revision > self.newest[0]:
             self.newest = revision, op_id
         self.slot[op_id] = self._read_slot(revision)
@@ -251,11 +274,11 @@ class RevisionTimeline:
         self.discrepancies.append(EtcdDiscrepancy("revision", revision, message, op_ids))
 
     def _read_slot(self, revision: int) -> int:
-        """The moment of operations that found this revision."""
+        """Return the slot of the operations that saw `revision` and changed nothing."""
         return 2 * max(1, min(revision, self.revision_limit)) + 1
 
     def _find_op_returned_at(self, time: int, after_slot: int) -> int:
-        """An operation that returned at this time, and shows a later moment than `after_slot`."""
+        """Return the id of an operation that returned at `time`, in a slot after `after_slot`."""
         later = [n for revision, n in self._compactions if self._read_slot(revision) > after_slot]
         later += [n for n, slot in enumerate(self.slot) if slot > after_slot]
         return next(n for n in later if self.return_time[n] == time)
@@ -273,7 +296,7 @@ class RevisionTimeline:
         min_revision = earlier_revision + (slot % 2 == 0)
         actual = f"revision {revision}"
         if op_id in self._future_errors:
-            actual = f"the refusal of {self._future_errors[op_id]} as a future revision"
+            actual = f"the rejection of {self._future_errors[op_id]} as a future revision"
         return EtcdDiscrepancy(
             "linearizable",
             revision,
@@ -286,6 +309,6 @@ class RevisionTimeline:
 
 
 def _txn_has_written(txn: TxnRequest, response: TxnResponse) -> bool:
-    """Whether a transaction changed something, by its own answer."""
+    """Return whether the response shows that the transaction changed the store."""
     has_put = any(step.type == PUT for step in txn.branch(response.failure))
     return has_put or any(result.deleted for result in response.results or ())

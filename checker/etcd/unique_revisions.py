@@ -1,6 +1,7 @@
-"""Revisions: the numbers of a database's changes, which clients keep with what they have read.
+"""Check that each revision of a key identifies one value.
 
-A cache or watch by revisions relies on one promise: a revision of a key stands for one value.
+A revision is the sequence number of a change to the database. Caches and watches that track
+revisions depend on this guarantee.
 """
 
 from __future__ import annotations
@@ -30,14 +31,18 @@ REVISION_REUSED = ConsistencyRule(
 
 
 class UniqueRevisionChecker:
-    """The checker `revisions`: invalid where two operations that came out ok say the same revision
-    (`position`) of a key, and another value."""
+    """Reports two ok operations that have the same key and revision but different values.
+
+    An operation's revision is its `position`.
+    """
 
     name = "revisions"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """`data` counts the revisions that were seen, and those given twice. Unknown where no
-        operation says its revision."""
+        """Check the history. The verdict is unknown if no operation has a revision.
+
+        The result's `data` counts the distinct and the reused revisions.
+        """
         first_seen: dict[Hashable, Call] = {}
         violations: dict[Hashable, Violation] = {}
         for call in sort_by_completion(
@@ -48,7 +53,7 @@ class UniqueRevisionChecker:
             if value_key(_value_after(call)) != value_key(_value_after(other)):
                 violations.setdefault(key_revision, _explain_reused_revision(other, call))
         no_revision = FindingCode.MISSING_FIELD.finding(
-            "no operation says its revision", field="position"
+            "no operation records its revision", field="position"
         )
         unknown_reason = None if first_seen else no_revision
         return result_with_counts(
@@ -57,7 +62,7 @@ class UniqueRevisionChecker:
 
 
 def _value_after(call: Call) -> object:
-    """The value that a key had after a call."""
+    """Return the value of the key after a read, write or compare-and-set."""
     value = call.result if call.invoke.f == READ_OP else call.invoke.value
     return value[1] if call.invoke.f == "cas" else value
 

@@ -1,4 +1,4 @@
-"""A broken promise of etcd, and the words for what is in a report."""
+"""Violations of etcd's guarantees, and the formatting of the requests in a report."""
 
 from __future__ import annotations
 
@@ -28,35 +28,37 @@ from weaklink.harness.history.formats.etcd_report import (
     WatchRequest,
 )
 
-# Each promise by its name, which for watches is etcd's own, and what it means that it is broken.
+# The headline for a violation of each guarantee. The watch guarantees have etcd's own names.
 HEADLINES = {
-    "linearizable": "An answer was out of date",
-    "revision": "The revisions of the store do not add up",
+    "linearizable": "A response was stale",
+    "revision": "The revisions of the store are inconsistent",
     "range": "A read did not return what the store held",
-    "transaction": "A transaction did not do what its conditions and steps say",
+    "transaction": "A transaction's result does not match its conditions and steps",
     "lease": "A lease and its keys did not end together",
     "compaction": "A revision was compacted too early, too late or not at all",
     "durable": "A write that was persisted is lost",
     "ordered": "A watch got events out of order",
     "unique": "A watch got an event twice",
-    "atomic": "A watch got only a part of a revision at once",
+    "atomic": "A watch got only part of a revision in one response",
     "reliable": "A watch missed an event, or got one that never happened",
-    "resumable": "A watch did not begin at the revision that it asked for",
+    "resumable": "A watch did not start at the requested revision",
     "bookmarkable": "A progress notification was wrong",
     "prev-value": "An event had the wrong previous value",
     "is-create": "An event was wrong about whether its key was new",
-    "filter": "A watch got an event that it had not asked for",
+    "filter": "A watch got an event outside its key range",
 }
 
 
 class EtcdDiscrepancy(Struct, frozen=True):
-    """What the replay finds: a promise that seems broken, first at `revision`. Only one that is
-    sure becomes a violation.
+    """An apparent violation of a guarantee. It is reported only once it is certain.
 
-    `op_ids` are the numbers of those that show it, the accused first.
-    `watch` is the number of a watch and that of its response, from 1.
-    `is_certain` says whether it holds whichever unanswered requests took effect; None where that
-    depends on whether these were in doubt before its revision."""
+    Attributes:
+        revision: The first revision that is affected.
+        op_ids: The operations that show the discrepancy, starting with the incorrect one.
+        is_certain: Whether it holds whichever unanswered requests took effect. None means that it
+            is certain unless an ambiguous gap comes at or before `revision`.
+        watch: The index of a watch, and the 1-based number of its response.
+    """
 
     guarantee: str
     revision: int
@@ -70,7 +72,7 @@ class EtcdDiscrepancy(Struct, frozen=True):
 
     @property
     def violation(self) -> Violation:
-        """The promise, what happened, and what should have."""
+        """The discrepancy as a `Violation`, with the expected and actual values."""
         comparison = f": expected {self.expected}, got {self.actual}" if self.expected else ""
         rule = ConsistencyRule(
             FindingCode.ETCD_GUARANTEE_VIOLATED, self.guarantee, HEADLINES[self.guarantee]
@@ -82,7 +84,10 @@ class EtcdDiscrepancy(Struct, frozen=True):
 def serialize_discrepancy(
     report: EtcdReport, discrepancy: EtcdDiscrepancy, count: int
 ) -> dict[str, object]:
-    """A finding as plain data, with the places in the report's files that show it."""
+    """Convert a discrepancy to JSON data, with the locations in the report that show it.
+
+    `count` is the total number of discrepancies for the same guarantee.
+    """
     locations: list[tuple[ReportLocation, str | int, str]] = []
     if discrepancy.watch:
         index, response = discrepancy.watch
@@ -113,12 +118,12 @@ def serialize_discrepancy(
 
 
 def quote_text(text: str) -> str:
-    """A key or value, in quotes."""
+    """Quote a key or value, truncating it if it is long."""
     return dumps(truncate_middle(text, 100), ensure_ascii=False)
 
 
 def format_kv(kv: EtcdKeyValue | None) -> str:
-    """What a key holds.
+    """Format the value, mod revision and version of a key.
 
     >>> format_kv(EtcdKeyValue("a", ValueOrHash("1"), 5, 2)), format_kv(None)
     ('"1" (mod revision 5, version 2)', 'no key')
@@ -130,7 +135,7 @@ def format_kv(kv: EtcdKeyValue | None) -> str:
 
 
 def format_change(key: str, value: ValueOrHash | None) -> str:
-    """A put, or a delete where there is no value."""
+    """Format a put, or a delete if `value` is None."""
     return (
         f"delete {quote_text(key)}"
         if value is None
@@ -153,7 +158,10 @@ def _format_operation(op: EtcdOperation) -> str:
     outcome = f"revision {revision}" if revision > 0 else "persisted" if output.persisted else "ok"
     if error := output.error or output.client_error:
         outcome = f"error {quote_text(error)}"
-    return f"{_format_request(op.input.request)} -> {outcome} ({format_duration(op.call)} to {format_duration(op.returned)})"
+    return (
+        f"{_format_request(op.input.request)} -> {outcome} ({format_duration(op.call)} to "
+        f"{format_duration(op.returned)})"
+    )
 
 
 def _format_request(request: RequestBody) -> str:
@@ -176,7 +184,10 @@ def _format_request(request: RequestBody) -> str:
             return on_success
         return f"if {conditions} then {on_success or 'nothing'} else {on_failure or 'nothing'}"
     if isinstance(request, LeaseGrantRequest | LeaseRevokeRequest):
-        return f"{'grant' if isinstance(request, LeaseGrantRequest) else 'revoke'} lease {request.lease}"
+        return (
+            f"{'grant' if isinstance(request, LeaseGrantRequest) else 'revoke'} lease "
+            f"{request.lease}"
+        )
     return f"compact {request.revision}" if isinstance(request, CompactRequest) else "defragment"
 
 

@@ -1,8 +1,10 @@
-"""The rules for etcd's watches: https://etcd.io/docs/v3.6/learning/api_guarantees/#watch-apis
+"""Check etcd's watch guarantees.
 
-Some can be judged by the responses alone (`Told.read`). The others need the changes of each
-revision (`Told.compare`), and these are only known once watches have said what unanswered requests
-did. So each watch is read twice.
+Some guarantees can be checked from a watch's responses alone (`check_responses`). The others need
+the changes of each revision (`compare_with_log`), which are known only after the watches have shown
+what the unanswered requests did. Each watch is therefore read twice.
+
+See https://etcd.io/docs/v3.6/learning/api_guarantees/#watch-apis.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from weaklink.harness.history.formats.etcd_report import (
 )
 
 ChangeLog = Sequence[tuple[KeyChange, ...]]
-# all that a watch of these keys saw of a revision
+# A watched key range, and all the effects that a watch on it saw in one revision.
 WatchObservation = tuple[WatchRequest, frozenset[KeyEffect]]
 
 ALL_KEYS = WatchRequest(with_prefix=True)
@@ -32,9 +34,17 @@ _get_revision = attrgetter("revision")
 
 
 class EtcdWatchChecker:
-    """What all watches of a report were told. `observations` has, for the revisions that are not
-    `answered`, each different sight with the first response that had it. `newest` is the highest
-    revision that was mentioned, and where. `tick` is called often, and may raise."""
+    """Checks the responses of all watches in a report.
+
+    Args:
+        known_revisions: The revisions that answered transactions created.
+        tick: Called once per unit of work, to enforce the budget.
+
+    Attributes:
+        observations: For each other revision, the distinct observations, each with the first
+            `(watch id, response number)` that showed it.
+        newest: The highest revision in any response, and that response.
+    """
 
     def __init__(
         self, report: EtcdReport, known_revisions: Container[int], tick: Callable[[], None]
@@ -43,11 +53,11 @@ class EtcdWatchChecker:
         self.observations: dict[int, dict[WatchObservation, tuple[int, int]]] = defaultdict(dict)
         self.newest: tuple[int, tuple[int, int] | None] = (1, None)
         self.event_count = 0
-        self._consistent_watches: list[int] = []  # watches in which `read` found nothing wrong
+        self._consistent_watches: list[int] = []  # Those that passed `check_responses`.
         self._has_is_create = False
 
     def check_responses(self) -> Iterator[EtcdDiscrepancy]:
-        """The first promise that each watch breaks by its own responses."""
+        """Yield the first discrepancy of each watch that is evident from its responses alone."""
         for watch_id in range(len(self._report.watches)):
             if discrepancy := self._check_watch(watch_id):
                 yield discrepancy
@@ -55,16 +65,19 @@ class EtcdWatchChecker:
                 self._consistent_watches.append(watch_id)
 
     def compare_with_log(self, log: ChangeLog) -> Iterator[EtcdDiscrepancy]:
-        """Where each of the other watches first differs from the log, as far as that goes."""
+        """Yield the first difference between each self-consistent watch and `log`.
+
+        Events beyond the end of the log are not checked.
+        """
         return filter(
             None, (self._compare_watch(watch_id, log) for watch_id in self._consistent_watches)
         )
 
     def _check_watch(self, watch_id: int) -> EtcdDiscrepancy | None:
         request, responses = self._report.read_watch(watch_id)
-        last = progress = 0  # revisions of the last event, and of the last notification
-        keys: set[str] = set()  # of the last revision, in this response
-        # by revision and response
+        last = progress = 0  # Revisions of the last event and the last notification.
+        keys: set[str] = set()  # Keys of the last revision in this response.
+        # Keyed by revision and response number.
         gap_events: dict[tuple[int, int], list[EtcdWatchEvent]] = defaultdict(list)
         newest, start = self.newest, max(request.revision, 2)
         for response_no, response in enumerate(responses, 1):
@@ -112,18 +125,21 @@ class EtcdWatchChecker:
         last: int,
         progress: int,
     ) -> EtcdDiscrepancy:
-        """Why an event cannot come in this response."""
+        """Determine which guarantee an event violates by appearing in this response."""
         revision = event.revision
         responses = islice(self._report.read_watch(watch_id)[1], response_no)
         delivered = (other for response in responses for other in response.events or ())
         if not request.covers_key(event.key):
-            guarantee, problem = "filter", f"came to a watch of {quote_text(request.key)}"
+            guarantee, problem = "filter", f"was sent to a watch on {quote_text(request.key)}"
         elif sum((other.key, other.revision) == (event.key, revision) for other in delivered) > 1:
-            guarantee, problem = "unique", "came twice"
+            guarantee, problem = "unique", "was delivered twice"
         elif revision < last:
             guarantee, problem = "ordered", f"came after an event of revision {last}"
         elif revision < max(request.revision, 2):
-            guarantee, problem = "resumable", f"came to a watch from revision {request.revision}"
+            guarantee, problem = (
+                "resumable",
+                f"was sent to a watch that starts at revision {request.revision}",
+            )
         elif revision == last:
             guarantee, problem = "atomic", "came in a later response than the rest of that revision"
         else:
@@ -138,7 +154,7 @@ class EtcdWatchChecker:
 
     def _compare_watch(self, watch_id: int, log: ChangeLog) -> EtcdDiscrepancy | None:
         request, responses = self._report.read_watch(watch_id)
-        # the next revision to be told of; 0 where any may be
+        # The next revision that the watch must report, or 0 if it may start at any.
         next_revision = max(request.revision, 0)
         for response_no, response in enumerate(responses, 1):
             self._tick()
@@ -170,7 +186,7 @@ class EtcdWatchChecker:
     def _compare_revision(
         self, request: WatchRequest, events: Iterable[EtcdWatchEvent], log: ChangeLog, revision: int
     ) -> EtcdDiscrepancy | None:
-        """How the events of a revision differ from its changes, whatever their order."""
+        """Compare the events of one revision with its changes, ignoring their order."""
         remaining = {entry.key: entry for entry in log[revision]}
         for event in events:
             key, entry = event.key, remaining.pop(event.key, None)
@@ -191,7 +207,7 @@ class EtcdWatchChecker:
                     expected,
                     format_change(*_event_effect(event)),
                 )
-            # A compaction may have taken the previous value away, so it may be missing.
+            # The previous value is optional, because a compaction may have removed it.
             if (previous := event.prev_value) and not kv_matches(entry.old, previous):
                 message = f"the value of {quote_text(key)} before revision {revision} is wrong"
                 return EtcdDiscrepancy(
@@ -227,7 +243,7 @@ class EtcdWatchChecker:
 def _find_missed_change(
     request: WatchRequest, log: ChangeLog, start: int, end: int
 ) -> EtcdDiscrepancy | None:
-    """The first change of a watch's keys from one revision up to another, as one that it missed."""
+    """Report the first change to a watch's keys in revisions `[start, end)` as missed."""
     for revision in range(start, min(end, len(log))):
         for entry in log[revision]:
             if request.covers_key(entry.key):
@@ -235,7 +251,7 @@ def _find_missed_change(
                     f"the watch missed revision {revision}",
                     format_change(*entry.effect),
                 )
-                # any change would do
+                # A watch on all keys missed a change whichever request created the revision.
                 is_certain = (request.with_prefix and not request.key) or None
                 return EtcdDiscrepancy(
                     "reliable", revision, message, (), entry.key, missed, is_certain=is_certain

@@ -1,1 +1,1 @@
-"""Judges of a run as a whole: counts, availability, convergence, faults, lost data, evidence."""
+"""Checkers for a whole run: statistics, availability, convergence, faults and lost writes."""

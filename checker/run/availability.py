@@ -1,4 +1,4 @@
-"""Availability: the longest time that nobody got an ok, and how soon after each fault they did."""
+"""Measure outages and the time to recover from each fault."""
 
 from __future__ import annotations
 
@@ -17,14 +17,19 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import History
 
-MIN_RECOVERY_TIME = 5 * SECOND  # for a system to serve clients again, at least
+MIN_RECOVERY_TIME = 5 * SECOND  # Lower bound on the time that a system gets to recover.
 
 
 class AvailabilityChecker:
-    """The checker `availability`: invalid where a kind of operation or a node that had worked does
-    not work again once all faults have been over for `recovery` (ns; None: it need not), or the
-    longest outage is longer than `limit` (a duration; None: no limit). What is known of where the
-    `clients` sit lets it judge nodes."""
+    """Checks that the system recovers from faults, and that no outage is too long.
+
+    Args:
+        max_outage: The longest allowed time without an ok operation, as a duration such as "5s".
+            None means no limit.
+        recovery_time: The time after the last fault, in nanoseconds, by which every kind of
+            operation and every node that worked before must work again. None disables this check.
+        placement: The node of each client, which is needed to check individual nodes.
+    """
 
     name = "availability"
 
@@ -41,14 +46,19 @@ class AvailabilityChecker:
         self._placement = placement
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """`longest_ns` without an ok with its `longest_from_ns`; for each fault the ns from its
-        start, and from its end, to the next ok (None: there was none), and for each f the longest
-        time without an ok around its start and its end: what it took to recover. `without_ok` sums
-        these up for each kind of fault and target: the median, the longest."""
+        """Check the history, and measure its outages.
+
+        The result's `data` has these keys, with times in nanoseconds:
+
+        - `longest_ns`, `longest_from_ns`: the length and start of the longest outage.
+        - `recovery`: for each fault, the time from its start and from its end to the next ok
+          operation (None if there was none), and for each `f` the longest outage around both.
+        - `without_ok`: the median and longest outage for each kind of fault and target.
+        """
         ok_times = sorted(call.end_time for call in history.calls if call.is_ok)
         if not ok_times:
             return CheckResult.unknown(
-                FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("no operation was answered ok"),
+                FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("no operation succeeded"),
                 {"ok": 0},
             )
         faults = find_fault_intervals(history)
@@ -77,7 +87,10 @@ class AvailabilityChecker:
                 "outage",
                 f"no request succeeded for {length}; {limit_text}",
             )
-            message = f"no operation was answered ok for {length} from {format_duration(longest.start)} on; {limit_text}"
+            message = (
+                f"no operation succeeded for {length}, starting at "
+                f"{format_duration(longest.start)}; {limit_text}"
+            )
             fields = {
                 "time_ns": longest.start,
                 "duration_ns": longest.length,
@@ -106,8 +119,7 @@ def _outage_durations(outages: Mapping[str, Outage]) -> dict[str, Nanos]:
 
 
 def _summarize_stalls(fault_stalls: Sequence[FaultImpact]) -> dict[str, Any]:
-    """How often one kind of fault hit one target. For each f, the median and the longest of the
-    times without an ok around its start."""
+    """Count the faults, and compute the median and longest outage at their start for each `f`."""
     metrics: dict[str, Any] = {"times": len(fault_stalls)}
     for f in fault_stalls[0].at_start:
         lengths = [stall.at_start[f].length for stall in fault_stalls]
@@ -117,6 +129,6 @@ def _summarize_stalls(fault_stalls: Sequence[FaultImpact]) -> dict[str, Any]:
 
 
 def _time_to_next_ok(ok_times: Sequence[Nanos], since: Nanos) -> Nanos | None:
-    """How long until the first ok at or after a time."""
+    """Return the time from `since` to the next ok completion, or None if there is none."""
     i = bisect_left(ok_times, since)
     return ok_times[i] - since if i < len(ok_times) else None

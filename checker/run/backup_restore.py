@@ -1,7 +1,8 @@
-"""Runs in which a backup was restored: what came after the backup is lost by intention.
+"""Check runs in which a backup was restored.
 
-So time branches there. One branch goes on from the backup to the restore, the other from the backup
-to what followed the restore. Each is judged as a history of its own.
+A restore deliberately discards everything after the backup, so the history branches. One branch
+continues from the backup up to the restore, and the other from the backup to the operations after
+the restore. Each branch is checked as a separate history.
 """
 
 from __future__ import annotations
@@ -24,12 +25,12 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, Op
 
 INCLUDED, EXCLUDED, UNCERTAIN = "in", "out", "maybe"
-# when the backup was taken, and when it was restored
+# The intervals during which a backup was taken and restored.
 BackupRestoreSpans = tuple[Interval, Interval]
 
 
 def find_restores(history: History) -> list[BackupRestoreSpans]:
-    """The backups of a history that were restored, in order."""
+    """Return the backup and restore intervals of each restored backup, in order."""
     rollbacks: list[BackupRestoreSpans] = []
     backup_span: Interval | None = None
     for event in nemesis_events(history):
@@ -46,8 +47,10 @@ def find_restores(history: History) -> list[BackupRestoreSpans]:
 
 
 def split_at_restores(history: History) -> Iterator[History]:
-    """The history up to each restore, without what earlier ones have undone; and the whole of it
-    without all that was undone."""
+    """Yield the branches of a history: one that ends at each restore, then the final one.
+
+    Each branch omits the operations that earlier restores undid.
+    """
     rollbacks = find_restores(history)
     for i, (_, (restore_start, _)) in enumerate(rollbacks):
         yield _build_branch(history, rollbacks[:i], restore_start)
@@ -55,8 +58,11 @@ def split_at_restores(history: History) -> Iterator[History]:
 
 
 def _build_branch(history: History, rollbacks: Sequence[BackupRestoreSpans], end: Nanos) -> History:
-    """The operations of a branch that ends so. One that may be in it, or not, is of unknown
-    outcome; where it certainly did nothing, it is left out: its answer may be another branch's."""
+    """Return the history before `end`, without the operations that `rollbacks` undid.
+
+    An operation that may or may not be in the branch becomes indeterminate. If it failed, it is
+    omitted instead, because the failure may depend on the state of another branch.
+    """
     ops: list[Op | None] = list(history.ops)
     for i in history.invocation_indices:
         j = history.partner[i]
@@ -76,8 +82,12 @@ def _build_branch(history: History, rollbacks: Sequence[BackupRestoreSpans], end
 def _branch_membership(
     invoke_time: Nanos, completion: Op | None, rollbacks: Sequence[BackupRestoreSpans], end: Nanos
 ) -> str:
-    """Whether an operation is in a branch. A backup has all that was over before it, and nothing
-    that began later; what was over before a restore was answered by those who are gone."""
+    """Return whether an operation is INCLUDED in a branch, EXCLUDED or UNCERTAIN.
+
+    A backup contains every operation that completed before it, and none that started after it. An
+    operation that started after the backup and completed before the restore was served by the state
+    that the restore discarded.
+    """
     if invoke_time >= end:
         return EXCLUDED
     membership = INCLUDED if completion is not None and completion.time < end else UNCERTAIN
@@ -94,15 +104,18 @@ def _branch_membership(
 
 
 class RestoreAwareChecker:
-    """A checker of a run whose backups may be restored: valid if each branch is. Where it judges by
-    what is there `at_the_end`, that is the last one alone."""
+    """Runs a checker on each branch of a history in which backups were restored.
+
+    Args:
+        last_branch_only: Check only the final branch, for checkers that examine the final state.
+    """
 
     def __init__(self, checker: Checker, *, last_branch_only: bool) -> None:
         self.name = checker.name
         self._checker, self._last_branch_only = checker, last_branch_only
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """The result of the first branch with the worst verdict."""
+        """Return the first result with the worst verdict, or the last one if all are valid."""
         if not find_restores(history):
             return self._checker.check(history, budget)
         to_check = [*split_at_restores(history)][-1 if self._last_branch_only else 0 :]

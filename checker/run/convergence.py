@@ -1,4 +1,4 @@
-"""Convergence: after all is healed, every node holds the same state."""
+"""Check that all replicas hold the same state after the faults are healed."""
 
 from __future__ import annotations
 
@@ -20,12 +20,15 @@ ABSENT = object()
 
 
 class ConvergenceChecker:
-    """The checker `convergence`: compares the digests of what the nodes held at the end.
+    """Compares the digests of the nodes' final states.
 
-    A node whose log ends where another's goes on is *behind*: it may yet get there, so that is
-    unknown and not invalid. `nodes` are all the replicas there were, where that is known: one alone
-    cannot differ. Others that hold a state of another kind (the servers z1, z2, ... beside a chain)
-    are compared among themselves; and so are the nodes of each group (one chain of several).
+    A node is *lagging* if its log is a proper prefix of another node's. It may still catch up, so
+    the verdict is unknown instead of invalid. Each replica group, such as one chain of several, is
+    compared separately.
+
+    Args:
+        nodes: All replicas, if known. A system with only one replica converges trivially. Other
+            nodes, such as the ZooKeeper servers of a CRAQ chain, are compared among themselves.
     """
 
     name = "convergence"
@@ -34,8 +37,11 @@ class ConvergenceChecker:
         self._nodes = tuple(nodes)
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Invalid where two nodes differ that have come equally far; unknown where one is behind,
-        or where fewer than two, or not all that answered clients, said what they hold."""
+        """Check that replicas that are not lagging have the same digest.
+
+        The verdict is unknown if a node is lagging, if fewer than two nodes reported their state,
+        or if a node that served clients did not report it.
+        """
         states = {
             n: d for n, d in history.node_states.items() if n in self._nodes or not self._nodes
         }
@@ -72,12 +78,12 @@ class ConvergenceChecker:
         all_reported = bool(states) and set(self._nodes) == set(states)
         if len(states) < 2 and not all_reported:
             reporters = "no node" if not states else f"only {next(iter(states))}"
-            message = f"{reporters} said what it holds at the end"
+            message = f"{reporters} reported its final state"
             return CheckResult.unknown(FindingCode.REPLICA_STATE_MISSING.finding(message), data)
         if unreported := sorted(
             {*_responding_nodes(history), *self._nodes} - set(history.node_states)
         ):
-            message = f"{', '.join(unreported)} did not say what it holds at the end"
+            message = f"no final state was reported by {', '.join(unreported)}"
             return CheckResult.unknown(
                 FindingCode.REPLICA_STATE_MISSING.finding(message, nodes=unreported), data
             )
@@ -85,9 +91,11 @@ class ConvergenceChecker:
 
 
 def _find_lagging_nodes(states: Mapping[NodeId, NodeState]) -> dict[NodeId, str]:
-    """The nodes that are behind, each with how far it has come, in words. Such a node's state
-    differs from that of the farthest node. Its log is the beginning of that node's log, as far back
-    as both are kept."""
+    """Return the lagging nodes, each with a description of its progress.
+
+    A node is lagging if its state differs from that of the node with the longest log, and its log
+    is a prefix of that log wherever both still have entries.
+    """
     logs = {node: _log_by_index(state) for node, state in states.items()}
     last_index = {node: max(log, default=0) for node, log in logs.items()}
     furthest = max(last_index, key=last_index.__getitem__)
@@ -104,16 +112,17 @@ def _find_lagging_nodes(states: Mapping[NodeId, NodeState]) -> dict[NodeId, str]
 
 
 def _log_by_index(state: NodeState) -> dict[int, Any]:
-    """The lines of a log by their index; those that name none are counted from 1. A log may begin
-    later, where a snapshot has taken the place of what came before."""
+    """Return a node's log entries by index, numbering from 1 if they have no `index` field.
+
+    A log starts at a later index if a snapshot has replaced its prefix.
+    """
     if all(isinstance(entry, dict) and type(entry.get("index")) is int for entry in state.log):
         return {entry["index"]: entry for entry in state.log}
     return dict(enumerate(state.log, 1))
 
 
 def _entries_match(entry: Any, other: Any) -> bool:
-    """Whether two lines of an index may be of one log: one that only says how far a snapshot goes
-    is like any."""
+    """Return whether two entries at one index agree. A snapshot marker matches any entry."""
     snapshot_flags = (
         item.get("type") == "snapshot" for item in (entry, other) if isinstance(item, dict)
     )
@@ -126,7 +135,7 @@ def _split_by_group(states: Mapping[NodeId, NodeState]) -> list[dict[NodeId, Nod
 
 
 def _format_differences(states: Mapping[NodeId, NodeState], node_a: NodeId, node_b: NodeId) -> str:
-    """Which keys two nodes hold differently, and what; nothing where their states say no keys."""
+    """Describe the keys whose values differ between two nodes, or return "" if none is known."""
     a, b = _state_by_key(states[node_a].state), _state_by_key(states[node_b].state)
     keys = [key for key in {**a, **b} if a.get(key, ABSENT) != b.get(key, ABSENT)]
     if not keys:
@@ -138,12 +147,18 @@ def _format_differences(states: Mapping[NodeId, NodeState], node_a: NodeId, node
     differences = [
         f"{key} ({value_a} at {node_a}, {value_b} at {node_b})" for key, value_a, value_b in rows
     ]
-    return f"; {len(differences):,} of {len({**a, **b}):,} keys differ: {formatting.join_truncated(differences)}"
+    return (
+        f"; {len(differences):,} of {len({**a, **b}):,} keys differ: "
+        f"{formatting.join_truncated(differences)}"
+    )
 
 
 def _state_by_key(state: Any) -> dict[str, Any]:
-    """A state's parts by their names: of rows [key, ...], or of maps of maps (a tree's znodes and
-    its sessions)."""
+    """Flatten a node's state into a dictionary with string keys.
+
+    The state is either a list of `[key, ...]` rows or a map of maps, such as ZooKeeper's znodes and
+    sessions. Any other state gives an empty dictionary.
+    """
     if isinstance(state, Mapping):
         entries: dict[Any, Any] = {}
         for name, content in state.items():
@@ -156,6 +171,6 @@ def _state_by_key(state: Any) -> dict[str, Any]:
 
 
 def _responding_nodes(history: History) -> set[NodeId]:
-    """The nodes that answered some client ok."""
+    """Return the nodes that served at least one ok client operation."""
     ops = history.ops
     return {op.node for op in ops if op.is_client and op.type == "ok" and op.node is not UNSET}

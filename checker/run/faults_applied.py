@@ -1,4 +1,7 @@
-"""Faults: did each fault really happen? A run whose faults never took hold proves nothing."""
+"""Check that each fault was applied and had an effect.
+
+A run proves nothing about a fault that never happened.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +16,12 @@ from weaklink.harness.history.history import History
 
 INSTALLED = "installed"
 
-# What a driver must have counted while a fault of this kind (of clocks and disks: with this start
-# op) was in force; before that, the words for having counted none of it. The others are proved
-# where they start: a node that was killed or stopped is known to have been.
-# `unused`: links that a program does without, whatever happens to them; `synced`: files that had
-# nothing to lose, since their program had synced them, as it should.
-_NO_PACKET_EFFECT = "delayed, lost, doubled and reordered no message"
+# The evidence required of each fault: the message for a fault without effect, followed by the
+# driver's counters, at least one of which must be nonzero. The key is the kind of fault, or the
+# start operation for clock and disk faults. Other faults, such as kill and pause, are confirmed
+# when they start. `unused` counts links that the program never uses, and `synced` counts files that
+# had nothing to lose because the program had correctly synced them.
+_NO_PACKET_EFFECT = "did not delay, drop, duplicate or reorder any message"
 REQUIRED_EVIDENCE: dict[str, tuple[str, ...]] = {
     "partition": ("dropped no message", "dropped", "unused"),
     "packet": (_NO_PACKET_EFFECT, "delayed", "lost", "duplicated", "reordered", "unused"),
@@ -26,18 +29,23 @@ REQUIRED_EVIDENCE: dict[str, tuple[str, ...]] = {
     "bump-clock": ("moved no clock", "moved_ms"),
     "strobe-clock": ("moved no clock", "moved_ms"),
     "slow-disk": ("slowed no sync", "slowed"),
-    "lose-unsynced": ("lost no record: all was synced at every kill", "lost", "synced"),
-    "torn-write": ("tore no record: all was synced at every kill", "torn", "synced"),
-    "fill-disk": ("refused no write", "refused"),
+    "lose-unsynced": ("lost no record: all data was synced before every kill", "lost", "synced"),
+    "torn-write": ("tore no record: all data was synced before every kill", "torn", "synced"),
+    "fill-disk": ("rejected no write", "refused"),
     "corrupt": ("damaged no record", "damaged"),
 }
 
 
 class FaultsAppliedChecker:
-    """The checker `faults-applied`: valid where every package of faults took hold at least once and
-    did something, else unknown: also where one is only ever healed, since the run was over before
-    its first start. `expected` are kinds that must have been asked for. Where none `must` take
-    hold, it is valid in any case, and has the figures."""
+    """Checks that every nemesis package was applied at least once and had an effect.
+
+    Otherwise the verdict is unknown. This includes a package that was only healed, because the run
+    ended before its first start.
+
+    Args:
+        expected_kinds: The kinds of fault that the nemesis must have tried to start.
+        required: If false, only collect the metrics; the verdict is always valid.
+    """
 
     name = "faults-applied"
 
@@ -45,7 +53,7 @@ class FaultsAppliedChecker:
         self._expected_kinds, self._required = tuple(expected_kinds), required
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Figures for each package: asked, installed, and what the drivers counted."""
+        """Check each package. `data` counts its attempts, applications and effects."""
         packages = sorted(_events_by_package(history).items())
         kinds = {kind for (kind, _), _ in packages}
         problems = [
@@ -62,8 +70,10 @@ class FaultsAppliedChecker:
 
 
 def _events_by_package(history: History) -> dict[tuple[str, str], list[NemesisEvent]]:
-    """What the nemesis did, by kind and package. An op without a report names no package: it is
-    counted with the first of its kind."""
+    """Group the nemesis events by `(kind, package)`.
+
+    An event without a report has no package name, so it joins the first package of its kind.
+    """
     packages: dict[tuple[str, str], list[NemesisEvent]] = {}
     for event in sorted(nemesis_events(history), key=_lacks_report):
         if kind := find_fault_kind(event.f):
@@ -95,48 +105,50 @@ def _count_effects(fault_events: Sequence[NemesisEvent]) -> dict[str, int]:
 
 
 def _not_scheduled_finding(kind: str) -> Finding:
-    return FindingCode.FAULT_NOT_SCHEDULED.finding(f"no {kind} was ever asked for", fault=kind)
+    return FindingCode.FAULT_NOT_SCHEDULED.finding(
+        f"the run ended before the first `{kind}` fault (increase --time-limit or schedule the "
+        "fault earlier)",
+        fault=kind,
+    )
 
 
 def _check_package(
     kind: str, fault_events: Sequence[NemesisEvent], counts: Counter[str]
 ) -> Finding | None:
-    """Why a package's faults prove nothing, or None."""
+    """Return a finding if a package's faults were not applied or had no effect."""
     starts = list(filter(_is_start, fault_events))
     if not starts:
-        return _not_scheduled_finding(kind)  # an end op alone: it heals what never began
+        return _not_scheduled_finding(kind)  # The final heal ran, but no fault started.
     if not counts["installed"]:
         reasons = (
             ", ".join(filter(None, dict.fromkeys(map(_failure_reason, starts))))
             or "no reason given"
         )
-        message = (
-            f"{kind} was asked for {_format_times(len(starts))} and never took hold ({reasons})"
-        )
+        message = f"{kind} was attempted {_format_times(len(starts))} but never applied ({reasons})"
         return FindingCode.FAULT_NOT_APPLIED.finding(message, fault=kind, requested=len(starts))
     if counts["to be wiped"] and not counts["wiped"]:
-        message = f"{kind} was to wipe disks, and wiped none"
+        message = f"{kind} was configured to wipe disks, but wiped none"
         return FindingCode.FAULT_WITHOUT_EFFECT.finding(message, fault=kind)
     for fault in (kind, *sorted({event.f for event in starts})):
         no_effect_text, *counters = REQUIRED_EVIDENCE.get(fault, ("",))
         if counters and not any(counts[name] for name in counters):
             if all(_is_start(event) or _lacks_report(event) for event in fault_events):
-                message = f"{fault} was never healed, so nothing proves that it did anything"
+                message = f"{fault} was never healed, so there is no evidence that it had an effect"
                 return FindingCode.FAULT_NOT_HEALED.finding(message, fault=fault)
             applied = counts["installed"]
-            message = f"{fault} was installed {_format_times(applied)} but {no_effect_text}"
+            message = f"{fault} was applied {_format_times(applied)} but {no_effect_text}"
             return FindingCode.FAULT_WITHOUT_EFFECT.finding(message, fault=fault, applied=applied)
     return None
 
 
 def _failure_reason(start: NemesisEvent) -> str:
     if start.completed_at is None:
-        return "it never came back"
-    return start.reason if start.state else "it says nothing"
+        return "it never completed"
+    return start.reason if start.state else "it reported no result"
 
 
 def _format_times(count: int) -> str:
-    """A number of times.
+    """Format a number of repetitions.
 
     >>> _format_times(1), _format_times(3)
     ('once', '3 times')

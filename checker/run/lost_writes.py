@@ -30,8 +30,13 @@ from weaklink.harness.history.history import Call, History
 
 
 class _AnomalousElement(Struct, frozen=True):
-    """An element of the set `key` that is wrong, with the add that was acknowledged and the reads
-    that show it. `acked_at` is when a missing one was acknowledged."""
+    """An element of the set `key` that is missing, unexpected or duplicated.
+
+    Attributes:
+        add: The acknowledged add of the element, if any.
+        reads: The reads that show the anomaly.
+        acked_at: When a missing element was acknowledged, or -1.
+    """
 
     key: str
     value: Any
@@ -41,15 +46,21 @@ class _AnomalousElement(Struct, frozen=True):
 
 
 class LostWritesChecker:
-    """The checker `lost-writes`: Jepsen's set test, counted. Nothing is ever removed, so an element
-    that was acknowledged must be in every read that was asked for after all adds were over: of each
-    node the last such read counts, and a node that lacks an element has lost it, whatever others
-    have. Each was added once, and no read may have it more often, unless `duplicates` are allowed.
+    """Jepsen's set test, with counts of the lost and duplicated elements.
 
-    `data`: elements that were acknowledged, lost (missing in every last read), missing at some
-    nodes only (`missing`, by node), found again though their outcome was not known (`recovered`),
-    seen though refused or never asked for (`unexpected`), and seen more than once in a read
-    (`duplicated`), over all keys.
+    Elements are never removed, so an acknowledged element must be in every read that starts after
+    all adds have completed. The last such read from each node counts: a node that lacks an element
+    has lost it, whatever the other nodes hold. Each element is added once, so no read may return it
+    twice unless `allow_duplicates` is set.
+
+    The result's `data` counts elements over all keys:
+
+    - `acknowledged`: the add was ok.
+    - `lost`: absent from every final read.
+    - `missing`: absent from some nodes only, by node.
+    - `recovered`: present, although the add was indeterminate.
+    - `unexpected`: present, although the add failed or was never invoked.
+    - `duplicated`: returned more than once by one read.
     """
 
     name = "lost-writes"
@@ -58,8 +69,7 @@ class LostWritesChecker:
         self._allow_duplicates = allow_duplicates
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Invalid where an element is lost, missing at a node, unexpected, or there twice; unknown
-        where nobody read at the end."""
+        """Check the history. The verdict is unknown if a set has no final read."""
         adds = filter_calls(history.calls, "add")
         adds_end = max((call.end_time for call in adds), default=0)
         reads = group_by(
@@ -79,7 +89,7 @@ class LostWritesChecker:
                 read.served_by: read for read in key_reads if read.invoke.time > adds_end
             }
             if not final_reads:
-                message = f"set {name} was not read after all adds were over"
+                message = f"set {name} was not read after all adds had completed"
                 return CheckResult.unknown(FindingCode.NO_FINAL_READ.finding(message, key=name))
             seen = {node: set(read.result or ()) for node, read in final_reads.items()}
             acked = {call.invoke.value: call for call in key_adds if call.is_ok}
@@ -129,9 +139,10 @@ class LostWritesChecker:
             fields = {"count": len(elements), "acknowledged": acknowledged}
             violations.append(replace(violation, fields=fields))
         if unexpected:
-            causes.append(f"elements that nobody had added: {_format_elements(unexpected)}")
+            causes.append(f"elements that no client had added: {_format_elements(unexpected)}")
             headline = (
-                f"the set holds {_format_elements(unexpected)}, which nobody had added successfully"
+                f"the set holds {_format_elements(unexpected)}, which no client had added "
+                "successfully"
             )
             violations.append(
                 Violation(
@@ -141,7 +152,7 @@ class LostWritesChecker:
             )
         if duplicated and not self._allow_duplicates:
             subject = "element is" if len(duplicated) == 1 else "elements are"
-            headline = f"{len(duplicated):,} {subject} there more than once"
+            headline = f"{len(duplicated):,} {subject} present more than once"
             causes.append(f"{headline}: {_format_elements(duplicated)}")
             violations.append(
                 _explain_duplicate(headline, min(duplicated, key=lambda e: e.reads[0].invoke.index))
@@ -155,7 +166,7 @@ class LostWritesChecker:
 
 
 def _find_duplicates(reads: Sequence[Call]) -> Iterable[tuple[Any, Call]]:
-    """Each element that a read had more than once, with the first such read."""
+    """Return each element that a read returned more than once, with the first such read."""
     first: dict[Any, Call] = {}
     for read in reads:
         if read.result and len(set(read.result)) < len(read.result):
@@ -166,7 +177,7 @@ def _find_duplicates(reads: Sequence[Call]) -> Iterable[tuple[Any, Call]]:
 def _explain_missing(
     code: FindingCode, count_text: str, status: str, element: _AnomalousElement
 ) -> Violation:
-    """An element that was acknowledged, and is in none of some last reads."""
+    """Build the violation for an acknowledged element that final reads lack."""
     add, text = element.add, formatting.format_value(element.value)
     assert add is not None
     rule = ConsistencyRule(code, f"{text} is missing", f"{count_text} {status}")
@@ -178,17 +189,16 @@ def _explain_missing(
 
 
 def _explain_duplicate(headline: str, element: _AnomalousElement) -> Violation:
-    """A read that had an element more than once."""
     text, (read,) = formatting.format_value(element.value), element.reads
     rule = ConsistencyRule(FindingCode.ELEMENT_DUPLICATED, f"{text} is there twice", headline)
     adds = [element.add] if element.add else []
     edges = [make_edge(add, read, "seen", rule.name) for add in adds]
-    message = f"{text} was added once, and is there more than once"
+    message = f"{text} was added once, but is present more than once"
     return Violation(rule, message, read, adds, edges)
 
 
 def _format_elements(elements: Sequence[_AnomalousElement]) -> str:
-    """The first few, and since when they were acknowledged."""
+    """Format the first few elements, with the time of the earliest acknowledgment."""
     ordered = sorted(elements, key=lambda element: element.acked_at)
     acked_at, has_many_sets = ordered[0].acked_at, len({element.key for element in ordered}) > 1
     text = formatting.join_truncated(

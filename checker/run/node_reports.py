@@ -1,6 +1,6 @@
-"""What nodes say of themselves: their roles, forbidden lines of their logs, and their assertions.
+"""Check what nodes report about themselves: roles, forbidden log lines and assertions.
 
-All three are lines of the history that complete no operation (harness.history.op.seen).
+All three are recorded as observations, which are history entries that complete no operation.
 """
 
 from __future__ import annotations
@@ -47,13 +47,13 @@ from weaklink.harness.history.op import ASSERTION_F, LOGGED_F, NO_TERM, Op
 
 T = TypeVar("T")
 
-SINGLE_LEADER, LOGS, ASSERTIONS = "single-leader", "logs", "assertions"  # the checkers' names
-NO_DATA_REASONS = {  # why one of them had nothing to judge
-    SINGLE_LEADER: "no node said that it leads a term",
-    LOGS: "no line is forbidden: say which with `logs: {forbid: [...]}`",
-    ASSERTIONS: "no node wrote an assertion",
+SINGLE_LEADER, LOGS, ASSERTIONS = "single-leader", "logs", "assertions"  # Checker names.
+NO_DATA_REASONS = {  # Why each checker can have nothing to check.
+    SINGLE_LEADER: "no node reported being the leader of a term",
+    LOGS: "no log patterns are forbidden: list them with `logs: {forbid: [...]}`",
+    ASSERTIONS: "no node reported an assertion",
 }
-MAX_EXCERPTS = 20  # quotes of one checker
+MAX_EXCERPTS = 20  # Per checker.
 
 
 class _NodeFinding(NamedTuple):
@@ -64,8 +64,10 @@ class _NodeFinding(NamedTuple):
 def add_node_report_checkers(
     checkers: Mapping[str, Checker], history: History, *, has_patterns: bool = False
 ) -> dict[str, Checker]:
-    """These checkers, and after them those for which nodes have said something. A run that
-    `has_patterns` for its logs is judged by them even if none matched."""
+    """Return `checkers` plus the node report checkers for which the history has data.
+
+    If `has_patterns` is true, the log checker is added even if no log line matched.
+    """
     candidates: list[tuple[Checker, object]] = [
         (SingleLeaderChecker(), _leadership_claims(history)),
         (ForbiddenLogChecker(), has_patterns or history.observations(LOGGED_F)),
@@ -80,17 +82,17 @@ def add_node_report_checkers(
 
 
 class SingleLeaderChecker:
-    """No two nodes lead the same term of the same group, whenever they say so. A node that leads an
-    old term may not have heard of the new one yet: that is no error.
+    """Checks election safety: no two nodes lead the same term of the same group.
 
-    Terms may begin again when a disk is wiped or a backup is restored, so what was said before such
-    a fault is not held against what is said after it.
+    A node may still claim an old term because it has not yet learned of the new one; that is not a
+    violation. Terms can restart when a disk is wiped or a backup is restored, so claims from before
+    such a fault are not compared with claims from after it.
     """
 
     name = SINGLE_LEADER
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Invalid with the first term that had a second leader."""
+        """Check the history, and report the first term that had two leaders."""
         resets = [
             (
                 event.invoked_at,
@@ -99,7 +101,7 @@ class SingleLeaderChecker:
             for event in nemesis_events(history)
             if event.f == "restore" or event.evidence.get("wiped")
         ]
-        terms: dict[tuple[int, int, int], dict[str, Op]] = {}  # each leader's first claim
+        terms: dict[tuple[int, int, int], dict[str, Op]] = {}  # Each leader's first claim.
         for op in _leadership_claims(history):
             if not any(start <= op.time <= end for start, end in resets):
                 generation = sum(end < op.time for _, end in resets)
@@ -113,7 +115,7 @@ class SingleLeaderChecker:
 
 
 def _leadership_claims(history: History) -> list[Op]:
-    """The lines in which a node says that it won the election of a term. Term 0 is no term."""
+    """Return the observations in which a node reports that it leads a nonzero term."""
     return [
         op
         for op in history.observations("role")
@@ -125,7 +127,7 @@ def _leadership_claims(history: History) -> list[Op]:
 def _explain_two_leaders(history: History, term: int, first: Op, second: Op) -> _NodeFinding:
     def format_claim(op: Op) -> str:
         when = f"at {format_duration(op.time)}, " * history.is_timed
-        return f"{when}{op.node} said that it leads term {term}"
+        return f"{when}{op.node} reported that it leads term {term}"
 
     message = f"{first.node} and {second.node} both led term {term}"
     return _NodeFinding(
@@ -137,7 +139,7 @@ def _explain_two_leaders(history: History, term: int, first: Op, second: Op) -> 
 
 
 class _LogMatch(Struct):
-    """The first line of a node's log that matches a pattern, and how many do."""
+    """The first line of a node's log that matches a pattern, and the number of matches."""
 
     pattern: str
     at: Nanos
@@ -149,12 +151,12 @@ class _LogMatch(Struct):
 
 
 class ForbiddenLogChecker:
-    """No node has logged a line that its plan or its system forbids."""
+    """Checks that no node logged a line that the plan or the system forbids."""
 
     name = LOGS
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Invalid with the first match of each pattern; unknown where a log could not be read."""
+        """Report the first match of each pattern. An unreadable log gives an unknown verdict."""
         ops = history.observations(LOGGED_F)
         reports = [
             _explain_log_match(str(op.node), match) for op, match in _decode_values(ops, _LogMatch)
@@ -187,13 +189,16 @@ class _TimedAssertion(AssertionReport, frozen=True):
 
 
 class AssertionChecker:
-    """No `always` was false, and no `unreachable` was reached. What was never true or never reached
-    is no error, since another run may get there: it is in the figures."""
+    """Checks that no `always` assertion was false and no `unreachable` code was reached.
+
+    An assertion that was never true or never reached is listed in the result's `data`. It is not a
+    violation, because another run may cover it.
+    """
 
     name = ASSERTIONS
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Invalid with the first failure of each assertion."""
+        """Report the first failure of each assertion."""
         ops = history.observations(ASSERTION_F)
         decoded = _decode_values(ops, _TimedAssertion)
         reports = [
@@ -210,7 +215,8 @@ class AssertionChecker:
 
 def _explain_failed_assertion(node: str, assertion: _TimedAssertion) -> _NodeFinding:
     outcome = "was reached" if assertion.kind == UNREACHABLE else "failed"
-    name = f'the {"unreachable code" if assertion.kind == UNREACHABLE else "assertion"} "{assertion.message}"'
+    subject = "unreachable code" if assertion.kind == UNREACHABLE else "assertion"
+    name = f'the {subject} "{assertion.message}"'
     lines = [f"{assertion.kind} at {assertion.where}"] * bool(assertion.where)
     lines += [f"details: {assertion.details}"] * bool(assertion.details)
     code = (
@@ -226,8 +232,10 @@ def _explain_failed_assertion(node: str, assertion: _TimedAssertion) -> _NodeFin
 
 
 def assertion_coverage(history: History) -> dict[str, AssertionCoverage]:
-    """How far a run got with each assertion that has to be reached, by its message: SEEN,
-    NEVER_TRUE or NEVER_REACHED."""
+    """Return the coverage of each assertion that must be reached, keyed by its message.
+
+    The coverage is SEEN, NEVER_TRUE or NEVER_REACHED.
+    """
     states: dict[str, AssertionCoverage] = {}
     for _, assertion in _decode_values(history.observations(ASSERTION_F), _TimedAssertion):
         if assertion.kind not in (ALWAYS_OR_UNREACHABLE, UNREACHABLE):
@@ -239,7 +247,10 @@ def assertion_coverage(history: History) -> dict[str, AssertionCoverage]:
 
 
 def _decode_values(ops: Iterable[Op], value_type: type[T]) -> list[tuple[Op, T]]:
-    """The lines with their values. Others may have lines of the same f, which are left out."""
+    """Pair each op with its value as a `value_type`, skipping values that do not convert.
+
+    A third-party history may use the same `f` for something else.
+    """
     decoded = []
     for op in ops:
         with suppress(msgspec.ValidationError):
@@ -279,7 +290,7 @@ def _build_result(
 
 
 def _add_excerpt_context(history: History, excerpt: LogExcerpt, *repeats: LogExcerpt) -> LogExcerpt:
-    """A quote with its time, the fault in force then, and the other nodes that said the same."""
+    """Add the time, the active faults, and the other nodes that reported the same failure."""
     when = f" at {format_duration(excerpt.time)}" if excerpt.time else " while the nodes started"
     when += format_fault_context(
         find_fault_intervals(history), excerpt.time, excerpt.time, node=excerpt.node

@@ -1,5 +1,7 @@
-"""Promises in a user's own words, judged by the answers that a history has
-(harness/contracts/properties.py)."""
+"""Check user-defined properties against the query results recorded in a history.
+
+The properties are defined in `harness/contracts/properties.py`.
+"""
 
 from __future__ import annotations
 
@@ -27,18 +29,18 @@ from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import PROPERTY_F
 from weaklink.harness.store.signature import normalize_message, normalize_summary
 
-MAX_OPS_PER_ID = 3  # operations that may share a value which tells who touched something
+MAX_OPS_PER_ID = 3  # A value shared by more operations than this does not identify them.
 
 
 class QueryPropertyChecker:
-    """The checker of one promise."""
+    """Checks one property that is defined by a query and an expected result."""
 
     def __init__(self, prop: QueryProperty) -> None:
         self.name = prop.name
         self._property = prop
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Invalid at the first answer that breaks the promise, unknown where there was none."""
+        """Report the first result that violates the property, or unknown if there is no result."""
         evaluated = failed = 0
         last_error = ""
         for evaluation, acked in self._iter_evaluations(history):
@@ -52,7 +54,7 @@ class QueryPropertyChecker:
                 )
         data = {"asked": evaluated, "not answered": failed}
         if not evaluated:
-            reason = f"it could never be asked: {last_error}" if failed else "nobody asked"
+            reason = f"every query failed: {last_error}" if failed else "the query never ran"
             code = (
                 FindingCode.PROPERTY_QUERY_FAILED if failed else FindingCode.PROPERTY_NOT_EVALUATED
             )
@@ -62,8 +64,11 @@ class QueryPropertyChecker:
     def _iter_evaluations(
         self, history: History
     ) -> Iterator[tuple[Mapping[str, Any], AcknowledgedOps]]:
-        """The answers to this promise's question, each with what clients had been told when it was
-        asked, and what they had asked when it was answered."""
+        """Yield each evaluation of the property's query, with the client operations so far.
+
+        These are the operations that were acknowledged before the query was sent, and those that
+        were invoked before it returned. The same `AcknowledgedOps` is updated in place.
+        """
         calls = history.calls
         by_start = sorted(calls, key=lambda call: call.invoke.time)
         completed = sort_by_completion(call for call in calls if call.completion)
@@ -91,7 +96,7 @@ class QueryPropertyChecker:
         failure: PropertyViolation,
         data: dict[str, Any],
     ) -> CheckResult:
-        """The broken promise, with the operations that have to do with it, drawn."""
+        """Build the invalid result, with a plot of the related operations if there are any."""
         time = int(evaluation["at"])
         is_eventual = self._property.kind is PropertyKind.EVENTUALLY
         when = (
@@ -129,16 +134,19 @@ class QueryPropertyChecker:
 
 
 class FunctionPropertyChecker:
-    """The checker of a promise that a function judges: given the history, it says what is wrong, or
-    nothing. There is none where nobody may import it."""
+    """Checks a property that is defined by a Python function.
+
+    Args:
+        function: Takes the history, and returns a description of the violation or a false value.
+            None if importing user code is not allowed, which makes the verdict unknown.
+    """
 
     def __init__(self, name: str, function: Callable[[History], Any] | None) -> None:
         self.name, self._function = name, function
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Invalid with what it says."""
         if self._function is None:
-            message = "it is judged by code of one's own, which only a run imports"
+            message = "the property is a user-defined function, which is imported only during a run"
             return CheckResult.unknown(FindingCode.PROPERTY_NOT_EVALUATED.finding(message))
         problem = self._function(history)
         if not problem:
@@ -158,7 +166,7 @@ def _record_completion(acked: AcknowledgedOps, call: Call) -> None:
 
 
 def _find_related_calls(calls: Sequence[Call], values: Sequence[Any]) -> list[Call]:
-    """The operations that have one of these values, which few others have."""
+    """Return the calls that contain one of `values`, ignoring values that many calls share."""
     wanted = {format_query_value(value) for value in values if value is not None}
     by_value: dict[str, list[Call]] = {}
     for call in calls:

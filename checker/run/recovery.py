@@ -1,4 +1,4 @@
-"""Finds operations or nodes that worked before the faults, and do not work after them."""
+"""Find operations or nodes that worked before the faults but not after them."""
 
 from __future__ import annotations
 
@@ -16,33 +16,33 @@ from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK
 
-MIN_FAILED_ATTEMPTS = 5  # operations in vain, before it is said that something does not work
-MIN_BASELINE_OPS = 3  # operations at a node, before it is said that it serves
+MIN_FAILED_ATTEMPTS = 5  # Failures needed to conclude that something stopped working.
+MIN_BASELINE_OPS = 3  # Operations needed to conclude that a node was serving.
 
 READ_OPS = ("read", "get", "exists", "getData", "getChildren")
-# What a system that works never refuses for good, as it may refuse a compare-and-set, a lock that
-# is held or an element of an empty queue.
+# Operations that a healthy system never rejects indefinitely, unlike a compare-and-set, the
+# acquisition of a held lock, or a dequeue from an empty queue.
 UNCONDITIONAL_OPS = frozenset(
-    {*READ_OPS, "elements", "write", "put", "set", "add", "append", "insert", "increment", "enqueue",
-     "push", "send"}
+    {*READ_OPS, "elements", "write", "put", "set", "add", "append", "insert", "increment",
+     "enqueue", "push", "send"}
 )  # fmt: skip
-# Errors that say what was found, and so are answers.
+# Errors that describe the data, and therefore count as being served.
 APPLICATION_ERRORS = frozenset(
     {"precondition-failed", "bad-version", "empty", "present", "absent", "no-node", "node-exists",
      "not-empty", "no-children-for-ephemerals", "too-large"}
 )  # fmt: skip
-# Of these a client may wait in vain, since another has the lock or the queue is empty.
+# Operations that may time out in a healthy system, because the lock is held or the queue is empty.
 BLOCKING_OPS = frozenset(
     {"acquire", "lock", "take", "dequeue", "pop", "poll", "receive", "reserve"}
 )
-# how an error begins that is no answer
+# Errors with these prefixes mean that the request was not served.
 OUTAGE_ERROR_PREFIXES = ("connection-lost", "unavailable", "status-5")
-# the error of a client that gave up by itself, as one without the lock
+# The client skipped the request, for example because it did not hold the lock.
 NOT_SENT_ERROR = "not-asked"
 
 
 def is_served(call: Call) -> bool:
-    """Whether a client got an answer: an ok, or what a system that works may say or do instead."""
+    """Return whether a call succeeded, or failed in a way that a healthy system allows."""
     completion = call.completion
     if completion is None or completion.type == OK:
         return completion is not None
@@ -55,13 +55,13 @@ def is_served(call: Call) -> bool:
 
 
 class ClientPlacement(Struct, frozen=True):
-    """Where a run's clients sit: those of thread i at node i mod n, of so many threads."""
+    """The assignment of client threads to nodes: thread i uses `nodes[i % len(nodes)]`."""
 
     nodes: Sequence[NodeId] = ()
     threads: int = 0
 
     def group_calls_by_node(self, history: History) -> dict[NodeId, list[Call]]:
-        """The calls of the clients at each node, and of others those that name it."""
+        """Group calls by the node that they name, or else by their client's node."""
         calls: dict[NodeId, list[Call]] = {node: [] for node in self.nodes}
         for call in history.calls:
             process = call.invoke.process
@@ -79,9 +79,10 @@ UNKNOWN_PLACEMENT = ClientPlacement()
 def find_recovery_failure(
     history: History, placement: ClientPlacement, recovery_time: Nanos
 ) -> Violation | None:
-    """What has stopped working for good, and since when; None for nothing.
+    """Return a violation if an operation or a node stopped working permanently.
 
-    Only what was tried often enough is judged, from `recovery_time` (ns) after the last fault on.
+    Only attempts that start at least `recovery_time` nanoseconds after the last fault count, and
+    there must be `MIN_FAILED_ATTEMPTS` of them.
     """
     faults = find_fault_intervals(history)
     if not all(fault.ended for fault in faults):
@@ -94,13 +95,13 @@ def find_recovery_failure(
         is_total = not any(call.end_time > since for call in history.calls if is_served(call))
         subject = "operation" if is_total else " or ".join(unserved)
         fields = {"operations": None if is_total else ",".join(sorted(unserved)), "time_ns": since}
-        message = f"no {subject} was answered ok after {format_duration(since)}"
+        message = f"no {subject} succeeded after {format_duration(since)}"
         return _explain_permanent_outage(FindingCode.SERVICE_STOPPED, message, faults_end, fields)
     faults_start = min((fault.start for fault in faults), default=history.end_time + 1)
     for node, f, since in _find_unserved_nodes(
         history, placement, (faults_start, faults_end), recovery_time
     ):
-        subject = f"no {f} done" if f else "no answer"
+        subject = f"no successful {f}" if f else "no response"
         fields = {"operations": f or None, "node": node, "time_ns": since}
         message = f"clients at {node} got {subject} after {format_duration(since)}"
         return _explain_permanent_outage(
@@ -112,10 +113,10 @@ def find_recovery_failure(
 def _explain_permanent_outage(
     code: FindingCode, message: str, faults_end: Nanos, fields: Mapping[str, Any]
 ) -> Violation:
-    """`faults_end` is when the last fault ended; 0 if there was none."""
+    """Build the violation. `faults_end` is when the last fault ended, or 0 without faults."""
     name = "never recovered" if faults_end else "stopped working"
     context = (
-        f"the last fault was over at {format_duration(faults_end)}"
+        f"the last fault ended at {format_duration(faults_end)}"
         if faults_end
         else "there was no fault"
     )
@@ -126,7 +127,7 @@ def _explain_permanent_outage(
 
 
 def _group_sent_calls(calls: Iterable[Call]) -> dict[str, list[Call]]:
-    """The calls for which a node was asked."""
+    """Group the calls by `f`, omitting those that the client never sent."""
     sent = (call for call in calls if call.last_op.code != NOT_SENT_ERROR)
     return group_by(sent, lambda call: call.invoke.f)
 
@@ -134,8 +135,11 @@ def _group_sent_calls(calls: Iterable[Call]) -> dict[str, list[Call]]:
 def _find_unserved_groups(
     groups: Mapping[str, Sequence[Call]], faults_end: Nanos, recovery_time: Nanos
 ) -> dict[str, Nanos]:
-    """The groups of calls that had been served, and were only tried in vain once there had been no
-    answer for `recovery_time`, nor a fault since `faults_end`; with the time of the last answer."""
+    """Return the groups of calls that stopped being served, with the time of their last response.
+
+    A group qualifies if it was served at least once, and enough attempts failed that started
+    `recovery_time` after both that last response and `faults_end`.
+    """
     unserved = {}
     for name, calls in groups.items():
         served = [call for call in calls if is_served(call)]
@@ -145,7 +149,7 @@ def _find_unserved_groups(
         deadline = max(faults_end, last_served) + recovery_time
         tried = [c.invoke.node for c in calls if c.invoke.time >= deadline and c.completion]
         nodes = {call.last_op.node for call in served} - {UNSET}
-        # else some may serve
+        # Every node that served the group must have been retried, or one may still serve it.
         if len(tried) >= MIN_FAILED_ATTEMPTS and (UNSET in tried or nodes <= {*tried}):
             unserved[name] = last_served
     return unserved
@@ -157,17 +161,19 @@ def _find_unserved_nodes(
     fault_span: tuple[Nanos, Nanos],
     recovery_time: Nanos,
 ) -> Iterator[tuple[NodeId, str, Nanos]]:
-    """Nodes that serve no more, or not all that they did, while others do; each with the operation
-    that it stopped serving ("" for all), and the time of the last answer.
+    """Yield the nodes that stopped serving some or all operations.
 
-    Where only a leader serves, or a spare takes a node's place, that is as it should be. So only
-    what every node served before the `fault_span` began is judged: each answered more than half of what
-    it was asked, which no two can do where one serves at a time.
+    A node legitimately stops serving if only the leader serves, or if a spare replaces it. An
+    operation is therefore checked only if every node served more than half of its requests before
+    the faults, which cannot happen if one node serves at a time.
+
+    Yields:
+        `(node, f, time of the last response)`. `f` is "" if the node serves no operation at all.
     """
     faults_start, faults_end = fault_span
     evidence = [event.evidence for event in nemesis_events(history)]
     if sum(counts.get("removed", 0) - counts.get("added", 0) for counts in evidence) > 0:
-        return  # a node that is no member any more does not serve
+        return  # A removed member is not expected to serve.
     by_node = {
         node: _group_sent_calls(calls)
         for node, calls in placement.group_calls_by_node(history).items()

@@ -1,4 +1,4 @@
-"""Counts: how many operations of each kind came out how, from which node, with which error."""
+"""Count operations by function, outcome, node and error."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import OK
 
-INCOMPLETE = "open"  # never completed
+INCOMPLETE = "open"  # The outcome of an operation that never completed.
 
 
 class StatsChecker:
-    """The checker `stats`: valid with figures; unknown where nothing was answered ok."""
+    """Collects operation counts. The verdict is unknown if no operation succeeded."""
 
     name = "stats"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Counts by f and outcome, by answering node, by error code."""
+        """Count the operations by `f` and outcome, by serving node, and by error code."""
         by_f = group_by(history.calls, lambda call: call.invoke.f)
         completions = [call.completion for call in history.calls if call.completion]
         data = {
@@ -32,10 +32,10 @@ class StatsChecker:
             ),
             "by_error": count_sorted(str(op.code) for op in completions if op.error is not UNSET),
         }
-        none_ok = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("no operation was answered ok")
+        none_ok = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("no operation succeeded")
         return result_from_violations(history, [], data, None if OK in data else none_ok)
 
 
 def _outcome_type(call: Call) -> str:
-    """ok, fail, info, or open for what never completed."""
+    """Return "ok", "fail" or "info", or "open" if the call never completed."""
     return INCOMPLETE if call.completion is None else call.completion.type

@@ -1,4 +1,4 @@
-"""Turns a valid verdict into unknown if the history shows less than the plan requires."""
+"""Turn a valid verdict into unknown if the history does not meet the plan's thresholds."""
 
 from __future__ import annotations
 
@@ -21,23 +21,26 @@ from weaklink.harness.plan.schema import Thresholds
 
 
 def _describe_timeouts(history: History) -> list[str]:
-    """Whether time was too short: most operations that were not ok had no answer in time."""
+    """Return a note about timeouts if they caused most unsuccessful operations, else `[]`."""
     errors = [call.last_op.error for call in history.calls if call.completion and not call.is_ok]
     timeouts = sum(error == "timeout" for error in errors)
-    return [f"{timeouts} had no answer in time"] if timeouts > len(errors) / 2 else []
+    return [f"{timeouts} timed out"] if timeouts > len(errors) / 2 else []
 
 
 def _mostly_lacks_quorum(span: Interval, no_quorum: Sequence[QuorumLoss]) -> bool:
-    """Whether no majority was up for most of a time: no correct system need serve then."""
+    """Return whether a quorum was missing for most of `span`, which excuses an outage."""
     start, end = span
     return 2 * sum(max(0, min(end, m.end) - max(start, m.start)) for m in no_quorum) > end - start
 
 
 class ThresholdChecker:
-    """A checker whose valid verdict counts only above a plan's `thresholds`.
+    """Wraps a checker so that a valid verdict requires enough successful operations.
 
-    `fs` are the operations that must have come out ok, `nodes` those that must have answered reads.
-    Invalid stays invalid: a contradiction needs no more evidence than itself.
+    An invalid verdict is unchanged, because a violation needs no further evidence.
+
+    Args:
+        required_ops: The operations (values of `f`) that must have succeeded.
+        nodes: The nodes that must have served reads.
     """
 
     def __init__(
@@ -54,7 +57,7 @@ class ThresholdChecker:
         self._nodes = tuple(nodes)
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """The inner checker's result, or `unknown: too little observed: ...`."""
+        """Return the inner checker's result, or unknown if it is valid but a threshold is unmet."""
         result = self.checker.check(history, budget)
         if result.verdict != Verdict.VALID:
             return result
@@ -68,7 +71,7 @@ class ThresholdChecker:
         return CheckResult.unknown(finding, result.data)
 
     def find_shortfalls(self, history: History) -> list[str]:
-        """What is below the requirement, each in words."""
+        """Return a description of each threshold that the history does not meet."""
         ok_ops = [call.last_op for call in history.calls if call.is_ok]
         by_f = Counter(op.f for op in ok_ops)
         by_node = Counter(op.node for op in ok_ops if op.f in READ_OPS)
@@ -80,14 +83,14 @@ class ThresholdChecker:
         ]
         if any(f in READ_OPS for f in self._required_ops):
             shortfalls += [
-                f"{by_node[node]} of {limits.reads_per_node} ok reads answered by {node}"
+                f"{by_node[node]} of {limits.reads_per_node} ok reads served by {node}"
                 for node in self._nodes
                 if by_node[node] < limits.reads_per_node
             ]
         return shortfalls + self._find_fault_shortfalls(history)
 
     def _find_fault_shortfalls(self, history: History) -> list[str]:
-        """Kinds of fault during which too little came out ok."""
+        """Describe each kind of fault during which too few operations succeeded."""
         faults = find_fault_intervals(history)
         no_quorum = find_quorum_losses(faults, self._nodes)
         min_ok = self._thresholds.min_ok_ops_during_faults

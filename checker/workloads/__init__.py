@@ -1,8 +1,8 @@
-"""Jepsen's workloads: each has a checker that gives the answer of Jepsen's own, in its fields.
+"""Checkers for Jepsen's workloads, which report the same verdicts and fields as Jepsen.
 
-`WORKLOAD_CHECKERS` has them by Jepsen's names: each one's class, "module:class", which is imported only
-when used. Two names are also those of models (checker/models), which ask for more, namely
-linearizability: say `jepsen:set` and `jepsen:counter` for the workloads.
+`WORKLOAD_CHECKERS` maps Jepsen's names to "module:class" references, which are imported on demand.
+`set` and `counter` are also the names of models in `checker/models`, which check the stronger
+property of linearizability. Use `jepsen:set` and `jepsen:counter` to select the workloads.
 """
 
 from __future__ import annotations

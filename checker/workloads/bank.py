@@ -1,6 +1,6 @@
-"""Bank: money is transferred between accounts, so every read of all of them has the same total.
+"""The bank workload: transfers between accounts must preserve the total balance.
 
-Snapshot isolation promises it: a read never sees half of a transfer.
+Snapshot isolation guarantees this, because a read never sees half of a transfer.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ UNKNOWN_ACCOUNT, NULL_BALANCE, WRONG_TOTAL, NEGATIVE_BALANCE = (
     "wrong-total",
     "negative-value",
 )
-ERROR_LABELS = {  # the name of the rule, and the field in which Jepsen reports the detail
+ERROR_LABELS = {  # The rule's name, and the field in which Jepsen reports the detail.
     UNKNOWN_ACCOUNT: ("unknown account", "unexpected"),
     NULL_BALANCE: ("account without a balance", "nils"),
     WRONG_TOTAL: ("wrong total", "total"),
@@ -46,12 +46,17 @@ ERROR_CODES = {
     WRONG_TOTAL: FindingCode.BANK_WRONG_TOTAL,
     NEGATIVE_BALANCE: FindingCode.BANK_NEGATIVE_BALANCE,
 }
-MAX_SUSPECT_TRANSFERS = 3  # transfers that may explain a difference
+MAX_SUSPECT_TRANSFERS = 3  # Transfers to list as possible causes of a wrong total.
 
 
 class BadBankRead(Struct, frozen=True):
-    """A read that cannot be right. `detail` is what Jepsen reports, `severity` how far off it is,
-    and `description` what it found, in words."""
+    """A read that violates an invariant of the bank.
+
+    Attributes:
+        detail: The value that Jepsen reports for this type of error.
+        severity: The size of the error, for choosing the worst.
+        description: What the read returned, as a phrase for messages.
+    """
 
     type: str
     detail: Any
@@ -61,12 +66,17 @@ class BadBankRead(Struct, frozen=True):
 
 
 class BankChecker(IndependentChecker):
-    """The workload `bank`: `transfer` {from, to, amount}; `read`, answered {account: balance}.
+    """Checks the `bank` workload.
 
-    Invalid where a read shows an unknown account, a null, another total than `total`, or (unless
-    `negative`) a negative balance. Transfers are not judged. What is not given is taken from the
-    first read, as elle-cli does it. With no `accounts` at all any account may be there, and an
-    account without a balance has 0: somebody's bank may make them when they are first paid in.
+    `transfer` takes `{from, to, amount}`, and `read` returns `{account: balance}`. A read is
+    invalid if it has an unknown account, a null balance, a wrong total or a negative balance.
+    Transfers are not checked.
+
+    Args:
+        total: The expected total. None takes it from the first read, as elle-cli does.
+        accounts: The accounts. None takes them from the first read. An empty sequence allows any
+            account and treats null as 0, for banks that create an account on its first deposit.
+        negative: Whether negative balances are allowed.
     """
 
     name = "bank"
@@ -80,13 +90,13 @@ class BankChecker(IndependentChecker):
         negative: bool = False,
     ) -> None:
         if total is not None and type(total) is not int:
-            raise ValueError(f"the total is a whole number, not {total!r}")
+            raise ValueError(f"the total must be an integer, not {total!r}")
         self._total = total
         self._accounts = None if accounts is None else set(map(str, accounts))
         self._allow_negative = negative
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """`data` counts reads and errors of each kind, with the first, the worst and the last."""
+        """Check each read. `data` counts errors by type, with the first, worst and last."""
         reads = sort_by_completion(ok_calls(calls, "read"))
         balances = [_parse_balances(read) for read in reads]
         first = next(filter(None, balances), {})
@@ -106,7 +116,8 @@ class BankChecker(IndependentChecker):
         }
         if self._total is None and first:
             data["assumed"] = [
-                f"the total is {total:,}, as in the first read (bank:{total} says so)"
+                f"the total is {total:,}, as in the first read (set it explicitly with "
+                f"bank:{total})"
             ]
         if not errors:
             return KeyResult(data, unknown_reason=None if first else NO_READS)
@@ -115,7 +126,11 @@ class BankChecker(IndependentChecker):
 
 
 def _parse_balances(read: Call) -> dict[str, int | None]:
-    """Balances by account; JSON has accounts as text. Raises Unfit where a read has none."""
+    """Return a read's balances by account name, which is a string as in JSON.
+
+    Raises:
+        MalformedHistoryError: If the result is not a collection of integer balances.
+    """
     value = read.result
     if value is None:
         return {}
@@ -123,14 +138,15 @@ def _parse_balances(read: Call) -> dict[str, int | None]:
         value = _rows_to_balances(value)
     if not isinstance(value, dict) or not {int, type(None)}.issuperset(map(type, value.values())):
         message = (
-            f"a read returns whole numbers by account, not {formatting.format_value(read.result)}"
+            "a read must return integer balances by account, not "
+            f"{formatting.format_value(read.result)}"
         )
         raise MalformedHistoryError(message, read.last_op.index)
     return {str(account): balance for account, balance in value.items()}
 
 
 def _rows_to_balances(rows: Sequence[Any]) -> Any:
-    """Balances in the order of their accounts, or rows of an account and its balance, as a map.
+    """Convert a list of balances, or of `(account, balance)` rows, to a dictionary.
 
     >>> _rows_to_balances([5, 7]), _rows_to_balances([["a", 5], {"id": "b", "balance": 7}])
     ({0: 5, 1: 7}, {'a': 5, 'b': 7})
@@ -149,7 +165,7 @@ def _check_read(
     total: int,
     allow_negative: bool,
 ) -> BadBankRead | None:
-    """What is wrong with a read: the first that fits, as in Jepsen."""
+    """Return the first error in a read, testing in the same order as Jepsen."""
     unknown = [account for account in balances if account not in accounts]
     if unknown and accounts:
         description = f"accounts that do not exist: {', '.join(unknown)}"
@@ -206,7 +222,7 @@ def _serialize_error(error: BadBankRead) -> dict[str, Any]:
 def _explain_first_error(
     errors: Sequence[BadBankRead], total: int, calls: Sequence[Call]
 ) -> Violation:
-    """The first error in words, with the transfers that it may have seen half of."""
+    """Build the violation for the first error, with the transfers that it may have half seen."""
     error, more = errors[0], len(errors) - 1
     read = error.read
     suspects = _find_suspect_transfers(error, total, calls) if error.type == WRONG_TOTAL else []
@@ -235,7 +251,7 @@ def _explain_first_error(
 
 
 def _find_suspect_transfers(error: BadBankRead, total: int, calls: Sequence[Call]) -> list[Call]:
-    """The last transfers before the end of a read whose amount is the difference."""
+    """Return the latest transfers before a read's end whose amount equals the discrepancy."""
     amount, end = abs(error.detail - total), error.read.end_time
     return [
         call

@@ -1,4 +1,4 @@
-"""Counter: what a read shows lies between what had certainly been added and what may have been."""
+"""The counter workload: each read lies between the acknowledged and the attempted additions."""
 
 from __future__ import annotations
 
@@ -26,19 +26,21 @@ from weaklink.harness.history.history import Call, History
 
 
 class CounterBoundsChecker(IndependentChecker):
-    """The workload `counter`: `add` an amount; `read`, answered the number, null being 0.
+    """Checks the `counter` workload.
 
-    Invalid where a read is lower than the sum of what had been acknowledged before it was called,
-    or higher than the sum of all that was called before it returned; what failed counts for
-    nothing. A negative amount may lower the one sum once it is called, and lowers the other once
-    it is acknowledged. Reads are judged one by one: the model `counter` asks for more.
+    `add` takes an amount, and `read` returns the sum; null means 0. A read must be at least the sum
+    of the adds acknowledged before it was invoked, and at most the sum of the adds invoked before
+    it returned. Failed adds are ignored. A negative amount lowers the lower bound when it is
+    invoked, and the upper bound when it is acknowledged.
+
+    Each read is checked separately. The `counter` model checks linearizability, which is stronger.
     """
 
     name = "counter"
     operations = ("add", "read")
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """`data`: all `reads`, and those that are `errors`, as [lowest, value, highest]."""
+        """Check each read. `data` lists `reads` and `errors` as `[min, value, max]`."""
         adds = [call for call in calls if call.invoke.f == "add" and not call.is_failed]
         acked = ok_calls(adds, "add")
         inc_invoked = _cumulative_sum((parse_amount(add.invoke), add.invoke.time) for add in adds)
@@ -48,7 +50,7 @@ class CounterBoundsChecker(IndependentChecker):
         reads = sort_by_completion(ok_calls(calls, "read"))
         rows = []
         for read in reads:
-            # what begins right then may count
+            # An add that is invoked at the instant the read returns may count.
             called, returned = (read.invoke.time, read.end_time + 1)
             lowest = inc_acked(called) - dec_invoked(returned)
             highest = inc_invoked(returned) - dec_acked(called)
@@ -61,7 +63,10 @@ class CounterBoundsChecker(IndependentChecker):
 
 
 def _cumulative_sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:
-    """For a time, the sum of the positive ones among (amount, time) before it."""
+    """Return a function that sums the positive amounts before a given time.
+
+    `amounts` holds `(amount, time)` pairs.
+    """
     rows = sorted((time, n) for n, time in amounts if n > 0)
     times = [time for time, _ in rows]
     sums = list(accumulate((n for _, n in rows), initial=0))
@@ -77,7 +82,10 @@ def _explain_out_of_bounds(
     if lowest < highest:
         suffix += f"; anything from {lowest} to {highest} was possible"
     if value > highest:
-        message = f"{format_process(read)} read {value}, though at most {highest} can have been added by then"
+        message = (
+            f"{format_process(read)} read {value}, though at most {highest} can have been added "
+            "by then"
+        )
         headline = f"the counter is too high: it read {value}, but at most {highest} had been added"
         adds = (
             call for call in calls if call.invoke.f == "add" and call.invoke.time <= read.end_time
@@ -87,7 +95,10 @@ def _explain_out_of_bounds(
             message += f", not counting {pluralize(len(failed), 'failed add')}"
         rule = ConsistencyRule(FindingCode.COUNTER_TOO_HIGH, "too high", headline)
         return Violation(rule, message + suffix, read, fields=fields)
-    message = f"{format_process(read)} read {value}, though at least {lowest} had been added before it asked"
+    message = (
+        f"{format_process(read)} read {value}, though at least {lowest} had been added before the "
+        "read began"
+    )
     headline = f"the counter is too low: it read {value}, but at least {lowest} had been added"
     last_add = sort_by_completion(
         add for add in ok_calls(calls, "add") if add.end_time < read.invoke.time

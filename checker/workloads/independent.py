@@ -1,4 +1,4 @@
-"""What the checkers of workloads share: operations key by key, and one verdict on all keys."""
+"""The base class and helpers for workload checkers that check each key independently."""
 
 from __future__ import annotations
 
@@ -24,16 +24,21 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op
 
-MAX_LISTED_ERRORS = 32  # errors of a kind that are listed; all are counted
+MAX_LISTED_ERRORS = 32  # Per type of error. All errors are still counted.
 
 _PRIMITIVE_TYPES = frozenset({int, str})
-_SPLIT_HINT = " (--partition-by key takes values [key value] apart)"
-NO_READS = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("no read was answered", operation="read")
+_SPLIT_HINT = " (use --partition-by key if the values are [key value] pairs)"
+NO_READS = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("no read succeeded", operation="read")
 
 
 class KeyResult(Struct):
-    """What came of the operations on one key: `data` as Jepsen reports it, what is `violation` first,
-    and what is missing for a verdict of valid (`unknown_reason`)."""
+    """The result of checking the operations on one key.
+
+    Attributes:
+        data: Details, in Jepsen's format.
+        violation: The first violation, if any.
+        unknown_reason: Why the verdict is unknown if there is no violation.
+    """
 
     data: dict[str, Any]
     violation: Violation | None = None
@@ -41,18 +46,21 @@ class KeyResult(Struct):
 
 
 class IndependentChecker:
-    """A checker that judges each key by itself, as Jepsen's independent checker does. A subclass
-    has its `name`, the operations `operations` of its workload, and `check_key`."""
+    """Checks each key separately, like Jepsen's independent checker.
+
+    A subclass sets `name` and `operations`, the values of `f` in its workload, and implements
+    `check_key`.
+    """
 
     name: str
     operations: Collection[str]
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """What came of the calls on one key, which are in the order of their invocations."""
+        """Check the calls on one key, which are in invocation order."""
         raise NotImplementedError
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """The verdict on all keys. Unknown where an operation is none of the workload's."""
+        """Check all keys. The verdict is unknown if an operation is not part of the workload."""
         calls = history.calls
         if not history.is_time_ordered:
             calls = sorted(calls, key=lambda call: call.invoke.time)
@@ -61,11 +69,12 @@ class IndependentChecker:
             if op := next((c.invoke for c in calls if c.invoke.f not in self.operations), None):
                 supported = ", ".join(sorted(self.operations))
                 raise MalformedHistoryError(
-                    f"this workload has no {op.f}, but {supported}", op.index
+                    f"this workload has no operation {op.f}; its operations are {supported}",
+                    op.index,
                 )
             for group in group_by_key(calls):
                 if limit := budget.exceeded_limit():
-                    message = f"{limit}: {len(key_results):,} keys judged"
+                    message = f"{limit}: {len(key_results):,} keys checked"
                     return CheckResult.unknown(replace(limit, message=message))
                 with gc_paused():
                     key_results[freeze_element(group[0].invoke.key)] = self.check_key(
@@ -78,7 +87,7 @@ class IndependentChecker:
 
 def _merge_key_results(history: History, key_results: dict[Any, KeyResult]) -> CheckResult:
     if not key_results:
-        message = "there is no operation of a client"
+        message = "the history has no client operations"
         return CheckResult.unknown(FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message))
     violations = {key: result.violation for key, result in key_results.items() if result.violation}
     if list(key_results) == [UNSET]:
@@ -115,16 +124,20 @@ def _prefix_with_key(key: Any, message: str) -> str:
     return message if key is UNSET else f"key {formatting.format_value(key)}: {message}"
 
 
-# Operations, and what they say.
+# Parsing the values of operations.
 
 
 def freeze_element(value: Any) -> Hashable:
-    """An element of a set or queue as something to look up."""
+    """Return a hashable form of a set or queue element."""
     return value if type(value) in _PRIMITIVE_TYPES else freeze(value)  # type: ignore[no-any-return]
 
 
 def read_elements(call: Call) -> Sequence[Hashable]:
-    """The elements that a read returned; null is none. Raises Unfit for what is no list."""
+    """Return the elements that a read returned, in hashable form. Null means no elements.
+
+    Raises:
+        MalformedHistoryError: If the result is not a list, or is a `[key, elements]` pair.
+    """
     value = call.result
     argument = call.invoke.value
     if (
@@ -133,12 +146,12 @@ def read_elements(call: Call) -> Sequence[Hashable]:
         and _is_keyed_result(value, argument[0])
     ):
         raise MalformedHistoryError(
-            f"a {call.invoke.f} is asked with nothing{_SPLIT_HINT}", call.invoke.index
+            f"a {call.invoke.f} must be invoked without a value{_SPLIT_HINT}", call.invoke.index
         )
     if value is None:
         return ()
     if not isinstance(value, (list, tuple, set, frozenset)):
-        message = f"a {call.invoke.f} returns a list, not {formatting.format_value(value)}"
+        message = f"a {call.invoke.f} must return a list, not {formatting.format_value(value)}"
         raise MalformedHistoryError(message, call.last_op.index)
     return (
         list(value)
@@ -148,33 +161,37 @@ def read_elements(call: Call) -> Sequence[Hashable]:
 
 
 def _is_keyed_result(value: Any, key: Any) -> bool:
-    """Whether an answer is [key elements]."""
+    """Return whether a result has the form `[key, elements]`."""
     is_pair = isinstance(value, list) and len(value) == 2 and value[0] == key
     return is_pair and not isinstance(value[1], (int, str))
 
 
 def parse_amount(op: Op) -> int:
-    """The whole number that an operation is about, null being 0. Raises Unfit for other values."""
+    """Return an operation's value as an integer. Null means 0.
+
+    Raises:
+        MalformedHistoryError: If the value has any other type.
+    """
     if op.value is None:
         return 0
     if type(op.value) is not int:
         hint = _SPLIT_HINT if isinstance(op.value, list) else ""
         raise MalformedHistoryError(
-            f"expected a whole number, not {formatting.format_value(op.value)}{hint}", op.index
+            f"expected an integer, not {formatting.format_value(op.value)}{hint}", op.index
         )
     return op.value
 
 
-# How Jepsen reports things.
+# Formatting results as Jepsen does.
 
 
 def serialize_op(op: Op) -> dict[str, Any]:
-    """A line of the history, as plain data."""
+    """Convert an op to JSON-compatible data."""
     return msgspec.to_builtins(op)  # type: ignore[no-any-return]
 
 
 def sort_values(values: Iterable[Any]) -> list[Any]:
-    """Values sorted, also where some cannot be compared."""
+    """Sort values, by their `repr` if they are not comparable."""
     values = list(values)
     try:
         return sorted(values)

@@ -1,7 +1,7 @@
-"""Workloads that look for one anomaly each: long forks, writes seen in the wrong order, write skew.
+"""Workloads that each detect one anomaly: long fork, writes seen out of order, or write skew.
 
-All but `causal` have their proof in a few reads: each shows something and lacks something, and no
-order of the writes explains both.
+Except in `causal`, the counterexample is a few reads that each see one write and miss another, so
+that no order of the writes explains them all.
 """
 
 from __future__ import annotations
@@ -44,22 +44,22 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import Op
 
-# Long fork: two writes are seen in one order by some, and in the other by others.
+# Long fork: two readers see two writes in opposite orders.
 
 
 class LongForkChecker(IndependentChecker):
-    """The workload `long-fork`: `write` [["w", key, 1]], each key once; `read` [["r", key, null],
-    ...] of all keys of a group.
+    """Checks the `long-fork` workload.
 
-    Invalid where two reads of one group each have a key that the other lacks. Parallel snapshot
-    isolation allows it, snapshot isolation does not.
+    `write` is `[["w", key, 1]]`, once per key. `read` is `[["r", key, null], ...]` for all keys of
+    a group. Two reads of a group form a fork if each sees a key that the other misses. Parallel
+    snapshot isolation allows this, but snapshot isolation does not.
     """
 
     name = "long-fork"
     operations = ("read", "write", "txn")
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """`data` counts reads, those too early or too late to tell anything, and has the forks."""
+        """Find forks. `data` also counts the reads that saw no key (early) or all keys (late)."""
         writers, groups, ambiguity = _index_txns(calls)
         reads = [(group, read) for group, group_reads in groups.items() for read in group_reads]
         data: dict[str, Any] = {
@@ -84,7 +84,7 @@ class LongForkChecker(IndependentChecker):
 
 
 class _GroupRead(Struct, frozen=True):
-    """What a read of a group saw: the keys that had a value."""
+    """A read of a group of keys, and the keys that had a value."""
 
     call: Call
     present_keys: frozenset[Hashable]
@@ -93,8 +93,12 @@ class _GroupRead(Struct, frozen=True):
 def _index_txns(
     calls: Sequence[Call],
 ) -> tuple[dict[Hashable, Call], dict[Any, list[_GroupRead]], str]:
-    """Who wrote each key, and the reads of each group of keys. Also which key was written more than
-    once, if one was: then reads tell nothing."""
+    """Index the transactions of the long-fork workload.
+
+    Returns:
+        The writer of each key; the reads of each group of keys; and a message if a key was written
+            more than once, which makes the reads ambiguous, or else "".
+    """
     writers: dict[Hashable, Call] = {}
     groups: dict[frozenset[Hashable], list[_GroupRead]] = {}
     values: dict[Hashable, Any] = {}
@@ -107,7 +111,7 @@ def _index_txns(
                 ambiguity = f"key {formatting.format_value(key)} was written more than once"
         elif any(f != "r" for f, _, _ in mops):
             raise MalformedHistoryError(
-                "a transaction reads a group of keys, or writes one key", call.invoke.index
+                "a transaction must either read a group of keys or write one key", call.invoke.index
             )
         elif call.is_ok:
             observed = {freeze_element(key): value for _, key, value in mops if value is not None}
@@ -133,8 +137,11 @@ def _parse_micro_ops(op: Op) -> Sequence[Sequence[Any]]:
 
 
 def _find_forks(reads: Sequence[_GroupRead]) -> list[tuple[_GroupRead, _GroupRead]]:
-    """Pairs of reads that cannot be ordered. If there is any, there is one among neighbours when
-    they are sorted by how much they saw, since where each is in the next all are in line."""
+    """Return pairs of reads in which each saw a key that the other missed.
+
+    It suffices to compare neighbors after sorting by the number of keys seen: if each read is a
+    subset of the next, all reads are totally ordered.
+    """
     distinct = {read.present_keys: read for read in reversed(reads)}
     ordered = sorted(distinct.values(), key=lambda read: len(read.present_keys))
     return [(a, b) for a, b in pairwise(ordered) if not a.present_keys <= b.present_keys]
@@ -148,14 +155,18 @@ def _explain_fork(
         sort_values(second.present_keys - first.present_keys)[0],
     )
     label_a, label_b = formatting.format_value(key_a), formatting.format_value(key_b)
-    message = f"{format_process(first.call)} saw the write of key {label_a} and not that of key {label_b}, "
+    message = (
+        f"{format_process(first.call)} saw the write of key {label_a} and not that of key "
+        f"{label_b}, "
+    )
     message += f"{format_process(second.call)} the other way round"
     edges: list[DependencyEdge] = []
     for key, label, has_key, lacks_key in (
         (key_a, label_a, first, second),
         (key_b, label_b, second, first),
     ):
-        writer = writers.get(key, has_key.call)  # without one, the edge to itself is not drawn
+        # Without a writer, this is a self-edge, not plotted.
+        writer = writers.get(key, has_key.call)
         edges.append(make_edge(writer, has_key.call, "wr", label))
         edges.append(make_edge(lacks_key.call, writer, "rw", f"{label} is missing"))
     related = (first.call, *(writers[key] for key in (key_a, key_b) if key in writers))
@@ -167,25 +178,26 @@ def _explain_fork(
     return Violation(rule, message + total_suffix(count, "forks"), second.call, related, edges)
 
 
-# Reversed causality: a write is seen, and one is not that was over before it began.
+# Causal reverse: a read sees a write, but misses one that completed before that write began.
 
 
 class CausalReverseChecker(IndependentChecker):
-    """The workload `causal-reverse`: `write` a value of its own; `read`, answered all of them.
+    """Checks the `causal-reverse` workload.
 
-    Invalid where a read has a value, and lacks one that was acknowledged before the write of the
-    first was called. Strict serializability forbids it.
+    `write` inserts a unique value, and `read` returns all values. A read is invalid if it sees one
+    write but misses another that was acknowledged before the first was invoked. Strict
+    serializability forbids this.
     """
 
     name = "causal-reverse"
     operations = ("write", "read")
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """`data` has the reads that are `errors`, each with what is missing."""
+        """Check each read. `data["errors"]` lists the invalid reads and their missing values."""
         writes: dict[Hashable, Call] = {}
         for call in filter_calls(calls, "write"):
             writes.setdefault(freeze_element(call.invoke.value), call)
-        invoke_order = {value: i for i, value in enumerate(writes)}  # in the order of their calls
+        invoke_order = {value: i for i, value in enumerate(writes)}
         ack_times = dict.fromkeys(writes, FOREVER)
         for write in reversed(sort_by_completion(ok_calls(calls, "write"))):
             ack_times[freeze_element(write.invoke.value)] = write.end_time
@@ -200,7 +212,7 @@ class CausalReverseChecker(IndependentChecker):
                 continue
             latest = writes[max(seen, key=invoke_order.__getitem__)]
             since = latest.invoke.time
-            expected = bisect_left(times, since)  # acknowledged before the latest was called
+            expected = bisect_left(times, since)  # Writes acknowledged before `latest` began.
             if expected == sum(map(since.__gt__, map(ack_times.__getitem__, seen))):
                 continue
             count += 1
@@ -214,7 +226,7 @@ class CausalReverseChecker(IndependentChecker):
 
 
 class CommentsChecker(CausalReverseChecker):
-    """The workload `comments`, which is judged as `causal-reverse`."""
+    """Checks the `comments` workload, which has the same invariant as `causal-reverse`."""
 
     name = "comments"
 
@@ -224,7 +236,10 @@ def _explain_missing_write(read: Call, latest: Call, write: Call) -> Violation:
         formatting.format_value(latest.invoke.value),
         formatting.format_value(write.invoke.value),
     )
-    message = f"{format_process(read)} read {new} without {old}, which had been written before {new} was begun"
+    message = (
+        f"{format_process(read)} read {new} without {old}, which had been written before the "
+        f"write of {new} began"
+    )
     edges = (
         make_edge(write, latest, "rt"),
         make_edge(latest, read, "wr", new),
@@ -240,28 +255,28 @@ def _explain_missing_write(read: Call, latest: Call, write: Call) -> Violation:
     )
 
 
-# Sequential: what one process wrote in order is seen in that order.
+# Sequential: the writes of one process become visible in program order.
 
 
 class SequentialChecker(IndependentChecker):
-    """The workload `sequential`: a process inserts the parts of a key one after the other; `read`
-    asks for them one by one, the last part first, and is answered [key, [part, ...]], null for a
-    part that is not there.
+    """Checks the `sequential` workload.
 
-    Invalid where a null comes after a part: the earlier part was asked for later, and is missing.
-    What inserts is called `write`, `add` or `insert`, and is not judged.
+    A process inserts the parts of a key in order. `read` fetches them one by one in reverse order,
+    and returns `[key, [part, ...]]` with null for each absent part. A null after a part is invalid:
+    the earlier insert was read later, but is missing. The inserts (`write`, `add` or `insert`) are
+    not checked.
     """
 
     name = "sequential"
     operations = ("write", "add", "insert", "read")
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """`data` counts reads that found all parts, not all, or none, and has the bad ones."""
+        """Check each read. `data` counts the reads that found all, some or none of the parts."""
         rows = [(call, *_split_key_value(call.last_op)) for call in ok_calls(calls, "read")]
         for call, _, parts in rows:
             if not isinstance(parts, (list, type(None))):
                 raise MalformedHistoryError(
-                    f"a read returns [key, [part, ...]], not {parts!r}", call.last_op.index
+                    f"a read must return [key, [part, ...]], not {parts!r}", call.last_op.index
                 )
         rows = [(call, key, parts or []) for call, key, parts in rows]
         bad = [row for row in rows if _has_trailing_null(row[2])]
@@ -278,7 +293,7 @@ class SequentialChecker(IndependentChecker):
 
 
 def _split_key_value(op: Op) -> tuple[Any, Any]:
-    """The key of an operation and its value without it, however the history has them."""
+    """Return `(key, value)`, from either the op's `key` field or a `[key, value]` value."""
     if op.key is not UNSET:
         return op.key, op.value
     if not isinstance(op.value, list) or len(op.value) != 2:
@@ -296,11 +311,17 @@ def _has_trailing_null(parts: Sequence[Any]) -> bool:
 def _explain_missing_part(
     read: Call, key: Any, parts: Sequence[Any], calls: Sequence[Call]
 ) -> Violation:
-    """The read, and the writes of its key: one for all parts, or one each."""
+    """Build the violation for a read that missed an earlier part.
+
+    The key may have been written by one operation for all parts, or by one for each part.
+    """
     missing = max(i for i, part in enumerate(parts) if part is None)
     present = max(i for i, part in enumerate(parts[:missing]) if part is not None)
     later = formatting.format_value(parts[present])
-    message = f"{format_process(read)} found {later} of key {formatting.format_value(key)}, and then not what had been "
+    message = (
+        f"{format_process(read)} found {later} of key {formatting.format_value(key)}, and then "
+        "not what had been "
+    )
     message += "inserted before it"
     rule = ConsistencyRule(
         FindingCode.EARLIER_WRITE_MISSING,
@@ -324,30 +345,31 @@ def _has_key(op: Op, key: Any) -> bool:
     )
 
 
-# Causal: one process at a time reads and writes a register, and sees what it did.
+# Causal: one process at a time reads and writes a register, and must see its own writes.
 
 
 class CausalChecker(IndependentChecker):
-    """The workload `causal`: per key `read-init`, `write` 1, `read`, `write` 2, `read`, one after
-    the other, each answered with its `position` and the `link` to the one before.
+    """Checks the `causal` workload.
 
-    Invalid where a read has another value than was written last (0 or null before the first), or a
-    link is neither "init" nor the last position. A write without an answer may happen at any time.
+    Each key gets the sequence `read-init`, `write` 1, `read`, `write` 2, `read`. Each completion
+    has a `position`, and a `link` to the position of the previous one. A read must return the last
+    value written, or 0 or null before the first write. A link must be "init" or the previous
+    position. An indeterminate write may take effect at any time.
     """
 
     name = "causal"
     operations = ("read-init", "read", "write")
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Unknown where no operation was answered."""
+        """Check all keys. The verdict is unknown if no operation succeeded."""
         if not any(call.is_ok for call in history.calls):
             return CheckResult.unknown(
-                FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("no operation was answered")
+                FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("no operation succeeded")
             )
         return super().check(history, budget)
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """`data` has the first `error`."""
+        """Check the calls in order. `data["error"]` describes the first violation."""
         value: Any = 0
         pending: list[Any] = []
         last: Call | None = None
@@ -358,14 +380,17 @@ class CausalChecker(IndependentChecker):
                 pending.append(call.invoke.value)
             if op is None or not call.is_ok:
                 continue
-            # our own clients say the link in `observed`
+            # Weaklink's clients record the link in `observed`.
             link = history.details.get(op.index, {}).get("link", op.observed)
             has_links |= link is not UNSET
             last_position = (
                 None if last is None or last.last_op.position is UNSET else last.last_op.position
             )
             if link not in (UNSET, "init", last_position):
-                error = f"is linked to {formatting.format_value(link)}, not to {formatting.format_value(last_position)}"
+                error = (
+                    f"is linked to {formatting.format_value(link)}, not to "
+                    f"{formatting.format_value(last_position)}"
+                )
                 return _causal_failure(
                     call, last, FindingCode.CAUSAL_WRONG_LINK, "wrong link", error
                 )
@@ -373,7 +398,10 @@ class CausalChecker(IndependentChecker):
                 value = op.value
             elif (op.value or 0) != value:
                 if op.value not in pending:
-                    error = f"returned {formatting.format_value(op.value)}, not {formatting.format_value(value)}"
+                    error = (
+                        f"returned {formatting.format_value(op.value)}, not "
+                        f"{formatting.format_value(value)}"
+                    )
                     return _causal_failure(
                         call, last, FindingCode.CAUSAL_WRONG_VALUE, "wrong value", error
                     )
@@ -381,7 +409,7 @@ class CausalChecker(IndependentChecker):
                 pending.remove(value)
             last = call
         no_links = FindingCode.MISSING_FIELD.finding(
-            "no operation says what it is linked to", field="link"
+            "no operation records a link to its predecessor", field="link"
         )
         return KeyResult({}, unknown_reason=no_links if last and not has_links else None)
 
@@ -396,21 +424,22 @@ def _causal_failure(
     return KeyResult({"error": message}, Violation(rule, message, call, related, edges))
 
 
-# Adya's G2: two transactions each read what the other inserts.
+# Adya's G2: two transactions each miss the other's insert in a predicate read.
 
 
 class WriteSkewChecker(IndependentChecker):
-    """The workload `adya`: `insert` [key, [a, b]], one of the two null, inserts into one of two
-    tables if a query finds that neither has a row of the key.
+    """Checks the `adya` workload.
 
-    Invalid where two inserts succeeded for one key. Serializability forbids it (G2).
+    `insert` takes `[key, [a, b]]`, where one of `a` and `b` is null. It inserts into one of two
+    tables if a query finds the key in neither. Two successful inserts for one key are a G2 anomaly,
+    which serializability forbids.
     """
 
     name = "adya"
     operations = ("insert",)
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """`data` counts keys, those with one insert and those with more."""
+        """Check the inserts. `data` counts the keys with one successful insert and with more."""
         by_key = group_by(calls, lambda call: freeze_element(_split_key_value(call.invoke)[0]))
         inserts = {key: ok_calls(key_calls, "insert") for key, key_calls in by_key.items()}
         illegal = {key: oks for key, oks in inserts.items() if len(oks) > 1}
@@ -427,7 +456,10 @@ class WriteSkewChecker(IndependentChecker):
             )
             return KeyResult(data, unknown_reason=None if legal else no_inserts)
         key, (first, second, *_) = next(iter(illegal.items()))
-        message = f"{format_process(first)} and {format_process(second)} both inserted a row of key {formatting.format_value(key)}, "
+        message = (
+            f"{format_process(first)} and {format_process(second)} both inserted a row of key "
+            f"{formatting.format_value(key)}, "
+        )
         message += "which each does only if there is none" + total_suffix(len(illegal), "such keys")
         edges = (
             make_edge(first, second, "rw", "found no row"),

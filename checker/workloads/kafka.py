@@ -1,8 +1,8 @@
-"""Kafka: logs that messages are sent to and polled from, each message at an offset of its own.
+"""The Kafka workload: clients send messages to logs and poll them, each at a unique offset.
 
-The offsets that sends and polls tell give every log its order. What a client sent or polled then
-contradicts that order, or another client, or it does not: each contradiction has a name, which is
-Jepsen's (jepsen.tests.kafka). Not all of them are wrong: see `KafkaChecker`.
+The offsets that sends and polls return define the order of each log. The checker looks for sends
+and polls that contradict that order or each other. The anomalies have the names from
+`jepsen.tests.kafka`. Some of them are allowed; see `KafkaChecker`.
 """
 
 from __future__ import annotations
@@ -39,11 +39,11 @@ from weaklink.harness.history.history import Call, History
 
 TXN_OPS = ("send", "poll", "txn")
 ASSIGN_OPS = ("assign", "subscribe")
-# others may write between the messages of a transaction
+# Other producers may write between the messages of a transaction.
 ALLOWED_ANOMALIES = frozenset({"int-send-skip"})
-# allowed to those who subscribe
+# Allowed if consumers subscribe, because a rebalance moves their position.
 REBALANCE_ANOMALIES = frozenset({"poll-skip", "nonmonotonic-poll"})
-HEADLINES = {  # by a part of the error's name; the first that fits
+HEADLINES = {  # The first key that is a substring of the anomaly's name applies.
     "G1a": "a message was delivered, though its send had failed",
     "inconsistent-offsets": "one offset of a log had two different messages",
     "duplicate": "a message is in its log twice",
@@ -56,27 +56,33 @@ HEADLINES = {  # by a part of the error's name; the first that fits
     "": "transactions on the logs contradict each other",
 }
 
-LogMessage = tuple[str, Hashable]  # a log's key and the value of the message
-RecordsByKey = dict[str, list[tuple[int | None, Hashable]]]  # by key, (offset, value) in order
-UnseenMessages = dict[str, list[Hashable]]  # by key, the values of messages
+LogMessage = tuple[str, Hashable]  # A log's key and the message's value.
+RecordsByKey = dict[str, list[tuple[int | None, Hashable]]]  # `(offset, value)` pairs, in order.
+UnseenMessages = dict[str, list[Hashable]]  # Message values by key.
 
 
 class KafkaChecker(IndependentChecker):
-    """The workload `kafka`: `assign` or `subscribe` [key, ...]; `send`, `poll` or `txn` of
-    ["send", key, value], answered ["send", key, [offset, value]], and ["poll"], answered ["poll",
-    {key: [[offset, value], ...]}].
+    """Checks the `kafka` workload.
 
-    Invalid where there is an error other than `int-send-skip` and, if anybody subscribes,
-    `poll-skip` and `nonmonotonic-poll`. Unknown where acknowledged messages were not polled, and
-    nobody polled to the end of their log.
+    `assign` and `subscribe` take a list of keys. `send`, `poll` and `txn` take micro-operations:
+
+    - `["send", key, value]` returns `["send", key, [offset, value]]`.
+    - `["poll"]` returns `["poll", {key: [[offset, value], ...]}]`.
+
+    Every anomaly makes the history invalid, except `int-send-skip` and, if any client subscribes,
+    `poll-skip` and `nonmonotonic-poll`. The verdict is unknown if acknowledged messages were not
+    polled and no client polled to the end of their log.
     """
 
     name = "kafka"
     operations = (*TXN_OPS, *ASSIGN_OPS, "crash", "debug-topic-partitions")
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """`data` has each kind of error, with its count and the first of them, and the greatest
-        lag: how long after a newer message was there a poll did not have it."""
+        """Find all anomalies.
+
+        `data` has the count and the first examples of each type, and the worst real-time lag: the
+        longest time for which a poll missed a message that was already in the log.
+        """
         all_txns = [_parse_txn(call, history) for call in calls]
         logs = KafkaLogIndex([txn for txn in all_txns if txn.call.invoke.f in TXN_OPS])
         finders = (
@@ -108,7 +114,8 @@ class KafkaChecker(IndependentChecker):
         unknown_reason = None if logs.first_readers else no_polls
         if count := sum(map(len, unseen.values())):
             message = (
-                f"{count:,} acknowledged messages were not polled, and nobody polled to the end"
+                f"{count:,} acknowledged messages were not polled, and no client polled to the "
+                "end of the log"
             )
             unknown_reason = FindingCode.NO_FINAL_READ.finding(message, count=count)
         if unsent := next((m for m in logs.first_readers if m not in logs.writers), None):
@@ -118,31 +125,33 @@ class KafkaChecker(IndependentChecker):
 
 
 class KafkaAnomaly(Violation, frozen=True, kw_only=True):
-    """One contradiction, with the `detail` that Jepsen reports of it."""
+    """An anomaly, with the `detail` fields that Jepsen reports for it."""
 
     type: str  # Jepsen's name for the anomaly.
     detail: dict[str, Any]
 
 
 class KafkaTxn(Struct, frozen=True, eq=False):
-    """One operation: the (offset, value) of what it sent and polled, by key and in order. Offsets
-    are None where they are not known."""
+    """One operation, with the `(offset, value)` records that it sent and polled.
+
+    An unknown offset is None.
+    """
 
     call: Call
     sent: RecordsByKey
     polled: RecordsByKey
-    rebalanced_keys: Collection[str] = ()  # the keys that it was given, or lost, while it went on
+    rebalanced_keys: Collection[str] = ()  # Keys assigned or revoked during the operation.
 
     @property
     def keys(self) -> list[str]:
-        """The keys that an assign or a subscribe names."""
+        """The keys of an `assign` or `subscribe` operation."""
         return list(map(str, self.call.invoke.value or ()))
 
 
 def _summarize_errors(
     errors: Sequence[KafkaAnomaly], disallowed: Sequence[KafkaAnomaly], unseen: UnseenMessages
 ) -> dict[str, Any]:
-    """Each kind of error, as Jepsen reports it."""
+    """Group the anomalies by type, in Jepsen's format."""
     by_type = group_by(errors, lambda error: error.type)
     data: dict[str, Any] = {
         "error-types": sorted([*by_type, *(["unseen"] if unseen else [])]),
@@ -166,8 +175,11 @@ def _summarize_errors(
 def _make_anomaly(
     name: str, txns: Sequence[KafkaTxn], text: str, detail: dict[str, Any], *edge_kinds: str
 ) -> KafkaAnomaly:
-    """The error of the last of these transactions. `edge_kinds` are those of the edges from each to the
-    next, in a circle. Without any, they are of one process."""
+    """Build an anomaly that is attributed to the last of `txns`.
+
+    `edge_kinds` labels the edge from each transaction to the next, wrapping around to the first.
+    The default is one edge in process order.
+    """
     *others, culprit = calls = [txn.call for txn in txns]
     edges = list(map(make_edge, calls, [*calls[1:], calls[0]], edge_kinds or ["process"]))
     headline = next(message for part, message in HEADLINES.items() if part in name)
@@ -189,13 +201,13 @@ def _format_message(key: str, value: Hashable) -> str:
 
 
 def _info_txn_causes(logs: KafkaLogIndex) -> list[Any]:
-    """Why transactions have an unknown outcome."""
+    """Return the distinct errors of the indeterminate transactions."""
     infos = (txn.call.last_op for txn in logs.txns if txn.call.is_indeterminate)
     errors = [op.error for op in infos if op.error is not UNSET]
     return list({str(error): error for error in errors}.values())
 
 
-# What clients said.
+# Parsing and indexing the history.
 
 
 def _parse_txn(call: Call, history: History) -> KafkaTxn:
@@ -236,7 +248,7 @@ def _validate_records(records: Any, call: Call) -> Any:
     ):
         return records
     raise MalformedHistoryError(
-        f"a poll returns [offset, value], not {formatting.format_value(records)}",
+        f"a poll must return [offset, value] pairs, not {formatting.format_value(records)}",
         call.last_op.index,
     )
 
@@ -246,17 +258,20 @@ def _list_messages(records: RecordsByKey) -> list[LogMessage]:
 
 
 class KafkaLogIndex:
-    """All transactions, and what they tell of the logs.
+    """The contents of the logs, as reconstructed from all transactions.
 
-    `entries` has each log's known offsets in order, with the values that were seen at each. All
-    that was polled counts, since polls should be right in any case. What was sent counts if its
-    transaction must have committed. `indexes` says where among the entries each value is.
+    Every polled record counts, because a poll should be correct even if its transaction aborts. A
+    sent record counts only if its transaction must have committed.
+
+    Attributes:
+        entries: For each log, the known offsets in order, with the values seen at each.
+        indexes: For each log and value, the indexes in `entries` at which the value appears.
     """
 
     def __init__(self, txns: Sequence[KafkaTxn]) -> None:
         self.txns = txns
         self.writers = {message: txn for txn in txns for message in _list_messages(txn.sent)}
-        # the first that polled it and came out ok
+        # The first ok transaction that polled each message.
         self.first_readers: dict[LogMessage, KafkaTxn] = {}
         for txn in txns:
             for message in _list_messages(txn.polled) if txn.call.is_ok else ():
@@ -270,7 +285,7 @@ class KafkaLogIndex:
                         seen[key].setdefault(offset, {})[value] = None
         self.entries = {key: [(o, [*log[o]]) for o in sorted(log)] for key, log in seen.items()}
         self.indexes: dict[str, dict[Hashable, list[int]]] = defaultdict(dict)
-        self.position: dict[LogMessage, int] = {}  # the last index at which it is the first value
+        self.position: dict[LogMessage, int] = {}  # The last index where it is the first value.
         for key, log in self.entries.items():
             for index, (_, values) in enumerate(log):
                 self.position[key, values[0]] = index
@@ -278,22 +293,24 @@ class KafkaLogIndex:
                     self.indexes[key].setdefault(value, []).append(index)
 
     def is_committed(self, txn: KafkaTxn) -> bool:
-        """Whether a transaction must have taken effect: it was told so, or something that it sent
-        was polled."""
+        """Return whether a transaction was acknowledged, or one of its messages was polled."""
         is_seen = txn.call.is_indeterminate and any(
             sent in self.first_readers for sent in _list_messages(txn.sent)
         )
         return txn.call.is_ok or is_seen
 
 
-# The errors. Each function finds one kind, or two that differ in a sign.
+# Anomalies. Each function finds one type, or a pair such as skipping forward and moving backward.
 
 
 def _find_aborted_reads(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
     for (key, value), reader in logs.first_readers.items():
         writer = logs.writers.get((key, value))
         if writer is not None and writer.call.is_failed:
-            text = f"{format_process(reader.call)} polled {_format_message(key, value)}, whose send had failed"
+            text = (
+                f"{format_process(reader.call)} polled {_format_message(key, value)}, whose send "
+                "had failed"
+            )
             yield _make_anomaly("G1a", (writer, reader), text, {"key": key, "value": value}, "wr")
 
 
@@ -315,7 +332,7 @@ def _find_inconsistent_offsets(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
 def _find_reporting_txns(
     logs: KafkaLogIndex, key: str, values: Iterable[Hashable]
 ) -> list[KafkaTxn]:
-    """One transaction for each of these messages, without those that are there twice."""
+    """Return a transaction that sent or polled each of `values`, without duplicates."""
     candidates = [
         logs.writers.get((key, value)) or logs.first_readers.get((key, value)) for value in values
     ]
@@ -328,7 +345,10 @@ def _find_duplicates(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
         for value, indexes in logs.indexes[key].items():
             if len(indexes) > 1:
                 offsets = [log[index][0] for index in indexes]
-                text = f"{_format_message(key, value)} is at offsets {' and '.join(map(str, offsets[:3]))}"
+                text = (
+                    f"{_format_message(key, value)} is at offsets "
+                    f"{' and '.join(map(str, offsets[:3]))}"
+                )
                 detail = {"key": key, "value": value, "count": len(offsets), "offsets": offsets}
                 yield _make_anomaly(
                     "duplicate", _find_reporting_txns(logs, key, [value]), text, detail
@@ -336,7 +356,7 @@ def _find_duplicates(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
 
 
 def _find_lost_writes(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
-    """Messages that nobody polled, though somebody polled a later one."""
+    """Yield committed messages that were never polled, although a later message was."""
     for key, polled in group_by(logs.first_readers, lambda message: message[0]).items():
         indexes = logs.indexes[key]
         first_index = {value: indexes[value][0] for _, value in polled if value in indexes}
@@ -352,8 +372,14 @@ def _find_lost_writes(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
                 and writer
                 and logs.is_committed(writer)
             ):
-                text = f"nobody polled {_format_message(key, value)}, which {format_process(writer.call)} had sent, "
-                text += f"though {format_process(reader.call)} polled {formatting.format_value(last_read)} after it"
+                text = (
+                    f"no client polled {_format_message(key, value)}, which "
+                    f"{format_process(writer.call)} had sent, "
+                )
+                text += (
+                    f"though {format_process(reader.call)} polled "
+                    f"{formatting.format_value(last_read)} after it"
+                )
                 detail = {
                     "key": key,
                     "value": value,
@@ -369,12 +395,15 @@ def _find_precommitted_reads(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
             own = {value for _, value in sent} & {value for _, value in txn.polled.get(key, ())}
             if own:
                 value = sort_values(own)[0]
-                text = f"{format_process(txn.call)} polled {_format_message(key, value)} before it had committed it"
+                text = (
+                    f"{format_process(txn.call)} polled {_format_message(key, value)} before it "
+                    "had committed it"
+                )
                 yield _make_anomaly("precommitted-read", [txn], text, {"key": key, "value": value})
 
 
 def _check_order_within_txns(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
-    """What one transaction polled, or sent, that skips messages or goes back."""
+    """Yield polls and sends that skip messages or move backward within one transaction."""
     for txn in logs.txns:
         for f, by_key in (("poll", txn.polled), ("send", txn.sent)):
             for key, records in by_key.items():
@@ -387,13 +416,19 @@ def _check_order_within_txns(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
 def _check_consecutive(
     logs: KafkaLogIndex, f: str, key: str, value: Hashable, next_value: Hashable, *txns: KafkaTxn
 ) -> Iterator[KafkaAnomaly]:
-    """An error where the other message is not the next after the one: within a transaction, or from
-    one to the next. From one transaction to the next, a producer may skip."""
+    """Yield an anomaly unless `next_value` directly follows `value` in the log.
+
+    `txns` is the one transaction that has both messages, or two consecutive ones. A producer may
+    skip offsets between transactions.
+    """
     i, j = logs.position.get((key, value)), logs.position.get((key, next_value))
     prefix = "int-" if len(txns) == 1 else ""
     if i is None or j is None or j == i + 1 or (j > i and f == "send" and not prefix):
         return
-    text = f"{format_process(txns[-1].call)} {'polled' if f == 'poll' else 'sent'} {formatting.format_value(next_value)} "
+    text = (
+        f"{format_process(txns[-1].call)} {'polled' if f == 'poll' else 'sent'} "
+        f"{formatting.format_value(next_value)} "
+    )
     text += f"of log {key} after {formatting.format_value(value)}"
     detail = {"key": key, "values": [value, next_value], "delta": j - i}
     if j <= i:
@@ -410,13 +445,15 @@ def _check_consecutive(
 def _check_order_across_txns(
     logs: KafkaLogIndex, all_txns: Sequence[KafkaTxn], history: History
 ) -> Iterator[KafkaAnomaly]:
-    """What a process polled, or sent, that skips messages or goes back from one of its transactions
-    to the next. Polls go on where the last that came out ok had ended; a new assignment keeps the
-    keys that it names."""
+    """Yield polls and sends that skip or move backward between the transactions of a process.
+
+    A poll must resume where the last ok poll ended. A new assignment keeps the position of each key
+    that it includes.
+    """
     last_by_process: dict[Any, dict[tuple[str, str], tuple[Hashable, KafkaTxn]]] = defaultdict(dict)
     for txn in all_txns:
         call, op = txn.call, txn.call.invoke
-        last = last_by_process[op.process]  # by verb and key: the last message, and its transaction
+        last = last_by_process[op.process]  # The last message and txn for each `(f, key)`.
         if op.f in (*ASSIGN_OPS, "crash") and call.completion is not None and not call.is_failed:
             is_reset = op.f == "crash" or history.details.get(op.index, {}).get(
                 "seek-to-beginning?"
@@ -435,7 +472,7 @@ def _check_order_across_txns(
 
 
 def _find_unseen_messages(logs: KafkaLogIndex) -> UnseenMessages:
-    """Acknowledged messages that nobody polled, by key."""
+    """Return the acknowledged messages that no client polled, by key."""
     unseen: UnseenMessages = {}
     for (key, value), txn in logs.writers.items():
         if txn.call.is_ok and (key, value) not in logs.first_readers:
@@ -444,8 +481,10 @@ def _find_unseen_messages(logs: KafkaLogIndex) -> UnseenMessages:
 
 
 def _find_empty_final_polls(all_txns: Sequence[KafkaTxn]) -> dict[str, KafkaTxn]:
-    """By key the last poll of all processes to which it was assigned, if that got nothing at all.
-    One that had subscribed tells nothing: others may have been given the key."""
+    """Return the last poll of each key by an assigned consumer, if it returned no records.
+
+    Polls by subscribers prove nothing, because the key may have moved to another consumer.
+    """
     assigned: dict[Any, list[str]] = {}
     last: dict[str, KafkaTxn] = {}
     for txn in all_txns:
@@ -460,23 +499,28 @@ def _find_empty_final_polls(all_txns: Sequence[KafkaTxn]) -> dict[str, KafkaTxn]
 def _find_undelivered(
     logs: KafkaLogIndex, unseen: UnseenMessages, empty_polls: Mapping[str, KafkaTxn]
 ) -> Iterator[KafkaAnomaly]:
-    """Unseen messages that are lost: somebody polled to the end of the log after their send."""
+    """Yield unseen messages that are lost: a consumer later polled to the end of their log."""
     for key, values in unseen.items():
         for value in values:
             send, poll = logs.writers[key, value], empty_polls.get(key)
             if poll and send.call.end_time < poll.call.invoke.time:
-                text = f"nobody polled {_format_message(key, value)}, which {format_process(send.call)} had sent; "
+                text = (
+                    f"no client polled {_format_message(key, value)}, which "
+                    f"{format_process(send.call)} had sent; "
+                )
                 text += f"{format_process(poll.call)} then found nothing more"
                 yield _make_anomaly("unseen", (send, poll), text, {}, "rt")
 
 
-# Cycles: a transaction that polled what was sent only after it, by way of others.
+# Dependency cycles: a transaction polled a message that transitively depends on it.
 
 
 def _find_cycles(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
-    """Transactions each of which polled from the one before, or was called after it had returned,
-    in a circle. The times are a chain of nodes, a return each: who returns leads into it, and it
-    leads to who is called next."""
+    """Yield cycles of write-read and real-time dependencies between transactions (G1c).
+
+    To keep the graph small, real time is a chain with one node per completion. A transaction has an
+    edge to its completion, and an edge from the last completion before its invocation.
+    """
     import networkx as nx
 
     txns = [txn for txn in logs.txns if logs.is_committed(txn)]
@@ -493,8 +537,8 @@ def _find_cycles(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
     for component in nx.strongly_connected_components(graph):
         if len(component) == 1:
             continue
-        start = min(component)  # a shortest cycle through the first transaction
-        # its nodes are in order, nearest first
+        start = min(component)  # Find a shortest cycle through the first transaction.
+        # The tree iterates over its nodes in order of distance.
         tree = nx.bfs_tree(graph.subgraph(component), start)
         path = nx.shortest_path(tree, start, next(v for v in tree if (v, start) in edges))
         ids = [i for i in path if i < count]
@@ -502,18 +546,18 @@ def _find_cycles(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
         edge_kinds = ["wr" if pair in edges else "rt" for pair in pairwise([*ids, start])]
         cycle = [txns[i] for i in ids]
         names = ", ".join(format_process(txn.call) for txn in cycle)
-        text = f"{names}: each polled from the one before or began after it, in a circle"
+        text = f"{names} form a cycle: each polled from the previous one or began after it"
         yield _make_anomaly(name, cycle, text, {"key": next(iter(cycle[0].sent), "")}, *edge_kinds)
 
 
-# Lag: for how long a log had had a newer message than a process had polled.
+# Real-time lag: how long a log has had a newer message than a process has polled.
 
 
 def _worst_realtime_lag(all_txns: Sequence[KafkaTxn]) -> dict[str, Any]:
     txns = sorted(
         (txn for txn in all_txns if not txn.call.is_failed), key=lambda txn: txn.call.end_time
     )
-    # each new highest offset, its time
+    # For each key, every new highest offset and the time when it was first seen.
     high_water: dict[str, list[tuple[int, int]]] = defaultdict(list)
     for txn in txns:
         for key, offset in _highest_offsets(txn).items():
@@ -541,7 +585,7 @@ def _worst_realtime_lag(all_txns: Sequence[KafkaTxn]) -> dict[str, Any]:
 
 
 def _highest_offsets(txn: KafkaTxn) -> dict[str, int]:
-    """The highest offset that a transaction told of each key."""
+    """Return the highest offset that a transaction sent or polled for each key."""
     highest: dict[str, int] = {}
     for key, records in (*txn.sent.items(), *txn.polled.items()):
         known = [offset for offset, _ in records if offset is not None]

@@ -1,4 +1,4 @@
-"""Maelstrom's own checkers: echoes, broadcasts, final counts, and well-formed answers."""
+"""Checkers for Maelstrom's workloads: echo, broadcast, counters and well-formed responses."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import Call, History
 
-MALFORMED = "malformed"  # the code of an answer that lacks something
+MALFORMED = "malformed"  # The error code of a response that violates the protocol.
 
 
 class WellFormedResponseChecker:
-    """The checker `answers`: invalid where an answer was not what the protocol asks for."""
+    """Checks that every response conforms to Maelstrom's protocol."""
 
     name = "answers"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Names the first such answer, and counts them."""
+        """Report the first malformed response, and count all of them."""
         with_details = [
             call for call in history.calls if isinstance(call.last_op.error, (list, tuple))
         ]
@@ -40,11 +40,11 @@ class WellFormedResponseChecker:
         first = malformed[0].last_op
         rule = ConsistencyRule(
             FindingCode.MALFORMED_RESPONSE,
-            "malformed answer",
-            f"{first.node} sent a malformed answer",
+            "malformed response",
+            f"{first.node} sent a malformed response",
         )
         violation = Violation(rule, f"node {first.node} {first.error[1]}", malformed[0])
-        suffix = f" ({len(malformed) - 1:,} more such answers)" if len(malformed) > 1 else ""
+        suffix = f" ({len(malformed) - 1:,} more such responses)" if len(malformed) > 1 else ""
         cause = f"line {history.line_number(first.index)}: {violation.message}{suffix}"
         return result_from_violations(
             history, [violation], {MALFORMED: len(malformed)}, cause=cause
@@ -52,7 +52,7 @@ class WellFormedResponseChecker:
 
 
 class OkFractionChecker:
-    """The checker `ok-fraction`: invalid where a smaller share of operations came out ok."""
+    """Checks that at least `min_fraction` of all operations succeeded."""
 
     name = "ok-fraction"
 
@@ -60,12 +60,13 @@ class OkFractionChecker:
         self._min_fraction = min_fraction
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """`data`: the share."""
         fraction = sum(call.is_ok for call in history.calls) / max(len(history.calls), 1)
         data = {"ok-fraction": round(fraction, 5)}
         if fraction >= self._min_fraction:
             return CheckResult(Verdict.VALID, None, data)
-        cause = f"{fraction:.3%} of all operations came out ok, and not {self._min_fraction:.3%}"
+        cause = (
+            f"{fraction:.3%} of all operations succeeded, but {self._min_fraction:.3%} is required"
+        )
         headline = f"only {fraction:.1%} of all operations succeeded"
         return result_from_violations(
             history,
@@ -79,13 +80,13 @@ class OkFractionChecker:
 
 
 class EchoChecker(IndependentChecker):
-    """The workload `echo`: invalid where an answer is not what was said."""
+    """Checks the `echo` workload: each response must equal its request."""
 
     name = "echo"
     operations = ("echo",)
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """`data`: how many `errors` there are."""
+        """Compare each response with its request. `data["errors"]` counts the mismatches."""
         echoes = ok_calls(calls, "echo")
         mismatches = [call for call in echoes if call.result != call.invoke.value]
         data = {"errors": len(mismatches)}
@@ -95,7 +96,9 @@ class EchoChecker(IndependentChecker):
             )
             return KeyResult(data, unknown_reason=None if echoes else no_echoes)
         first = mismatches[0]
-        message = f"{format_process(first)} said {first.invoke.value!r} and heard {first.result!r}"
+        message = (
+            f"{format_process(first)} sent {first.invoke.value!r} and received {first.result!r}"
+        )
         headline = f"{len(mismatches):,} of {len(echoes):,} echoes differed from what was sent"
         return KeyResult(
             data,
@@ -106,12 +109,12 @@ class EchoChecker(IndependentChecker):
 
 
 class BroadcastChecker(SetFullChecker):
-    """The workload `broadcast`: as `set-full`, what is broadcast being added to a set."""
+    """Checks the `broadcast` workload as `set-full`, treating each broadcast as an add."""
 
     name = "broadcast"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Says also how long messages took until every read had them."""
+        """Check the history, and report how long messages took to appear in every read."""
         ops = [replace(op, f="add") if op.f == "broadcast" else op for op in history.ops]
         result = super().check(History(ops), budget)
         latencies = result.data.get("stable-latencies")
@@ -124,22 +127,26 @@ class BroadcastChecker(SetFullChecker):
 
 
 class FinalSumChecker(IndependentChecker):
-    """The workloads `g-counter` and `pn-counter`: `add` an amount; `read`, answered the sum.
+    """Checks the `g-counter` and `pn-counter` workloads.
 
-    Only the last reads are judged, those that ask a node by its name: each is the sum of all that
-    was acknowledged, and of some of what may have been added.
+    `add` takes an amount, and `read` returns the sum. Only the final reads are checked, which are
+    those addressed to a specific node. Each must equal the sum of all acknowledged adds and some
+    subset of the indeterminate ones.
     """
 
     name = "counter"
     operations = ("add", "read")
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """`data`: the `acceptable` sums as ranges [lowest, highest], and the last reads that are
-        `errors`."""
+        """Check the final reads.
+
+        `data` has the `acceptable` sums as `[lowest, highest]` ranges, and the invalid reads as
+        `errors`.
+        """
         adds = filter_calls(calls, "add")
         acked_sum = sum(parse_amount(call.invoke) for call in adds if call.is_ok)
         indeterminate = [parse_amount(call.invoke) for call in adds if call.is_indeterminate]
-        lowest, sum_bits = acked_sum, 1  # bit i: lowest + i may be the sum
+        lowest, sum_bits = acked_sum, 1  # Bit i is set if `lowest + i` is a possible sum.
         for delta in indeterminate:
             sum_bits |= sum_bits << abs(delta)
             lowest += min(delta, 0)
@@ -151,12 +158,14 @@ class FinalSumChecker(IndependentChecker):
             "errors": [[call.last_op.node, call.result] for call in bad_reads],
         }
         if not bad_reads:
-            no_final_read = FindingCode.NO_FINAL_READ.finding("nobody read the counter at the end")
+            no_final_read = FindingCode.NO_FINAL_READ.finding(
+                "no client read the counter at the end"
+            )
             return KeyResult(data, unknown_reason=None if final_reads else no_final_read)
         first = bad_reads[0]
         ranges = ", ".join(f"{a}" if a == b else f"{a} to {b}" for a, b in data["acceptable"])
         message = (
-            f"{first.last_op.node} answered {first.result} at the end, and the sum is {ranges}"
+            f"{first.last_op.node} returned {first.result} at the end, but the sum is {ranges}"
         )
         headline = f"the counter ended at {first.result}, but the additions come to {ranges}"
         return KeyResult(

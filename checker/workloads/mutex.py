@@ -1,4 +1,4 @@
-"""Mutex: a lock that a store has itself has one holder at a time, and its tokens only grow."""
+"""Check a store's native lock for mutual exclusion and increasing fencing tokens."""
 
 from __future__ import annotations
 
@@ -21,32 +21,37 @@ from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
 
-MIN_REJECTIONS_IF_STUCK = 20  # acquires that are refused one after the other
+MIN_REJECTIONS_IF_STUCK = 20  # Rejected acquires needed to conclude that the lock is stuck.
 
 
 class LockHold(Struct, frozen=True):
-    """An acquire that was answered, and until when its process certainly held the lock."""
+    """A successful acquire, and the time until which its process certainly held the lock."""
 
     acquire: Call
     end: Nanos
 
     @property
     def start(self) -> Nanos:
-        """When the holder was told."""
+        """The time at which the acquire returned."""
         return self.acquire.end_time
 
 
 class MutexChecker(IndependentChecker):
-    """The checker `mutex`: `acquire`, answered a token or nothing, then `work` and `release`.
+    """Checks that no two processes hold a lock at the same time.
 
-    Invalid where two processes held a lock at one time: from the answer to an acquire until the
-    holder asks to release it, or until its `lease` (ns) may have run out, counted from the call of
-    the acquire. So nobody is accused for what happens to an answer on its way. A lock that ends
-    with its holder's connection (`sessions`) was held to the end only where the release came out
-    ok. Where tokens are whole numbers, who asks after another was given one must get a higher one.
-    An acquire without an answer may hold the lock or not.
+    A process calls `acquire`, which may return a fencing token, and then `work` and `release`. It
+    certainly holds the lock from the completion of the acquire until it invokes the release or its
+    lease may have expired. Delayed responses therefore cause no false positives. An indeterminate
+    acquire may or may not hold the lock. If tokens are integers, an acquire that is invoked after
+    another has completed must get a higher token.
 
-    Unknown where nobody got the lock any more after one who may hold it was lost.
+    The verdict is unknown if the lock is never granted again after a possible holder is lost.
+
+    Args:
+        lease: The lease duration in nanoseconds, counted from the invocation of the acquire. None
+            if the lock does not expire.
+        session_bound: Whether the lock ends with its holder's connection. If so, a hold counts only
+            if its release succeeded.
     """
 
     name = "mutex"
@@ -56,8 +61,7 @@ class MutexChecker(IndependentChecker):
         self._lease, self._session_bound = lease, session_bound
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """`data` counts locks that were acquired, those that were while another held them, and
-        tokens that did not grow."""
+        """Check one lock. `data` counts acquisitions, overlapping holds and stale tokens."""
         holds = sorted(self._find_holds(calls), key=lambda hold: hold.start)
         overlaps = _find_overlaps(holds)
         stale = _find_stale_tokens([hold.acquire for hold in holds])
@@ -69,7 +73,7 @@ class MutexChecker(IndependentChecker):
         expires = self._session_bound or self._lease is not None
         if not holds:
             never_acquired = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
-                "nobody got the lock", operation="acquire"
+                "no client acquired the lock", operation="acquire"
             )
             return KeyResult(data, unknown_reason=never_acquired)
         return KeyResult(
@@ -78,7 +82,7 @@ class MutexChecker(IndependentChecker):
 
     def _find_holds(self, calls: Sequence[Call]) -> list[LockHold]:
         holds: list[LockHold] = []
-        holding: dict[Any, Call] = {}  # by process: what it holds the lock by
+        holding: dict[Any, Call] = {}  # The acquire of each process that holds the lock.
         for call in calls:
             process = call.invoke.process
             if process in holding and (call.invoke.f != "work" or call.is_indeterminate):
@@ -96,10 +100,13 @@ class MutexChecker(IndependentChecker):
 
     def _explain_two_holders(self, first: LockHold, second: LockHold, count: int) -> Violation:
         held_for = format_duration(second.start - first.start)
-        message = f"{format_process(second.acquire)} got the lock, which {format_process(first.acquire)} had held for "
+        message = (
+            f"{format_process(second.acquire)} got the lock, which "
+            f"{format_process(first.acquire)} had held for "
+        )
         message += f"{held_for} and not released" + total_suffix(count, "times")
         if self._lease is None and not self._session_bound:
-            message += ". If it runs out by itself, say after how long: `lease: 10s`"
+            message += ". If the lock expires, set its duration, such as `lease: 10s`"
         edges = (
             make_edge(first.acquire, second.acquire, "rt", "held the lock"),
             make_edge(second.acquire, first.acquire, "order", "held it, too"),
@@ -113,7 +120,7 @@ class MutexChecker(IndependentChecker):
 
 
 def _find_abandoned_lock(calls: Sequence[Call], holds: Sequence[LockHold]) -> Finding | None:
-    """Who may have taken the lock along, where it was refused to everybody afterwards."""
+    """Return a finding if an indeterminate operation may have left the lock held forever."""
     last_granted = holds[-1].start
     rejected = [call for call in calls if call.is_failed and call.invoke.time > last_granted]
     indeterminate = [call for call in calls if call.is_indeterminate and call.invoke.f != "work"]
@@ -122,21 +129,30 @@ def _find_abandoned_lock(calls: Sequence[Call], holds: Sequence[LockHold]) -> Fi
         or sum(call.last_op.code == "busy" for call in rejected) < MIN_REJECTIONS_IF_STUCK
     ):
         return None
-    reason = f"{format_process(indeterminate[-1])} had no answer to its {indeterminate[-1].invoke.f}, and may hold it for ever"
-    message = f"nobody got the lock after {format_duration(last_granted)}: {reason}. Let it run out by itself, if it can"
+    reason = (
+        f"{format_process(indeterminate[-1])} got no response to its "
+        f"{indeterminate[-1].invoke.f}, and may hold the lock forever"
+    )
+    message = (
+        f"no client acquired the lock after {format_duration(last_granted)}: {reason}. Give the "
+        "lock an expiry time if possible"
+    )
     return FindingCode.LOCK_ABANDONED.finding(
         message, time_ns=last_granted, index=indeterminate[-1].invoke.index
     )
 
 
 def _find_overlaps(holds: Sequence[LockHold]) -> list[tuple[LockHold, LockHold]]:
-    """Each that began while another, the last to end, was certainly held."""
+    """Return `(earlier, later)` pairs of overlapping holds, which must be sorted by start.
+
+    Each hold is compared with the earlier hold that ends last.
+    """
     pairs = zip(running_max(holds, lambda hold: hold.end), holds[1:], strict=False)
     return [(last, hold) for last, hold in pairs if hold.start < min(last.end, hold.end)]
 
 
 def _find_stale_tokens(acquires: Sequence[Call]) -> list[tuple[Call, Call]]:
-    """Acquires with a token that another had been given before, or a higher one."""
+    """Return `(earlier, later)` pairs of acquires whose tokens did not increase."""
     with_token = [call for call in acquires if as_int(call.result) is not None]
     greatest = index_max_before(with_token, lambda call: call.result)
     first_by_token: dict[int, Call] = {}
@@ -152,7 +168,10 @@ def _find_stale_tokens(acquires: Sequence[Call]) -> list[tuple[Call, Call]]:
 
 
 def _explain_stale_token(earlier: Call, call: Call, count: int) -> Violation:
-    message = f"{format_process(call)} got the lock with token {call.result}, after {format_process(earlier)} had got it "
+    message = (
+        f"{format_process(call)} got the lock with token {call.result}, after "
+        f"{format_process(earlier)} had got it "
+    )
     message += f"with {earlier.result}" + total_suffix(count, "such tokens")
     edges = (
         make_edge(earlier, call, "rt"),

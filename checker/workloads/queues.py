@@ -1,4 +1,4 @@
-"""Jepsen's checkers of queues without an order: `total-queue` and `unordered-queue`."""
+"""Jepsen's checkers for unordered queues: `total-queue` and `unordered-queue`."""
 
 from __future__ import annotations
 
@@ -25,26 +25,30 @@ from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import Call, History
 
-EMPTY_QUEUE_ERRORS = (None, "empty", "exhausted")  # the errors of a dequeue that found nothing
+EMPTY_QUEUE_ERRORS = (None, "empty", "exhausted")  # Errors that mean that the queue was empty.
 _NO_ENQUEUES = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
-    "nothing was put in", operation="enqueue"
+    "no enqueue succeeded", operation="enqueue"
 )
 _NO_DEQUEUES = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
-    "nothing was taken out", operation="dequeue"
+    "no value was dequeued", operation="dequeue"
 )
 
 DequeuedValue = tuple[Hashable, Call]
 
 
 class TotalQueueChecker(IndependentChecker):
-    """The workload `total-queue`: `enqueue` a value; `dequeue`, answered one, or null; `drain`,
-    answered all that is left.
+    """Checks that every enqueued value is eventually dequeued (Jepsen's `total-queue`).
 
-    Values are counted. Invalid where one that was acknowledged never came out, or one came out that
-    nobody tried to put in; that it came out twice is counted, and allowed unless `duplicates` is
-    false. A dequeue without an answer may have taken one value: the one that it names, or else any.
-    Unknown where what is missing may still be in the queue, which nobody found empty at the end, or
-    may have gone to a drain without an answer.
+    `enqueue` takes a value, `dequeue` returns a value or null, and `drain` returns all remaining
+    values. Values are compared as multisets. The history is invalid if an acknowledged value is
+    never dequeued, or if a dequeued value was never enqueued. An indeterminate dequeue may have
+    removed one value: the one that it names, or otherwise any.
+
+    The verdict is unknown if the missing values may still be in the queue because no client found
+    it empty at the end, or if an indeterminate drain may have removed them.
+
+    Args:
+        duplicates: Whether a value may be delivered more than once. Duplicates are always counted.
     """
 
     name = "total-queue"
@@ -54,7 +58,7 @@ class TotalQueueChecker(IndependentChecker):
         self._allow_duplicates = duplicates
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """`data` has each kind of values, and their counts."""
+        """Check one queue. `data` has the lost, unexpected, duplicated and recovered values."""
         enqueues = filter_calls(calls, "enqueue")
         acked = ok_calls(enqueues, "enqueue")
         attempted = Counter(freeze_element(call.invoke.value) for call in enqueues)
@@ -77,7 +81,10 @@ class TotalQueueChecker(IndependentChecker):
         }
         for value, dequeue in dequeued:
             if value not in attempted:
-                message = f"{format_process(dequeue)} took {formatting.format_value(value)}, which nobody had tried to put in"
+                message = (
+                    f"{format_process(dequeue)} dequeued {formatting.format_value(value)}, which "
+                    "no client had tried to enqueue"
+                )
                 return KeyResult(
                     data,
                     Violation(_unexpected_value_rule("unexpected value", value), message, dequeue),
@@ -101,7 +108,7 @@ class TotalQueueChecker(IndependentChecker):
 
 
 def _dequeued_values(calls: Sequence[Call]) -> list[DequeuedValue]:
-    """What came out, in the order in which it did."""
+    """Return each dequeued or drained value with its call, in completion order."""
     dequeued: list[DequeuedValue] = []
     for call in sort_by_completion(ok_calls(calls, "dequeue", "drain")):
         if call.invoke.f == "drain":
@@ -114,12 +121,15 @@ def _dequeued_values(calls: Sequence[Call]) -> list[DequeuedValue]:
 def _explain_duplicate(
     duplicated: Counter[Hashable], dequeued: Sequence[DequeuedValue]
 ) -> Violation:
-    """Who took a value that had been taken as often as it was put in."""
+    """Build the violation for the first value that was dequeued more often than enqueued."""
     value = next(value for value, _ in dequeued if value in duplicated)
     dequeues = [dequeue for other, dequeue in dequeued if other == value]
-    message = f"{format_process(dequeues[-1])} took {formatting.format_value(value)}, which {format_process(dequeues[0])} had taken already"
+    message = (
+        f"{format_process(dequeues[-1])} dequeued {formatting.format_value(value)}, which "
+        f"{format_process(dequeues[0])} had already dequeued"
+    )
     message += total_suffix(len(duplicated), "such values")
-    # one drain may have it twice
+    # A single drain may return the value twice.
     earlier = [dequeue for dequeue in dequeues if dequeue is not dequeues[-1]]
     values = formatting.join_truncated([formatting.format_value(value) for value in duplicated])
     rule = ConsistencyRule(
@@ -134,23 +144,23 @@ def _unexpected_value_rule(name: str, value: Hashable) -> ConsistencyRule:
     return ConsistencyRule(
         FindingCode.ELEMENT_UNEXPECTED,
         name,
-        f"the queue delivered {formatting.format_value(value)}, which had not been put in",
+        f"the queue delivered {formatting.format_value(value)}, which had not been enqueued",
     )
 
 
 def _find_loss_ambiguity(
     lost_count: int, calls: Sequence[Call], last_enqueue_time: int
 ) -> Finding | None:
-    """Why values that did not come out need not be lost; `last_enqueue_time`: when the last was put in."""
-    missing = f"{formatting.pluralize(lost_count, 'acknowledged value')} never came out"
+    """Return the reason why values that were never dequeued may not be lost, if there is one."""
+    missing = f"{formatting.pluralize(lost_count, 'acknowledged value')} never left the queue"
     if any(call.invoke.f == "drain" and call.is_indeterminate for call in calls):
         return FindingCode.AMBIGUOUS_HISTORY.finding(
-            f"{missing}, but a drain had no answer", count=lost_count
+            f"{missing}, but a drain got no response", count=lost_count
         )
     if not any(
         call.invoke.time >= last_enqueue_time and _shows_empty_queue(call) for call in calls
     ):
-        message = f"{missing}, but nobody emptied the queue after the last was put in"
+        message = f"{missing}, but no client emptied it after the last enqueue"
         return FindingCode.NO_FINAL_READ.finding(message, count=lost_count)
     return None
 
@@ -168,13 +178,13 @@ def _explain_lost_value(
     enqueue = next(call for call in acked if freeze_element(call.invoke.value) in lost)
     empty_read = max(filter(_shows_empty_queue, calls), key=lambda call: call.invoke.time)
     value = formatting.format_value(enqueue.invoke.value)
-    message = f"{value}, which {format_process(enqueue)} had put in, never came out"
+    message = f"{value}, which {format_process(enqueue)} had enqueued, was never dequeued"
     message += total_suffix(lost.total(), "such values")
     edges = (
         make_edge(enqueue, empty_read, "rt"),
         make_edge(empty_read, enqueue, "unseen", f"{value} is not there"),
     )
-    headline = f"{lost.total():,} of {len(acked):,} acknowledged values never came out of the queue"
+    headline = f"{lost.total():,} of {len(acked):,} acknowledged values were never dequeued"
     return Violation(
         ConsistencyRule(FindingCode.ELEMENT_LOST, "lost value", headline),
         message,
@@ -186,17 +196,17 @@ def _explain_lost_value(
 
 
 class UnorderedQueueChecker(IndependentChecker):
-    """The workload `unordered-queue`: operations as in `total-queue`.
+    """Checks that only enqueued values are dequeued (Jepsen's `unordered-queue`).
 
-    Invalid where something comes out that was not in: each value as often as it was put in, from
-    the call of its enqueue on. An enqueue that failed put nothing in.
+    The operations are those of `total-queue`. Each enqueue that did not fail allows one dequeue of
+    its value, from the time when the enqueue is invoked.
     """
 
     name = "unordered-queue"
     operations = TotalQueueChecker.operations
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """`data` has what is left at the end, `final-queue`; or the `error`, as Jepsen has it."""
+        """Check one queue. As in Jepsen, `data` has either the `final-queue` or the `error`."""
         enqueues = [call for call in filter_calls(calls, "enqueue") if not call.is_failed]
         by_value = group_by(enqueues, lambda enqueue: freeze_element(enqueue.invoke.value))
         consumed: dict[Hashable, list[Call]] = {}
@@ -217,19 +227,22 @@ class UnorderedQueueChecker(IndependentChecker):
 def _explain_impossible_dequeue(
     value: Hashable, dequeue: Call, calls: Sequence[Call], earlier: list[Call]
 ) -> Violation:
-    """Why a value cannot have been in the queue: who took it `earlier`, or put it in too late."""
-    message = f"{format_process(dequeue)} took {formatting.format_value(value)}"
+    """Build the violation for a dequeue of a value that cannot have been in the queue.
+
+    `earlier` has the previous dequeues of the same value.
+    """
+    message = f"{format_process(dequeue)} dequeued {formatting.format_value(value)}"
     enqueues = [
         c for c in calls if c.invoke.f == "enqueue" and freeze_element(c.invoke.value) == value
     ]
     if earlier:
-        message += f", which {format_process(earlier[0])} had taken already"
+        message += f", which {format_process(earlier[0])} had already dequeued"
         edges = (
             make_edge(earlier[0], dequeue, "order", "took it"),
             make_edge(dequeue, earlier[0], "order", "took it"),
         )
         headline = (
-            f"the queue delivered {formatting.format_value(value)} more often than it was put in"
+            f"the queue delivered {formatting.format_value(value)} more often than it was enqueued"
         )
         others = (*(other for other in earlier if other is not dequeue), *enqueues)
         return Violation(
@@ -240,11 +253,12 @@ def _explain_impossible_dequeue(
             edges,
         )
     if not enqueues:
-        message += ", which nobody had put in"
+        message += ", which no client had enqueued"
         return Violation(_unexpected_value_rule("value from nowhere", value), message, dequeue)
     enqueue = enqueues[0]
     is_late = enqueue.invoke.time > dequeue.end_time
-    message += f", which {format_process(enqueue)} {'put in only later' if is_late else 'had failed to put in'}"
+    problem = "enqueued only later" if is_late else "had failed to enqueue"
+    message += f", which {format_process(enqueue)} {problem}"
     order_edges = [make_edge(enqueue, dequeue, "taken", formatting.format_value(value))]
     order_edges += [make_edge(dequeue, enqueue, "rt")] if is_late else []
     return Violation(

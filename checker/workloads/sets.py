@@ -1,4 +1,4 @@
-"""Jepsen's checkers of sets: `set` judges the last read, and `set-full` every read."""
+"""Jepsen's set checkers: `set` checks the final read, and `set-full` checks every read."""
 
 from __future__ import annotations
 
@@ -39,22 +39,23 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formats import edn
 from weaklink.harness.history.history import Call, History
 
-LATENCY_QUANTILES = (0, 0.5, 0.95, 0.99, 1)  # of a distribution of latencies
-MAX_STALE_EXAMPLES = 8  # stale elements that are told with their operations
+LATENCY_QUANTILES = (0, 0.5, 0.95, 0.99, 1)
+MAX_STALE_EXAMPLES = 8  # Stale elements that are reported with their operations.
 
 
 class SetChecker(IndependentChecker):
-    """The workload `set`: `add` an element; a last `read`, answered all of them.
+    """Checks the `set` workload.
 
-    Invalid where the last read lacks what had been acknowledged before it was called, or has what
-    nobody tried to add; unknown where nobody read.
+    `add` takes an element, and a final `read` returns all elements. That read must contain every
+    element that was acknowledged before it was invoked, and none that no client tried to add. The
+    verdict is unknown if there is no read.
     """
 
     name = "set"
     operations = ("add", "read")
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """`data` has each kind of elements as a count, and as intervals in the way of Jepsen."""
+        """Check the final read. `data` has each class of elements as a count and as intervals."""
         adds = {freeze_element(call.invoke.value) for call in calls if call.invoke.f == "add"}
         acked = {freeze_element(call.invoke.value): call for call in ok_calls(calls, "add")}
         reads = ok_calls(calls, "read")
@@ -84,9 +85,12 @@ class SetChecker(IndependentChecker):
                 data, replace(_explain_absent_value(rule, final_read, lost, add), lost_write=add)
             )
         if kinds["unexpected"]:
-            message = f"{format_process(final_read)} read what nobody had tried to add: {_format_values(kinds['unexpected'])}"
+            message = (
+                f"{format_process(final_read)} read elements that no client had tried to add: "
+                f"{_format_values(kinds['unexpected'])}"
+            )
             headline = (
-                f"the set holds {_format_values(kinds['unexpected'])}, which nobody had added"
+                f"the set holds {_format_values(kinds['unexpected'])}, which no client had added"
             )
             return KeyResult(
                 data,
@@ -100,14 +104,14 @@ class SetChecker(IndependentChecker):
 
 
 def _precedes(call: Call, other: Call) -> bool:
-    """Whether a call had returned when the other was made."""
+    """Return whether `call` completed before `other` was invoked."""
     if call.invoke.process == other.invoke.process:
         return call.invoke.index < other.invoke.index
     return call.end_time < other.invoke.time
 
 
 def format_interval_set(values: Collection[Any]) -> str:
-    """Elements as Jepsen writes them.
+    """Format a set in Jepsen's notation, with ranges for consecutive integers.
 
     >>> format_interval_set({1, 2, 3, 5}), format_interval_set({"b", "a"}), format_interval_set([])
     ('#{1..3 5}', '#{"a" "b"}', '#{}')
@@ -123,12 +127,15 @@ def format_interval_set(values: Collection[Any]) -> str:
 
 
 class SetFullChecker(IndependentChecker):
-    """The workload `set-full`: `add` an element; `read` at any time, answered all of them.
+    """Checks the `set-full` workload.
 
-    An element is known from when its add or a read with it returned. It is lost where the latest
-    read without it was called after that, and after every read with it; stale where such a read was
-    followed by one with it. Invalid where an element is lost, or is twice in a read; with
-    `linearizable` also where one is stale. Unknown where none is there to stay.
+    `add` takes an element, and `read` returns all elements at any time. An element is *known* once
+    its add, or a read that contains it, has completed. It is *lost* if the last read without it was
+    invoked after it was known and after every read with it. It is *stale* if a read missed it after
+    it was known, but a later read contains it.
+
+    The history is invalid if an element is lost or appears twice in a read, or if one is stale and
+    `linearizable` is set. The verdict is unknown if no element is stable.
     """
 
     name = "set-full"
@@ -140,7 +147,7 @@ class SetFullChecker(IndependentChecker):
         self._linearizable = bool(linearizable)
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """`data`: elements that are stable, lost, stale, or never read, with latencies in ms."""
+        """Classify each element as stable, lost, stale or never read. Latencies are in ms."""
         attempted = _track_elements(calls)
         by_outcome: dict[str, list[SetElementHistory]] = {
             "stable": [],
@@ -172,13 +179,18 @@ class SetFullChecker(IndependentChecker):
             return KeyResult(data, _explain_missed_elements(lost or stale, attempted))
         if duplicates:
             return KeyResult(data, _explain_duplicate(calls, duplicates))
-        never_read = FindingCode.NO_FINAL_READ.finding("no read shows what was added")
+        never_read = FindingCode.NO_FINAL_READ.finding("no read returned any of the added elements")
         return KeyResult(data, unknown_reason=None if stable else never_read)
 
 
 class SetElementHistory(Struct, frozen=True):
-    """What became of one element: the first call that showed it to be there (`first_known`), and the last
-    reads with and without it, by when they were called."""
+    """The calls that determine the outcome of one set element.
+
+    Attributes:
+        first_known: The first call to complete that added or read the element.
+        last_present: The last read, by invocation, that contains it.
+        last_absent: The last read, by invocation, that lacks it.
+    """
 
     value: Any
     first_known: Call | None
@@ -187,7 +199,10 @@ class SetElementHistory(Struct, frozen=True):
 
     @property
     def outcome(self) -> str:
-        """Stable, lost or never-read. Reads that were called before it was known tell nothing."""
+        """One of "stable", "lost" and "never-read".
+
+        A read that was invoked before the element was known may legitimately lack it.
+        """
         if self.last_present is None:
             return "lost" if self.is_missed else "never-read"
         is_last = self.last_absent is None or invocation_order(self.last_absent) < invocation_order(
@@ -197,7 +212,7 @@ class SetElementHistory(Struct, frozen=True):
 
     @property
     def is_missed(self) -> bool:
-        """Whether a read lacks it that was called after it was known."""
+        """Whether a read that was invoked after the element was known lacks it."""
         return bool(
             self.first_known
             and self.last_absent
@@ -206,8 +221,7 @@ class SetElementHistory(Struct, frozen=True):
 
     @property
     def latency_ms(self) -> int:
-        """How long after it was known it went on to be absent; or, if it is lost, to be present.
-        In ms."""
+        """The time from becoming known to the last read without it, or with it if it is lost."""
         last = self.last_present if self.outcome == "lost" else self.last_absent
         if last is None or self.first_known is None:
             return 0
@@ -215,7 +229,7 @@ class SetElementHistory(Struct, frozen=True):
 
 
 def _track_elements(calls: Sequence[Call]) -> list[SetElementHistory]:
-    """All elements that somebody tried to add."""
+    """Return the history of each element that a client tried to add."""
     added = group_by((add.invoke.value for add in filter_calls(calls, "add")), freeze_element)
     reads = ok_calls(calls, "read")
     known = _first_call_by_element(sort_by_completion([*ok_calls(calls, "add"), *reads]))
@@ -235,7 +249,7 @@ def _track_elements(calls: Sequence[Call]) -> list[SetElementHistory]:
 
 
 def _first_call_by_element(calls: Iterable[Call]) -> dict[Hashable, Call]:
-    """For each element, the first of these calls that added or read it."""
+    """Map each element to the first of `calls` that added or read it."""
     first: dict[Hashable, Call] = {}
     for call in calls:
         values = (
@@ -246,7 +260,7 @@ def _first_call_by_element(calls: Iterable[Call]) -> dict[Hashable, Call]:
 
 
 def _find_duplicates(calls: Sequence[Call]) -> Counter[Hashable]:
-    """Elements that some read has more than once, with the most times."""
+    """Return the elements that a read returned more than once, with their highest counts."""
     max_counts = Counter[Hashable]()
     for values in map(read_elements, ok_calls(calls, "read")):
         if len(values) > len(set(values)):
@@ -278,7 +292,7 @@ def _serialize_stale_element(item: SetElementHistory) -> dict[str, Any]:
 def _explain_missed_elements(
     items: Sequence[SetElementHistory], attempted: Sequence[SetElementHistory]
 ) -> Violation:
-    """The first of these elements, which are all lost or all stale."""
+    """Build the violation for the first of `items`, which are either all lost or all stale."""
     item, is_lost = items[0], items[0].outcome == "lost"
     assert item.first_known is not None and item.last_absent is not None
     status = "lost" if is_lost else "missing from a read after they had been added"
@@ -292,7 +306,7 @@ def _explain_missed_elements(
         freeze_element(e.value) for e in attempted
     }:
         message = (
-            f"{violation.message}; it read {_format_values(unexpected)}, which nobody had added"
+            f"{violation.message}; it read {_format_values(unexpected)}, which no client had added"
         )
         violation = replace(violation, message=message)
     return (
@@ -305,10 +319,13 @@ def _explain_missed_elements(
 def _explain_absent_value(
     rule: ConsistencyRule, read: Call, values: Sequence[Any], first_known: Call
 ) -> Violation:
-    """A read that lacks the first of these values, which was `first_known` before."""
+    """Build the violation for a read that lacks `values[0]`, which `first_known` had shown."""
     value = formatting.format_value(values[0])
     verb = "had read it" if first_known.invoke.f == "read" else "had added it"
-    message = f"{format_process(read)} did not read {value}, though {format_process(first_known)} {verb} before"
+    message = (
+        f"{format_process(read)} did not read {value}, though {format_process(first_known)} "
+        f"{verb} before"
+    )
     message += total_suffix(len(values), f"{rule.name}s: {_format_values(values)}")
     edges = (
         make_edge(first_known, read, "rt"),

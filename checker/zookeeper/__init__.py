@@ -1,9 +1,11 @@
-"""Judging a ZooKeeper-like service by what ZooKeeper itself promises, and no more.
+"""Check a ZooKeeper-like service against exactly the guarantees that ZooKeeper gives.
 
-`guarantee` is the checker. It reads the requests (`request`) and the nodes' logs (`log`), and finds
-each write in the log (`place`). `state` replays the log on a `tree`, and `watch` judges the events.
-Without zxids, `search` looks for an order of the sessions' requests (`chain`). Both ways ask
-`reply` whether an answer fits the tree. `levels` says which consistency model held.
+`checker` is the entry point. It parses the requests (`request`) and the nodes' logs
+(`committed_log`), and finds each write in the log (`write_matching`). `log_replay` replays the log
+on a `tree_model`, and `watch` checks the watch events. If the history has no zxids, `order_search`
+searches for an interleaving of the sessions' requests (`session_order`). Both methods use
+`reply_diff` to compare a reply with the tree. `consistency_levels` determines the strongest
+consistency model that the history satisfies.
 """
 
 from weaklink.checker.zookeeper.checker import ZooKeeperChecker

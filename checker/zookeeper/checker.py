@@ -1,19 +1,20 @@
-"""The checker `zookeeper`, and its rules about the order of requests.
+"""The `zookeeper` checker, and its rules about the order of requests.
 
-ZooKeeper promises less than linearizability (Hunt et al., USENIX ATC 2010, section 2.3). Writes are
-linearizable, and each session sees its own operations in its own order. Reads may be old, but never
-older than what their session has seen.
+ZooKeeper's guarantees are weaker than linearizability (Hunt et al., USENIX ATC 2010, section 2.3).
+Writes are linearizable, and each session's operations execute in FIFO order. A read may be stale,
+but never older than what its session has already seen.
 
-Every reply carries the zxid of the state that it was answered from. With it the one legal order is
-known, and each rule is a sort or one replay of the log.
+Every reply carries the zxid of the state that it was served from. The zxids determine the only
+legal order, so each rule needs just a sort or one replay of the log.
 
-Z1 no two writes share a zxid, and of two updates the one that returned before the other was called
-   has the smaller zxid. A sync counts as an update: it confirms an index that includes every write
-   acknowledged before it, and no write called after it.
-Z2 a session's zxids never decrease, and grow at a write; they begin at the session's own zxid.
-Z4 what a reply has seen was called before the reply.
-Z5 a read after a sync of its session has seen every write acknowledged before the sync was called.
-Z6 is Z2 where the session has moved to another server meanwhile.
+- Z1: No two writes share a zxid. If one update returned before another was invoked, it has the
+  smaller zxid. A sync counts as an update: its zxid covers every write that was acknowledged before
+  it, and no write that was invoked after it.
+- Z2: A session's zxids start at the zxid that created it, never decrease, and increase at a write.
+- Z4: Every write that a reply reflects was invoked before the reply.
+- Z5: A read after a sync in the same session reflects every write that was acknowledged before the
+  sync was invoked.
+- Z6: Z2 also holds when the session moves to another server.
 """
 
 from __future__ import annotations
@@ -104,7 +105,7 @@ NON_MONOTONIC_SYNC = ConsistencyRule(
 FUTURE_READ = ConsistencyRule(
     FindingCode.FUTURE_VALUE,
     "write seen before it was called",
-    "a client saw a write before anybody had asked for it",
+    "a client saw a write before it was invoked",
     "Z4",
 )
 STALE_READ_AFTER_SYNC = ConsistencyRule(
@@ -122,24 +123,29 @@ SESSION_EXPIRED_EARLY = ConsistencyRule(
 
 
 class ZooKeeperChecker:
-    """The checker `zookeeper`: rules Z1 to Z11 and W1 to W6, each violation by its name.
+    """Checks rules Z1 to Z11 and W1 to W6.
 
-    Result.data: `violations` by rule, `names` by name, `judged` and `not_judged` (rule: why), and
-    the strongest model that held: `strongest`, `statement`, `models` (checker.zookeeper.levels). A
-    history whose answers name no zxid is judged by search.
+    If the replies have no zxids, the checker searches for a legal order instead. The result's
+    `data` has these keys:
+
+    - `violations`, `names`: the number of violations by clause and by rule name.
+    - `judged`: the clauses that were checked.
+    - `not_judged`: the other clauses, each with the reason.
+    - `strongest`, `statement`, `models`: see `consistency_levels`.
     """
 
     name = "zookeeper"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Valid, invalid with an anomaly for each kind of violation, or unknown."""
+        """Check the history, and report an anomaly for each rule that it violates."""
         with gc_paused():
             index = ZooKeeperHistoryIndex(history)
             result = (
                 _check_by_zxid(index, budget) if index.with_zxid else check_by_search(index, budget)
             )
             if index.log.missing_reason is not None and result.has_code(SEQUENCE_NUMBER_WRONG.code):
-                # A service that shows no log may number its znodes in the other way.
+                # Without a log, the service may use the other numbering scheme for sequential
+                # znodes.
                 retry = _check_by_zxid(index, budget, number_by_creates=True)
                 result = result if retry.has_code(SEQUENCE_NUMBER_WRONG.code) else retry
             return add_consistency_levels(result, index, budget)
@@ -148,12 +154,12 @@ class ZooKeeperChecker:
 def _check_by_zxid(
     index: ZooKeeperHistoryIndex, budget: CheckBudget, *, number_by_creates: bool = False
 ) -> CheckResult:
-    """The verdict by as many rules as the budget allows. `number_by_creates`: see `ReplayTree`."""
+    """Check as many rules as the budget allows. For `number_by_creates`, see `ReplayTree`."""
     log, replay = index.log, ReplayTree(number_by_creates=number_by_creates)
     watches, comparison = ZooKeeperWatchChecker(index, replay), LogReplayChecker(index, replay)
     violations: list[Violation] = []
     unknown_reason = None
-    for found in (  # generators: each is only run in its turn, and the last two need the replay
+    for found in (  # These generators run lazily, in order. The last two need the replay.
         check_log_consistency(index),
         check_writes_against_log(index),
         check_ordering(index, log.session_zxids | watches.session_zxids),
@@ -163,7 +169,7 @@ def _check_by_zxid(
     ):
         violations += found
         if limit := budget.exceeded_limit():
-            message = f"{limit}: not all rules judged, those that were all hold"
+            message = f"{limit}: not all rules were checked, but those that were checked hold"
             unknown_reason = replace(limit, message=message)
             break
     violations.sort(key=_violation_sort_key)
@@ -189,7 +195,7 @@ def _check_by_zxid(
 
 
 def _find_unchecked_clauses(log: CommittedLog, watches: ZooKeeperWatchChecker) -> dict[str, str]:
-    """The rules that had nothing to go by, and why."""
+    """Return the clauses that the history has no data to check, each with the reason."""
     reason = log.missing_reason
     if reason is None and not log.is_complete:
         spans = ", ".join(f"{first} to {last}" for first, last in log.spans)
@@ -201,7 +207,7 @@ def _find_unchecked_clauses(log: CommittedLog, watches: ZooKeeperWatchChecker) -
 
 
 def _violation_sort_key(violation: Violation) -> tuple[int, int]:
-    """Sorts violations by their lines, which without one is that of the answer, then by rule."""
+    """Order violations by the history line at which they became evident, then by clause."""
     line, culprit = violation.detected_at, violation.culprit
     if line < 0 and isinstance(culprit, ZooKeeperCall):
         line = last_completion_line(culprit)
@@ -213,7 +219,7 @@ def _first_of_each_rule(violations: Sequence[Violation]) -> list[Violation]:
 
 
 def _select_for_plotting(violations: Sequence[Violation]) -> list[Violation]:
-    """Those to be drawn: the first of each name, then others."""
+    """Select the violations to plot, starting with the first of each rule."""
     firsts = _first_of_each_rule(violations)
     return [*firsts, *(v for v in violations[: 2 * MAX_PLOTTED_VIOLATIONS] if v not in firsts)][
         :MAX_PLOTTED_VIOLATIONS
@@ -223,8 +229,10 @@ def _select_for_plotting(violations: Sequence[Violation]) -> list[Violation]:
 def check_ordering(
     index: ZooKeeperHistoryIndex, session_zxids: Mapping[str, int]
 ) -> Iterator[Violation]:
-    """What breaks Z1, Z2, Z4, Z5 or Z6, in O(n log n). `session_zxids` are the zxids at which sessions
-    were made, where that is known."""
+    """Yield the violations of Z1, Z2, Z4, Z5 and Z6, in O(n log n) time.
+
+    `session_zxids` has the zxid that created each session, where it is known.
+    """
     last_write = index_max_before(
         (req for req in index.writes if not req.is_indeterminate), call_zxid
     )
@@ -237,16 +245,18 @@ def check_ordering(
         )
 
 
-# the latest that was answered before a call
+# Returns the write with the highest zxid among those that completed before a call was invoked.
 LastWriteLookup = Callable[[ZooKeeperCall], ZooKeeperCall | None]
 REAL_TIME_EDGE = "rt", "returned before it was called"
 SESSION_EDGE = "session", "comes before it in the session"
 
 
 def _group_by_session(index: ZooKeeperHistoryIndex) -> list[list[ZooKeeperCall]]:
-    """The requests that say their zxid, in the order of each session. Where they have no number in
-    a session, a process is its own; where some name their session, those that do not are left out:
-    a process may have gone on with another."""
+    """Group the requests that have a zxid by session, in session order.
+
+    Requests without a sequence number are also grouped by process. If any request names its
+    session, those that do not are omitted, because their process may have switched sessions.
+    """
     has_sessions = any(req.session is not None for req in index.requests)
     with_zxid = (req for req in index.with_zxid if req.session is not None or not has_sessions)
     chains = group_by(
@@ -262,7 +272,10 @@ def _find_reused_zxids(writes: Sequence[ZooKeeperCall]) -> Iterator[Violation]:
                 sorted(pair, key=lambda req: req.return_time),
                 format_zxid(pair[0].position),
             )
-            message = f"{format_request_origin(a)} and {format_request_origin(b)} were both given {shared}, which only one write can have"
+            message = (
+                f"{format_request_origin(a)} and {format_request_origin(b)} were both given "
+                f"{shared}, which only one write can have"
+            )
             edges = [
                 make_edge(a, b, "ww", f"both at zxid {shared}"),
                 make_edge(b, a, "ww", f"both at zxid {shared}"),
@@ -277,7 +290,7 @@ def _check_real_time_order(
     last_sync = index_max_before(syncs, call_zxid)
     for req in (*index.writes, *syncs):
         position, write, sync = call_zxid(req), last_write(req), last_sync(req)
-        if write and position < call_zxid(write):  # the same zxid is `_shared`
+        if write and position < call_zxid(write):  # `_find_reused_zxids` reports equal zxids.
             yield _explain_reordering(write, req)
         elif sync and (
             position < call_zxid(sync) or (position == call_zxid(sync) and req.kind != SYNC)
@@ -287,7 +300,7 @@ def _check_real_time_order(
 
 def _explain_reordering(first: ZooKeeperCall, later: ZooKeeperCall) -> Violation:
     first_at, later_at = format_zxid(first.position), format_zxid(later.position)
-    ended = "was over" if first.kind == SYNC else "had been answered"
+    ended = "had completed" if first.kind == SYNC else "had been acknowledged"
     gap, relation = (
         f"{format_duration(later.call_time - first.return_time)} before",
         "not after" if first_at == later_at else "before",
@@ -295,13 +308,15 @@ def _explain_reordering(first: ZooKeeperCall, later: ZooKeeperCall) -> Violation
     if later.kind == SYNC:
         rule, message = (
             STALE_SYNC,
-            f"{format_request_origin(later)} confirmed only {later_at}, though {format_request_origin(first)} {ended} ",
+            f"{format_request_origin(later)} confirmed only {later_at}, though "
+            f"{format_request_origin(first)} {ended} ",
         )
         message += f"at zxid {first_at}, {gap} the sync was called"
     else:
         rule, message = (
             WRITES_REORDERED,
-            f"{format_request_origin(later)} was put at zxid {later_at}, {relation} {format_request_origin(first)} ",
+            f"{format_request_origin(later)} was committed at zxid {later_at}, {relation} "
+            f"{format_request_origin(first)} ",
         )
         message += f"at zxid {first_at}, which {ended} {gap} it was called"
     edges = (
@@ -312,12 +327,12 @@ def _explain_reordering(first: ZooKeeperCall, later: ZooKeeperCall) -> Violation
 
 
 def _find_future_reads(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
-    """Z4: of all writes up to a reply's zxid, none was called after the reply."""
+    """Yield replies whose zxid includes a write that was invoked after the reply (Z4)."""
     zxids, latest = (
         [*map(call_zxid, index.writes)],
         running_max(index.writes, lambda req: req.call_time),
     )
-    # two writes against real time: that is Z1
+    # Z1 covers the real-time order of two writes.
     for req in (req for req in index.with_zxid if req.kind != WRITE):
         i = bisect_right(zxids, call_zxid(req))
         if i and (write := latest[i - 1]).call_time > req.return_time:
@@ -326,7 +341,10 @@ def _find_future_reads(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
                 format_duration(write.call_time - req.return_time),
             )
             source = f"{read_at}, of which {format_request_origin(write)} is part"
-            message = f"{format_request_origin(req)} was answered from {source}, {gap} before that was asked"
+            message = (
+                f"{format_request_origin(req)} was answered from {source}, {gap} before that "
+                "write was called"
+            )
             edges = (
                 make_edge(req, write, *REAL_TIME_EDGE),
                 make_edge(write, req, "wr", f"is part of {read_at}"),
@@ -339,17 +357,17 @@ def _find_future_reads(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
 def _check_session_order(
     chain: Sequence[ZooKeeperCall], last_write: LastWriteLookup, session_zxid: int
 ) -> Iterator[Violation]:
-    highest: ZooKeeperCall | None = None  # the request with the greatest zxid so far
-    newest_non_sync: ZooKeeperCall | None = None  # the same without syncs
-    sync: ZooKeeperCall | None = None  # the sync that must have seen most
-    synced_write: ZooKeeperCall | None = None  # the latest write that it must have seen
+    highest: ZooKeeperCall | None = None  # The request with the highest zxid so far.
+    newest_non_sync: ZooKeeperCall | None = None  # The same, excluding syncs.
+    sync: ZooKeeperCall | None = None  # The sync that must cover the latest write.
+    synced_write: ZooKeeperCall | None = None  # That write.
     for req in chain:
         position = call_zxid(req)
         if position < session_zxid:
             yield _explain_older_than_session(req, session_zxid)
         if sync and synced_write and req.kind != SYNC and position < call_zxid(synced_write):
             yield _explain_stale_read(req, sync, synced_write)
-            # that is no matter of real time alone
+            # Also report a violation of session order, which does not depend on real time.
             if newest_non_sync and _is_non_monotonic(req, newest_non_sync):
                 yield _explain_non_monotonic(req, newest_non_sync)
         elif highest and _is_non_monotonic(req, highest):
@@ -371,7 +389,10 @@ def _operation_class(req: ZooKeeperCall) -> str:
 
 
 def _explain_older_than_session(req: ZooKeeperCall, session_zxid: int) -> Violation:
-    message = f"{format_request_origin(req)} was answered from zxid {format_zxid(req.position)}, but its session was only made at "
+    message = (
+        f"{format_request_origin(req)} was answered from zxid {format_zxid(req.position)}, but "
+        "its session was only created at "
+    )
     op_class = _operation_class(req)
     subject = "client read data" if req.kind == READ else f"{op_class} was answered"
     rule = ConsistencyRule(
@@ -399,8 +420,10 @@ def _explain_stale_read(req: ZooKeeperCall, sync: ZooKeeperCall, write: ZooKeepe
         format_duration(sync.call_time - write.return_time),
     )
     message = (
-        f"{format_request_origin(req)} was answered from zxid {read_at}, though a sync of its session had come before it, "
-        f"and {format_request_origin(write)} had been answered at zxid {write_at}, {gap} before that sync was called"
+        f"{format_request_origin(req)} was answered from zxid {read_at}, though a sync of its "
+        "session had come before it, "
+        f"and {format_request_origin(write)} had been answered at zxid {write_at}, {gap} before "
+        "that sync was called"
     )
     missed = make_edge(req, write, "rw", f"saw only {read_at}, which is before {write_at}")
     edges = make_edge(write, sync, *REAL_TIME_EDGE), make_edge(sync, req, *SESSION_EDGE), missed
@@ -412,11 +435,14 @@ def _explain_stale_read(req: ZooKeeperCall, sync: ZooKeeperCall, write: ZooKeepe
 def _explain_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> Violation:
     at, newest_at = format_zxid(req.position), format_zxid(newest.position)
     verb = "was at" if newest.kind == WRITE else "had seen"
-    contrast = f"though {format_request_origin(newest)}, which comes before it in the same session, {verb} {newest_at}"
+    contrast = (
+        f"though {format_request_origin(newest)}, which comes before it in the same session, "
+        f"{verb} {newest_at}"
+    )
     if req.kind == WRITE:
         rule, message = (
             SESSION_WRITES_REORDERED,
-            f"{format_request_origin(req)} was put at zxid {at}, {contrast} already",
+            f"{format_request_origin(req)} was committed at zxid {at}, {contrast} already",
         )
     else:
         rule = NON_MONOTONIC_SYNC if req.kind == SYNC else NON_MONOTONIC_READ
@@ -441,15 +467,20 @@ def _explain_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> Violati
 def find_early_expirations(
     index: ZooKeeperHistoryIndex, close_zxids: Mapping[str, int]
 ) -> Iterator[Violation]:
-    """The sessions that expired within their timeout of a write. `close_zxids` has the zxid at which
-    each session ended, and the log says its timeout and whether it expired.
+    """Yield the sessions that expired less than their timeout after one of their writes.
 
-    This is a part of Z9: a session expires only when nobody has heard its client for its timeout.
-    The leader that logs a write hears the client after the write's call, and a later leader gives
-    each session its whole timeout anew. A read proves nothing, since a node that is cut off answers
-    reads. The session had ended by the first reply from a state at or after its end.
+    This is part of Z9: a session expires only if the service has not heard from its client for the
+    whole timeout. The leader that logs a write hears from the client after the write is invoked,
+    and a new leader restarts every session's timeout. A read proves nothing, because a partitioned
+    node still serves reads. The session had ended by the time of the first reply whose zxid is at
+    or after its end.
 
-    A jump of a clock excuses an early end, since a leader counts by its own clock.
+    A clock fault excuses an early expiration, because the leader measures time by its own clock.
+
+    Args:
+        index: The history's requests and log.
+        close_zxids: The zxid at which each session ended. The log has the session's timeout, and
+            whether it expired or was closed.
     """
     log, with_zxid = index.log, index.with_zxid
     expired = {
@@ -480,9 +511,10 @@ def find_early_expirations(
         ):
             continue
         message = (
-            f"session {session}, whose timeout is {format_duration(timeout_ms * MS)}, was expired at zxid "
-            f"{format_zxid(expired[session])}, by the time at which {format_request_origin(reply)} was answered from zxid "
-            f"{format_zxid(reply.position)}, though {format_request_origin(write)}, which was done, had been called only "
+            f"session {session}, whose timeout is {format_duration(timeout_ms * MS)}, had expired "
+            f"at zxid {format_zxid(expired[session])} by the time {format_request_origin(reply)} "
+            f"was answered from zxid {format_zxid(reply.position)}, though "
+            f"{format_request_origin(write)}, which was applied, had been called only "
             f"{format_duration(reply.return_time - write.call_time)} before"
         )
         yield Violation(

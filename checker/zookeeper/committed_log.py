@@ -1,6 +1,6 @@
 """The committed log, merged from the logs that the nodes held at the end of a run.
 
-`validate_history_fields` checks that a history which others recorded has what the rules need.
+`validate_history_fields` checks that a third-party history has the fields that the rules need.
 """
 
 from __future__ import annotations
@@ -29,14 +29,19 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import INVOKE, Op, error_code
 
-ZXID_INDEX_MASK = 0xFFFFFFFF  # the part of a zxid that is the entry's place in the log
+ZXID_INDEX_MASK = 0xFFFFFFFF  # The bits of a zxid that hold the entry's log index.
 COMPARED_FIELDS = ("term", "position", "session", "seq", "type", "value", "time", "error")
 REQUIRED_FIELDS = ("index", *COMPARED_FIELDS[:6])
 
 
 class CommittedEntry(Struct, frozen=True, gc=False):
-    """One line of a node's log. `error` is None where the entry took effect. `exceeded_limit` is true
-    where it ends a session that nobody has heard of."""
+    """One entry of a node's log.
+
+    Attributes:
+        position: The zxid.
+        error: None if the entry took effect.
+        exceeded_limit: Whether the entry closes a session because it timed out.
+    """
 
     index: int
     term: int
@@ -50,12 +55,12 @@ class CommittedEntry(Struct, frozen=True, gc=False):
     exceeded_limit: Any = False
 
     def differing_fields(self, other: CommittedEntry) -> list[str]:
-        """The fields in which another entry says something else."""
+        """Return the names of the fields in which `other` differs from this entry."""
         return [f for f in COMPARED_FIELDS if not values_equal(getattr(self, f), getattr(other, f))]
 
     @property
     def description(self) -> str:
-        """What it says: "setData /a 5 -1, of session 3"."""
+        """The entry as text, such as "setData /a 5 -1, of session 3"."""
         parts = self.value if is_list(self.value) else [self.value]
         if self.type == "multi":
             args = ", ".join(" ".join(str(part) for part in sub_op[:2]) for sub_op in parts)
@@ -64,21 +69,23 @@ class CommittedEntry(Struct, frozen=True, gc=False):
         else:
             args = " ".join(str(part) for part in parts if part not in (None, ""))
         session_text = "" if self.session in (None, self.value) else f", of session {self.session}"
-        error = f", refused: {error_code(self.error)}" if self.error is not None else ""
+        error = f", rejected: {error_code(self.error)}" if self.error is not None else ""
         return f"{self.type} {args}".strip() + session_text + error
 
 
-NodeEntry = tuple[NodeId, CommittedEntry]  # an entry, and a node that held it
+NodeEntry = tuple[NodeId, CommittedEntry]  # An entry, and a node that held it.
 EntryConflict = tuple[NodeEntry, NodeEntry]
 
 
 class CommittedLog:
-    """The entries of all nodes, by index; where nodes disagree, those of the longest log.
+    """The entries of all nodes, by index. If nodes disagree, the longest log takes precedence.
 
-    `spans` are the stretches of indices that some node held, first and last. `conflicts` has two
-    different entries for each index at which nodes disagree. `session_zxids` says at which zxid which
-    session was made, and `timeouts_ms` what its timeout is (ms). `missing_reason` says why there is no log, where
-    that is so.
+    Attributes:
+        spans: The `(first, last)` ranges of indexes that some node held.
+        conflicts: Two different entries for each index at which nodes disagree.
+        session_zxids: The zxid that created each session.
+        timeouts_ms: The timeout of each session.
+        missing_reason: Why there is no log, or None if there is one.
     """
 
     def __init__(
@@ -106,30 +113,32 @@ class CommittedLog:
         self._span_starts = [first for first, _ in self.spans]
 
     def order_index(self, position: int) -> int:
-        """Where a zxid stands in the order of all: by its index in the log. Where no node says its
-        log, by the zxid itself: Apache ZooKeeper's own counts from 1 again in each epoch."""
+        """Return a sort key for a zxid: its log index, or the zxid itself if there is no log.
+
+        Apache ZooKeeper reports no log, and its counter restarts at 1 in each epoch.
+        """
         return position & ZXID_INDEX_MASK if self.entries else position
 
     def last_gap(self, index: int) -> int:
-        """The last index up to this one that no node held; 0 where they held all."""
+        """Return the highest index up to `index` that no node held, or 0 if there is none."""
         i = bisect_right(self._span_starts, index) - 1
         return index if i < 0 or index > self.spans[i][1] else self._span_starts[i] - 1
 
     def covers(self, position: int) -> bool:
-        """Whether some node held the entry with the index of this zxid."""
+        """Return whether some node held an entry at the index of the zxid `position`."""
         return position & ZXID_INDEX_MASK in self._by_index
 
     def has_prefix_through(self, position: int) -> bool:
-        """Whether it has all entries up to this zxid."""
+        """Return whether the log has every entry up to the zxid `position`."""
         first, last = self.spans[0] if self.spans else (0, 0)
         return first <= 1 and position & ZXID_INDEX_MASK <= last
 
     def find_request_entry(self, session: str | None, seq: int | None) -> CommittedEntry | None:
-        """The entry of a request: of those with its number, the first that was carried out."""
+        """Return a request's entry. If there are several, prefer the first that took effect."""
         return self._by_request.get((session, seq))
 
     def format_entries(self, *zxids: int) -> list[str]:
-        """What the log has at these zxids, a line each: "log at zxid 1:35: setData /a 5"."""
+        """Describe the entry at each zxid, such as "log at zxid 1:35: setData /a 5"."""
         return [
             f"log at zxid {format_zxid(z)}: {self._describe_position(z)}"
             for z in zxids
@@ -141,19 +150,16 @@ class CommittedLog:
         if entry is None:
             return "not held by any node"
         if entry.position != position:
-            return (
-                f"not there; the log has {entry.description} at zxid {format_zxid(entry.position)}"
-            )
+            return f"absent; the log has {entry.description} at zxid {format_zxid(entry.position)}"
         return entry.description
 
     def entry_at(self, position: int) -> CommittedEntry | None:
-        """The entry with this zxid."""
+        """Return the entry with the zxid `position`, or None."""
         entry = self._by_index.get(position & ZXID_INDEX_MASK)
         return entry if entry is not None and entry.position == position else None
 
     def is_superseded(self, position: int) -> bool:
-        """Whether the log went on, in a later epoch, without an entry of this zxid: it can never
-        be part of it again."""
+        """Return whether a later epoch continued the log without this zxid, which is then lost."""
         if not self.entries or position & ZXID_INDEX_MASK <= 0:
             return False
         if self.covers(position):
@@ -163,15 +169,15 @@ class CommittedLog:
 
     @property
     def is_complete(self) -> bool:
-        """Whether it has all entries from the first one on."""
+        """Whether the log starts at the first entry and has no gaps."""
         return len(self.spans) == 1 and self.spans[0][0] <= 1
 
 
 def merge_node_logs(states: Mapping[NodeId, NodeState]) -> CommittedLog:
-    """The log of all nodes."""
+    """Merge the nodes' final logs, and record the indexes at which they conflict."""
     logs: dict[NodeId, list[CommittedEntry]] = {}
     for node, state in sorted(states.items()):
-        # A first line may only say how far the snapshot goes that the node began with.
+        # The first entry may be a marker for the snapshot that the log starts from.
         first = state.log[0] if state.log else None
         is_snapshot = isinstance(first, dict) and first.get("type") == "snapshot"
         try:
@@ -180,7 +186,9 @@ def merge_node_logs(states: Mapping[NodeId, NodeState]) -> CommittedLog:
             ):
                 logs[node] = entries
         except ValidationError:
-            return CommittedLog(missing_reason=f"the log of {node} is not of this service")
+            return CommittedLog(
+                missing_reason=f"the log of {node} is not in the format of a ZooKeeper log"
+            )
     by_index: dict[int, NodeEntry] = {}
     conflicts: dict[int, EntryConflict] = {}
     for node in sorted(logs, key=lambda node: (-logs[node][-1].index, logs[node][0].index)):
@@ -194,19 +202,23 @@ def merge_node_logs(states: Mapping[NodeId, NodeState]) -> CommittedLog:
             entry.type, entry.value
         ):
             return CommittedLog(
-                missing_reason=f"entry {entry.index} of the log is no {entry.type}: {entry.value!r}"
+                missing_reason=f"entry {entry.index} of the log is not a valid {entry.type}: "
+                f"{entry.value!r}"
             )
-    missing_reason = None if entries else "no node said at the end what its log is"
+    missing_reason = None if entries else "no node reported its log at the end"
     return CommittedLog(entries, [conflicts[index] for index in sorted(conflicts)], missing_reason)
 
 
 def validate_history_fields(history: History, source: Path) -> None:
-    """Raises HistoryError, with file and line, for the first operation that is none of the
-    service's or lacks what it takes, and for the first line of a node's log that lacks a field.
+    """Check that a history and its nodes' logs have the format that the checker needs.
 
-    An operation is asked as in SHAPES. Its completion may name `position` (the zxid of the state
-    that it was answered from, a whole number), `session`, `seq` and `node`; without zxids it takes
-    a search. A node's log has a line for each committed entry, with at least the fields of NEEDED.
+    An invocation must match `ARGUMENT_FORMATS`. Its completion may have `position` (the zxid that
+    it was served from, as an integer), `session`, `seq` and `node`. Without zxids, the checker
+    falls back to a search. A node's log has one line per committed entry, with at least
+    `REQUIRED_FIELDS`.
+
+    Raises:
+        HistoryError: For the first invalid operation or log entry, with its file and line.
     """
     for i, op in enumerate(history.ops):
         if op.is_client and (problem := _validate_op(op)):
@@ -221,7 +233,8 @@ def validate_history_fields(history: History, source: Path) -> None:
             if missing := ", ".join(name for name in REQUIRED_FIELDS if name not in fields):
                 raise HistoryError.from_location(
                     SourceLocation(f"{source.parent / node}/log.jsonl", line_no),
-                    f"no {missing}: an entry of the log has {', '.join(REQUIRED_FIELDS)}, time and error",
+                    f"missing {missing}: a log entry must have {', '.join(REQUIRED_FIELDS)}, time "
+                    "and error",
                 )
 
 
@@ -230,11 +243,11 @@ def _validate_op(op: Op) -> str | None:
         position = op.position
         if not (position is UNSET or position is None or (type(position) is int and position >= 0)):
             return (
-                f"position is the zxid as a whole number, not {formatting.format_value(position)}"
+                f"position must be the zxid as an integer, not {formatting.format_value(position)}"
             )
     elif op.f not in SUPPORTED_OPS and op.f not in ADMIN_OPS:
         supported = ", ".join(sorted(SUPPORTED_OPS))
-        return f"{op.f} is no request of a ZooKeeper-like service, which are {supported}"
+        return f"{op.f} is not a ZooKeeper request; the supported requests are {supported}"
     elif not has_valid_args(op.f, op.value):
         return f"{op.f} takes {ARGUMENT_FORMATS[op.f]}, not {formatting.format_value(op.value)}"
     return None

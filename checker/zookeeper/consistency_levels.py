@@ -1,11 +1,12 @@
-"""Which consistency model a history keeps: the strongest of four, and why not the ones above it.
+"""Determine the strongest consistency model that a history satisfies.
 
-linearizable > zookeeper (ordered sequential consistency) > sequential > session guarantees > none
+From strongest to weakest, the models are linearizability, ZooKeeper's guarantee (ordered sequential
+consistency), sequential consistency, and the session guarantees. Each implies the weaker ones.
 
-Each implies those below it. Linearizability is judged by the registers' own checker where a history
-has only these, else by zxids; sequential consistency follows from the order of the zxids where only
-real time was broken, else it is searched for, though not for long; the session guarantees are
-judged where values are unique.
+Linearizability is checked by the register checker if the history has only register operations, and
+by zxid otherwise. Sequential consistency follows from the zxid order if only real-time rules were
+violated; otherwise a bounded search decides it. The session guarantees are checked if the written
+values are unique.
 """
 
 from __future__ import annotations
@@ -41,40 +42,44 @@ NONE = "none"
 CONSISTENCY_LEVELS = (LINEARIZABLE, ZOOKEEPER, SEQUENTIAL, SESSION)
 
 WATCH_CLAUSES = frozenset({"W1", "W2", "W3", "W4", "W5", "W6"})
-# no order explains it
+# Clauses whose violation rules out linearizability.
 ORDER_CLAUSES = frozenset({"Z1", "Z2", "Z3", "Z4", "Z5", "Z6", "Z10", "Z11"})
 REAL_TIME_CLAUSES = frozenset({"Z1", "Z4", "Z5"})
-# The one way to break Z1 that leaves no order.
+# The only violation of Z1 after which the zxids do not define a sequential order.
 ZXID_REUSED = ConsistencyRule(
     FindingCode.ZXID_REUSED, "zxid used twice", "two writes were given the same zxid", "Z1"
 )
-MAX_FALLBACK_CONFIGS = 3000  # configurations, where zxids have shown the guarantee to be broken
+MAX_FALLBACK_CONFIGS = 3000  # The search limit once the zxids have shown a violation.
 
 VALID_PHRASES = {
-    LINEARIZABLE: "linearizable, which is more than ZooKeeper promises",
-    ZOOKEEPER: "all that ZooKeeper promises",
+    LINEARIZABLE: "linearizable, which is more than ZooKeeper guarantees",
+    ZOOKEEPER: "as consistent as ZooKeeper guarantees",
     SEQUENTIAL: "sequentially consistent",
-    SESSION: "each session's own guarantees hold",
+    SESSION: "the session guarantees hold",
 }
 INVALID_PHRASES = {
     LINEARIZABLE: "not linearizable",
-    ZOOKEEPER: "less than ZooKeeper promises",
+    ZOOKEEPER: "less consistent than ZooKeeper guarantees",
     SEQUENTIAL: "not sequentially consistent",
-    SESSION: "not even each session's own guarantees hold",
+    SESSION: "not even the session guarantees hold",
 }
 UNKNOWN_PHRASES = {
     LINEARIZABLE: "whether it is linearizable is not known",
-    ZOOKEEPER: "whether it is all that ZooKeeper promises is not known",
+    ZOOKEEPER: "whether it is as consistent as ZooKeeper guarantees is not known",
     SEQUENTIAL: "whether it is sequentially consistent is not known",
-    SESSION: "whether each session's own guarantees hold is not known",
+    SESSION: "whether the session guarantees hold is not known",
 }
 
 
 def add_consistency_levels(
     zk_result: CheckResult, index: ZooKeeperHistoryIndex, budget: CheckBudget
 ) -> CheckResult:
-    """The checker's result with the ladder in its data: `models` (a verdict each), `strongest` (one
-    of them, "none" or "unknown"), and `format_level_summary`, one sentence."""
+    """Return `zk_result` with the verdicts of all consistency models added to its `data`.
+
+    The new keys are `models` (a verdict for each), `strongest` (a model, "none" or "unknown"),
+    `statement` (a one-sentence summary) and `why_not` (the reason for each model that is not
+    valid).
+    """
     results = dict(zip(CONSISTENCY_LEVELS, _check_levels(zk_result, index, budget), strict=True))
     verdicts = {name: result.verdict for name, result in results.items()}
     fallback = Verdict.UNKNOWN if results[SESSION].verdict == Verdict.UNKNOWN else NONE
@@ -91,13 +96,13 @@ def add_consistency_levels(
 
 
 def format_level_summary(verdicts: dict[str, Verdict]) -> str:
-    """The ladder in one sentence.
+    """Summarize the verdicts of all consistency models in one sentence.
 
-    >>> format_level_summary({"linearizable": "invalid", "zookeeper": "valid", "sequential": "valid",
-    ...            "session guarantees": "valid"})
-    'not linearizable, but all that ZooKeeper promises'
-    >>> format_level_summary(dict.fromkeys(CONSISTENCY_LEVELS, "valid"))
-    'linearizable, which is more than ZooKeeper promises'
+    >>> verdicts = dict.fromkeys(CONSISTENCY_LEVELS, "valid")
+    >>> format_level_summary(verdicts)
+    'linearizable, which is more than ZooKeeper guarantees'
+    >>> format_level_summary(verdicts | {"linearizable": "invalid"})
+    'not linearizable, but as consistent as ZooKeeper guarantees'
     """
     strongest = next(
         (i for i, name in enumerate(CONSISTENCY_LEVELS) if verdicts[name] == Verdict.VALID),
@@ -112,7 +117,7 @@ def format_level_summary(verdicts: dict[str, Verdict]) -> str:
     if strongest < len(CONSISTENCY_LEVELS):
         parts.append(("but " if violated else "") + VALID_PHRASES[CONSISTENCY_LEVELS[strongest]])
     clauses = [", ".join(parts)] if parts else []
-    # of what is above that, nothing is to be asked
+    # Models that are stronger than a violated one are violated too, so omit them.
     first = CONSISTENCY_LEVELS.index(violated[-1]) if violated else 0
     clauses += [
         UNKNOWN_PHRASES[name]
@@ -125,7 +130,7 @@ def format_level_summary(verdicts: dict[str, Verdict]) -> str:
 def _check_levels(
     zk_result: CheckResult, index: ZooKeeperHistoryIndex, budget: CheckBudget
 ) -> tuple[CheckResult, CheckResult, CheckResult, CheckResult]:
-    """The result of each of the RUNGS. A model that holds also answers for those below it."""
+    """Return a result for each of `CONSISTENCY_LEVELS`. A valid model implies weaker ones."""
     if zk_result.verdict == Verdict.VALID:
         return _check_linearizable(index, budget), zk_result, zk_result, zk_result
     session = check_session_guarantees(index, budget)
@@ -143,8 +148,11 @@ def _check_levels(
 
 
 def _infer_linearizability(zk_result: CheckResult) -> CheckResult:
-    """Linearizability where the guarantee is not known to hold. What breaks the order of the
-    guarantee breaks it too; of watches, logs and the end of sessions it says nothing."""
+    """Infer the linearizability verdict when ZooKeeper's guarantee is not known to hold.
+
+    A violation of an ordering rule also violates linearizability. Violations that concern watches,
+    logs or session expiry imply nothing about it.
+    """
     violated = zk_result.data.get("violations")
     if zk_result.verdict == Verdict.INVALID and (violated is None or ORDER_CLAUSES & set(violated)):
         return zk_result
@@ -152,18 +160,18 @@ def _infer_linearizability(zk_result: CheckResult) -> CheckResult:
 
 
 def _check_linearizable(index: ZooKeeperHistoryIndex, budget: CheckBudget) -> CheckResult:
-    """Linearizability of a history that keeps the guarantee."""
+    """Check the linearizability of a history that satisfies ZooKeeper's guarantee."""
     history, log = index.history, index.log
     if index.foreign_ops:
         message = f"the requests of {', '.join(index.foreign_ops)} are not in the history"
         return CheckResult.unknown(FindingCode.INCOMPLETE_HISTORY.finding(message))
     if (fs := {req.f for req in index.requests}) <= REGISTER_OPS:
-        if "sync" in fs:  # it changes nothing that registers could tell
+        if "sync" in fs:  # A sync has no effect on a register.
             history = History([op for op in history.ops if op.f != "sync"])
         return LinearizabilityChecker(CasRegisterModel()).check(history, budget)
     if not index.with_zxid:
         return CheckResult.unknown(
-            FindingCode.MISSING_FIELD.finding("the answers name no zxid", field="position")
+            FindingCode.MISSING_FIELD.finding("the replies have no zxids", field="position")
         )
     if not log.is_complete:
         message = log.missing_reason or "the nodes' logs do not go back to the first entry"
@@ -176,25 +184,27 @@ def _check_linearizable(index: ZooKeeperHistoryIndex, budget: CheckBudget) -> Ch
 def _check_sequential(
     zk_result: CheckResult, index: ZooKeeperHistoryIndex, budget: CheckBudget
 ) -> CheckResult:
-    """Sequential consistency of a history that does not keep the guarantee."""
+    """Check the sequential consistency of a history that is not valid for ZooKeeper."""
     violated = set(zk_result.data.get("violations", ())) - WATCH_CLAUSES
     if index.with_zxid and zk_result.verdict == Verdict.INVALID and violated <= REAL_TIME_CLAUSES:
         if not zk_result.has_code(ZXID_REUSED.code):
-            return CheckResult(Verdict.VALID)  # the order of the zxids is one
+            return CheckResult(Verdict.VALID)  # The zxid order is a legal sequential order.
     return check_by_search(
         index, budget, MAX_FALLBACK_CONFIGS if index.with_zxid else MAX_CONFIGS, real_time=False
     )
 
 
 def find_real_time_conflict(index: ZooKeeperHistoryIndex) -> str | None:
-    """Why the history is not linearizable, by the first request that shows it; None if it is. Asks
-    for a log that is whole, and a history that keeps ZooKeeper's guarantee.
+    """Describe the first request that violates linearizability, or return None.
 
-    The writes have one order, that of their zxids, which the answers name. A read's answer is right
-    from the last change of its znode up to the next, and so has a stretch of zxids at which it may
-    be placed (where a znode is not there: several). It is linearizable exactly if each can be given
-    a place in its stretch so that real time is kept; the earliest place that real time allows is
-    always the best one. One sweep over the events, O(n log n), after one replay of the log.
+    The log must be complete, and the history must satisfy ZooKeeper's guarantee.
+
+    The zxids totally order the writes. A read's result is correct from the last change of its znode
+    until the next, so the read can be linearized anywhere in that range of zxids. A read of an
+    absent znode may have several ranges. The history is linearizable if and only if each read can
+    be assigned a point in its range that respects real time. The earliest point that real time
+    allows is always optimal, so one replay of the log and one O(n log n) sweep over the events
+    suffice.
     """
     replay = ReplayTree()
     for entry in index.log.entries:
@@ -206,36 +216,42 @@ def find_real_time_conflict(index: ZooKeeperHistoryIndex) -> str | None:
         for req in ordered_ops
         for i, time in enumerate((req.call_time, req.return_time))
     ]
-    max_returned = 0  # the highest place of all that has returned
+    max_returned = 0  # The highest linearization point of any completed operation.
     lower_bounds: dict[int, int] = {}
     for _, is_return, line, req in sorted(events):
         point = req.position
         if not is_return:
             lower_bounds[line] = max_returned
             if req.kind != READ and call_zxid(req) <= max_returned:
-                message = f"what was told before {format_request_origin(req)} was called is of {format_zxid(max_returned)} or later"
-                return f"{message}, and it is at zxid {format_zxid(point)}"
+                message = (
+                    f"a client had seen zxid {format_zxid(max_returned)} or later before "
+                    f"{format_request_origin(req)} was called"
+                )
+                return f"{message}, but that write is at zxid {format_zxid(point)}"
             continue
         if req.kind == READ:
             point = _earliest_valid_zxid(req, lower_bounds[line], replay)
         if point is None:
-            message = f"{format_request_origin(req)} was told what was right at zxid {format_zxid(req.position)}"
-            return f"{message}, but {format_zxid(lower_bounds[line])} had been told of before"
+            message = (
+                f"{format_request_origin(req)} returned the state at zxid "
+                f"{format_zxid(req.position)}"
+            )
+            return f"{message}, but a client had already seen {format_zxid(lower_bounds[line])}"
         max_returned = max(max_returned, point)
     return None
 
 
 def _earliest_valid_zxid(req: ZooKeeperCall, lower_bound: int, replay: ReplayTree) -> int | None:
-    """The first zxid from `lower_bound` on at which the answer to a read is right."""
+    """Return the first zxid from `lower_bound` at which a read's result is correct, or None."""
     if req.f in REGISTER_OPS and req.observed_value is UNSET:
-        return min(call_zxid(req), lower_bound)  # it tells nothing
+        return min(call_zxid(req), lower_bound)  # It observed no value.
     changes = replay.changes_for(
         req.path or "/", DATA_EVENTS if req.f in REGISTER_OPS else (*DATA_EVENTS, CHILD)
     )
     since, kind = changes.last_through(call_zxid(req))
     if kind != DELETED or req.path == "/":
         return max(lower_bound, since) if changes.last_through(lower_bound)[0] <= since else None
-    # it saw no znode, so it waits until there is none
+    # The read found no znode, so advance to the next zxid at which the znode is absent.
     while changes.last_through(lower_bound)[1] != DELETED:
         if (change := changes.first_after(lower_bound)) is None:
             return None
@@ -243,36 +259,37 @@ def _earliest_valid_zxid(req: ZooKeeperCall, lower_bound: int, replay: ReplayTre
     return lower_bound
 
 
-SESSION_GUARANTEES = {  # whether the earlier, and the later, of a session's two looks is a write
+SESSION_GUARANTEES = {  # For two accesses of a session: (earlier is a write, later is a write).
     "read your writes": (True, False),
     "monotonic reads": (False, False),
     "monotonic writes": (True, True),
     "writes follow reads": (False, True),
 }
-MAX_COMPARED_PAIRS = 500_000  # compared for a guarantee alone
-INITIAL_VERSION = ("initial",)  # the version before any write
+MAX_COMPARED_PAIRS = 500_000  # The limit for checking one guarantee separately.
+INITIAL_VERSION = ("initial",)  # The version before any write.
 
-VersionAccess = tuple[bool, Any]  # whether a session wrote a version or saw it, and which
+VersionAccess = tuple[bool, Any]  # Whether the access is a write, and the version.
 AccessPairSelector = Callable[[list[VersionAccess]], Iterable[tuple[VersionAccess, VersionAccess]]]
 
 
 def check_session_guarantees(index: ZooKeeperHistoryIndex, budget: CheckBudget) -> CheckResult:
-    """Whether all four hold together; data has each by itself.
+    """Check the four session guarantees of Terry et al. (PDIS 1994).
 
-    The guarantees are those of Terry et al. (PDIS 1994), judged where values are unique.
+    Each location (a register, or the data of a znode) has one version for each value written to it.
+    A guarantee constrains the order of two versions that one session accessed:
 
-    Each place (a register, or the data of a znode) has versions, one for each value that was
-    written there. A guarantee says which of two versions must be the older:
+    - *Read your writes*: a read is not older than the session's earlier writes.
+    - *Monotonic reads*: a read is not older than the session's earlier reads.
+    - *Monotonic writes*: a write is newer than the session's earlier writes.
+    - *Writes follow reads*: a write is newer than the session's earlier reads.
 
-    - *read your writes*: what a session reads is not older than what it wrote before;
-    - *monotonic reads*: what it reads is not older than what it read before;
-    - *monotonic writes*: what it writes is newer than what it wrote before;
-    - *writes follow reads*: what it writes is newer than what it read before.
+    A guarantee holds if some order of each location's versions satisfies its constraints, which is
+    the case if they have no cycle. The verdict is valid if one order satisfies all four, and `data`
+    has the verdict for each separately. Monotonic writes can never fail alone, because only reads
+    reveal the order.
 
-    One holds if some order of each place's versions fits all that it says; all four hold together
-    if one order fits everything. That is decided by looking for a cycle. (Monotonic writes are
-    never broken alone: it takes reads to tell.) Places where a value was written twice are left
-    out, and so are refusals and whether a znode is there at all.
+    Locations to which a value was written twice are ignored, as are rejected requests and the
+    existence of znodes.
     """
     if index.foreign_ops:
         message = f"the history has {', '.join(index.foreign_ops)}"
@@ -282,14 +299,16 @@ def check_session_guarantees(index: ZooKeeperHistoryIndex, budget: CheckBudget) 
     except MalformedHistoryError as error:
         return CheckResult.unknown(error.finding())
     ambiguous = {location for (location, _), writers in chains.writers.items() if len(writers) > 1}
-    accesses: dict[Hashable, dict[int, list[VersionAccess]]] = {}  # by place and chain
+    accesses: dict[Hashable, dict[int, list[VersionAccess]]] = {}  # By location and chain.
     for c, step in (
         (c, s) for c, chain in enumerate(chains.chains) for s in chain if s.is_required
     ):
         step_accesses = [(True, *written) for written in step.written]
         if (seen := chains.observed_value(step)) and seen[0] not in ambiguous:
             if seen[1] is not None and seen not in chains.writers:
-                cause = f"{format_request_origin(step.request)} was told what nobody had written"
+                cause = (
+                    f"{format_request_origin(step.request)} read a value that no client had written"
+                )
                 finding = FindingCode.UNWRITTEN_VALUE.finding(cause)
                 return CheckResult.invalid(
                     finding, dict.fromkeys(SESSION_GUARANTEES, Verdict.INVALID)
@@ -308,7 +327,7 @@ def check_session_guarantees(index: ZooKeeperHistoryIndex, budget: CheckBudget) 
             return CheckResult(
                 Verdict.VALID, None, dict.fromkeys(SESSION_GUARANTEES, Verdict.VALID)
             )
-        message = f"at {len(ambiguous)} places a value was written more than once"
+        message = f"at {len(ambiguous)} locations a value was written more than once"
         return CheckResult.unknown(
             FindingCode.AMBIGUOUS_HISTORY.finding(message, count=len(ambiguous))
         )
@@ -329,7 +348,7 @@ def _check_guarantee(
     write_pattern: tuple[bool, bool],
     budget: CheckBudget,
 ) -> Verdict:
-    """One guarantee by itself; unknown where that takes too long."""
+    """Check one session guarantee separately. Return unknown if that exceeds a limit."""
 
     def select_pairs(accesses: list[VersionAccess]) -> set[tuple[VersionAccess, VersionAccess]]:
         return {(a, b) for a, b in combinations(accesses, 2) if (a[0], b[0]) == write_pattern}
@@ -347,7 +366,7 @@ def _check_guarantee(
 def _has_version_order(
     sessions: list[list[VersionAccess]], select_pairs: AccessPairSelector
 ) -> bool:
-    """Whether the versions of a place have an order in which none of these pairs goes back."""
+    """Return whether one order of a location's versions agrees with all selected pairs."""
     sorter = TopologicalSorter[Any]()
     for accesses in sessions:
         for _, version in accesses:

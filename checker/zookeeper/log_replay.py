@@ -1,12 +1,13 @@
-"""Replays the log, and compares every reply with the tree as it was at the reply's zxid.
+"""Replay the log, and compare every reply with the tree at the reply's zxid.
 
-Z3  replaying the writes in the order of their zxids gives every reply, Stat and error code.
-Z9  no ephemeral znode is there after its session's close, and the session's later requests are
-    refused. (And no session expires within its timeout of a write: checker.zookeeper.guarantee.)
-Z10 the number of a sequential znode is never given again.
-Z11 a multi is one zxid, all or nothing.
+- Z3: Replaying the writes in zxid order reproduces every reply, Stat and error code.
+- Z9: No ephemeral znode exists after its session is closed, and the session's later requests are
+  rejected. `find_early_expirations` checks that no session expires too early.
+- Z10: The number of a sequential znode is never reused.
+- Z11: A multi is atomic, and has a single zxid.
 
-A reply that differs is named by what explains it: the last three are ways to break the first.
+Z9 to Z11 are special cases of Z3. A wrong reply is reported under the most specific rule that
+explains it.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.op import error_code
 
 UPDATE_TYPES = frozenset({"create", "setData", "delete", "multi", "closeSession"})
-MAX_SHOWN_CAUSES = 3  # requests that are shown beside a reply that differs
+MAX_SHOWN_CAUSES = 3  # Related requests to plot with a wrong reply.
 
 REPLY_DIFFERS = ConsistencyRule(
     FindingCode.REPLY_DIFFERS_FROM_LOG,
@@ -92,8 +93,11 @@ MULTI_NOT_ATOMIC = ConsistencyRule(
 
 
 class LogReplayChecker:
-    """Replays the updates, and holds each reply against the tree at its zxid. `close_zxids` says at
-    which zxid a session ended."""
+    """Replays the updates, and compares each reply with the tree at its zxid.
+
+    Attributes:
+        close_zxids: The zxid at which each session ended. `run` fills this in.
+    """
 
     def __init__(self, index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
         self._with_zxid, self._log, self._write_by_zxid = (
@@ -104,16 +108,16 @@ class LogReplayChecker:
         self._tree, self._uncertain = tree, UncertainPaths(index, tree)
         self.close_zxids: dict[str, int] = {}
         self.compared_count = 0
-        self._multis: dict[int, CommittedEntry] = {}  # by zxid, refused ones too
-        # path: the last refused multi that named it
+        self._multis: dict[int, CommittedEntry] = {}  # By zxid, including rejected ones.
+        # For each path, the zxid of the last rejected multi that named it.
         self._rejected_multi_by_path: dict[str, int] = {}
-        self._uncommitted: set[int] = set()  # zxids that were reported
+        self._uncommitted: set[int] = set()  # Uncommitted zxids that are already reported.
         self._last_by_session = {
             req.session: req for req in index.requests if req.session is not None
         }
 
     def run(self) -> Iterator[Violation]:
-        """Yield how replies differ from the tree, in the order of the zxids."""
+        """Yield a violation for each reply that differs from the tree, in zxid order."""
         reads = [req for req in self._with_zxid if req.kind == READ]
         work: list[tuple[int, CommittedEntry | ZooKeeperCall]] = [
             (e.index, e) for e in self._iter_updates()
@@ -137,7 +141,7 @@ class LogReplayChecker:
                 )
 
     def _iter_updates(self) -> Iterator[CommittedEntry]:
-        """The updates of the log; and where it does not reach, those that clients were told of."""
+        """Yield the log's updates, then the clients' writes at zxids that no log covers."""
         log = self._log
         yield from (entry for entry in log.entries if entry.type in UPDATE_TYPES)
         for z, req in self._write_by_zxid.items():
@@ -154,14 +158,14 @@ class LogReplayChecker:
             self._multis[entry.position] = entry
         if entry.error is not None:
             if str(error_code(entry.error)) not in TREE_ERRORS or entry.type == "put":
-                return  # refused before it came to the tree, or for a version that nobody was told
+                return  # Rejected before it reached the tree, or for an unrecorded version.
         elif entry.type == "closeSession":
             self.close_zxids.setdefault(str(entry.value), entry.position)
         elif entry.session in self.close_zxids:
             yield self._explain_late_update(entry, req, self.close_zxids[entry.session])
         first = self._log.find_request_entry(entry.session, entry.seq) or entry
         if first is not entry and self._log.covers(entry.position) and entry.type != "closeSession":
-            return  # a request that the log has twice is done only once
+            return  # A request that is logged twice is applied only once.
         if self._uncertain.is_outcome_uncertain(entry, paths):
             if entry.error is None:
                 self._uncertain.adopt_result(entry, req.result if req and req.is_ok else None)
@@ -178,7 +182,7 @@ class LogReplayChecker:
         )
         if req.f == entry.type == "create" and req.is_ok and outcome.code is None:
             actual, expected = created_path(req.result), outcome.result[0]
-            if actual and actual != expected and is_valid_path(actual):  # go on with what is there
+            if actual and actual != expected and is_valid_path(actual):  # Adopt the actual path.
                 self._tree.force_create(actual, self._tree.znodes[expected])
                 self._tree.remove_subtree(expected)
                 self._tree.last_modified[actual] = entry.position, entry.type
@@ -188,7 +192,10 @@ class LogReplayChecker:
         if position & ZXID_INDEX_MASK and self._log.is_superseded(position):
             if position not in self._uncommitted:
                 self._uncommitted.add(position)
-                message = f"{format_request_origin(req)} was answered from zxid {format_zxid(position)}, which is not in the log"
+                message = (
+                    f"{format_request_origin(req)} was answered from zxid "
+                    f"{format_zxid(position)}, which is not in the log"
+                )
                 yield Violation(UNCOMMITTED_READ, message, req)
             return
         self._uncertain.advance_to(self._log.order_index(position))
@@ -196,21 +203,19 @@ class LogReplayChecker:
             yield from self._check_reply(req, reply_diff.diff_read(req, path, self._tree))
 
     def _find_request(self, entry: CommittedEntry) -> ZooKeeperCall | None:
-        """The request that an update is of, if the history has it."""
+        """Return the request that created a log entry, or None if it is not in the history."""
         req = self._write_by_zxid.get(entry.position)
         return req if req and (entry.type == "put" or matches_entry(req, entry)) else None
 
     def _explain_late_update(
         self, entry: CommittedEntry, req: ZooKeeperCall | None, close_zxid: int
     ) -> Violation:
-        """An update of a session that the log had closed."""
+        """Build the violation for an update that was applied after its session was closed."""
         update = " ".join((entry.type, *update_paths(entry.type, entry.value)))
         subject = (
             f"{update} of session {entry.session}" if req is None else format_request_origin(req)
         )
-        message = _format_after_session_end(
-            f"{subject} was carried out at", entry.position, close_zxid
-        )
+        message = _format_after_session_end(f"{subject} was applied at", entry.position, close_zxid)
         culprit = req or self._last_by_session.get(entry.session or "")
         line, notes = (
             last_completion_line(culprit) if culprit else 0,
@@ -218,12 +223,12 @@ class LogReplayChecker:
         )
         return Violation(REQUEST_AFTER_SESSION_END, message, culprit, detected_at=line, notes=notes)
 
-    # --- what explains a difference
+    # Explaining differences.
 
     def _check_reply(
         self, req: ZooKeeperCall, differences: Iterable[ReplyDifference]
     ) -> list[Violation]:
-        """Count a reply as compared, and explain the first of its differences that is sure."""
+        """Count a reply as compared, and explain its first difference that is certain."""
         self.compared_count += 1
         for difference in differences:
             if (
@@ -242,7 +247,7 @@ class LogReplayChecker:
             rule, causes, created = SEQUENCE_NUMBER_WRONG, [], created_path(req.result)
             if created in touched and (created_at := touched[created][0]) < position:
                 rule, causes = SEQUENCE_NUMBER_REUSED, [created_at]
-                reason = f": {created} had been given at zxid {format_zxid(created_at)}"
+                reason = f": {created} had already been created at zxid {format_zxid(created_at)}"
         elif path := self._find_outlived_ephemeral(difference):
             rule, causes = (
                 EPHEMERAL_OUTLIVED_SESSION,
@@ -253,14 +258,20 @@ class LogReplayChecker:
         elif multi := self._find_partial_multi(req, difference):
             rule, cited = MULTI_NOT_ATOMIC, {multi.position}
             causes = [multi.position] if self._find_request(multi) else []
-            status = "is all or nothing" if multi.error is None else "had been refused"
-            reason = f": the multi at zxid {format_zxid(multi.position)}, which {status}, was done in part"
+            status = "must be atomic" if multi.error is None else "had been rejected"
+            reason = (
+                f": the multi at zxid {format_zxid(multi.position)}, which {status}, was partly "
+                "applied"
+            )
         elif (last := max(changed, default=0)) not in (0, position):
-            reason = f"; what it is about had last changed at zxid {format_zxid(last)}"
+            reason = f"; the znode had last changed at zxid {format_zxid(last)}"
         writes = map(self._write_by_zxid.get, dict.fromkeys(causes))
         related = [cause for cause in writes if cause and cause is not req][:MAX_SHOWN_CAUSES]
-        where = "at its zxid" if req.kind == WRITE else "at the zxid of its answer,"
-        message = f"{format_request_origin(req)} {difference.message}, {where} {format_zxid(position)}{reason}"
+        where = "at its zxid" if req.kind == WRITE else "at the zxid of its reply,"
+        message = (
+            f"{format_request_origin(req)} {difference.message}, {where} "
+            f"{format_zxid(position)}{reason}"
+        )
         notes = self._log.format_entries(
             *sorted(cited | {position} if req.kind == WRITE else cited)
         )
@@ -274,7 +285,7 @@ class LogReplayChecker:
         )
 
     def _find_outlived_ephemeral(self, difference: ReplyDifference) -> str | None:
-        """A znode that the reply takes to be there, though it went with its session."""
+        """Return a path that the reply treats as present, although its session's end deleted it."""
         if difference.is_about_absence:
             return None
         absent = (path for path in difference.paths if path not in self._tree.znodes)
@@ -284,8 +295,10 @@ class LogReplayChecker:
     def _find_partial_multi(
         self, req: ZooKeeperCall, difference: ReplyDifference
     ) -> CommittedEntry | None:
-        """The multi that was done only in part, where that explains a difference: what it did has
-        its zxid, so that a Stat tells whether there is anything of it."""
+        """Return the partly applied multi that explains a difference, if there is one.
+
+        Every change of a multi carries its zxid, so a Stat reveals whether any of them took effect.
+        """
         position, reported = call_zxid(req), difference.zxids
         for z in reported:
             entry = self._multis.get(z) or (self._log.entry_at(z) if z > position else None)
@@ -294,10 +307,10 @@ class LogReplayChecker:
         for path in difference.paths:
             last, type_ = self._tree.last_modified.get(path, (0, ""))
             rejected = self._rejected_multi_by_path.get(path, 0)
-            is_own = rejected == position  # then it is only refused otherwise than it had to be
+            is_own = rejected == position  # The multi itself failed with the wrong error.
             if rejected > last and not reported and not is_own:
                 return self._multis[rejected]
-            if type_ == "multi" and (reported or req.kind != WRITE):  # else nothing shows the znode
+            if type_ == "multi" and (reported or req.kind != WRITE):  # Otherwise no Stat shows it.
                 named = update_paths(type_, self._multis[last].value)
                 if last not in reported or sum(path in (p, split_path(p)[0]) for p in named) > 1:
                     return self._multis[last]
@@ -305,11 +318,14 @@ class LogReplayChecker:
 
 
 def _format_after_session_end(subject: str, position: int, close_zxid: int) -> str:
-    return f"{subject} zxid {format_zxid(position)}, though its session had ended at zxid {format_zxid(close_zxid)}"
+    return (
+        f"{subject} zxid {format_zxid(position)}, though its session had ended at zxid "
+        f"{format_zxid(close_zxid)}"
+    )
 
 
 def _make_cause_edge(cause: ZooKeeperCall, req: ZooKeeperCall) -> DependencyEdge:
-    """An edge from what had been done to the reply that does not fit it."""
+    """Return an edge from an earlier write to the reply that contradicts it."""
     cause_at, position = format_zxid(cause.position), format_zxid(req.position)
     if call_zxid(cause) > call_zxid(req):
         return make_edge(cause, req, "wr", f"{cause_at} is after {position}")
@@ -319,13 +335,17 @@ def _make_cause_edge(cause: ZooKeeperCall, req: ZooKeeperCall) -> DependencyEdge
 
 
 class UncertainPaths:
-    """Paths that may be other than the replay says: `znodes` wholly, `parents` in their children
-    (names, pzxid, cversion, numChildren). `all_uncertain`: nothing is known at all.
+    """Tracks the paths whose real state may differ from the replay.
 
-    Where no node's log reaches, a write without an answer may have been done at any zxid after all
-    that had been answered before its call, or never; and a session may have ended unseen. What it
-    could have touched is unsure from there on, and not judged: so no correct history is accused,
-    and less is judged.
+    In a gap that no node's log covers, an indeterminate write may have been applied at any zxid
+    after those acknowledged before its invocation, or never. A session may also have ended
+    unobserved. Every path that these could have changed is uncertain from then on, and is not
+    checked. This avoids false positives at the cost of checking less.
+
+    Attributes:
+        znodes: Paths whose whole state is uncertain.
+        parents: Paths whose children are uncertain (names, pzxid, cversion and numChildren).
+        all_uncertain: Whether nothing is known about any path.
     """
 
     def __init__(self, history_index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
@@ -337,8 +357,8 @@ class UncertainPaths:
             history_index.log,
             tree,
         )
-        self._last_gap = 0  # the last index reached, or passed, that no log covers
-        self._in_gap = False  # whether that is where the replay is
+        self._last_gap = 0  # The last index so far that no log covers.
+        self._in_gap = False  # Whether the replay is at that index.
 
         def log_index(req: ZooKeeperCall | None) -> int:
             return history_index.log.order_index(call_zxid(req))
@@ -348,34 +368,34 @@ class UncertainPaths:
             req.session: log_index(req) for req in with_zxid if req.is_ok and req.kind != SYNC
         }
         newest = index_max_before(with_zxid, log_index)
-        # Each unknown write, with the index after which it must be.
+        # Each write with an unknown zxid, after the index that it must follow.
         self._unplaced = sorted(
             ((log_index(newest(req)), req) for req in history_index.unplaced_writes),
             key=itemgetter(0),
         )
-        self._possible_count = 0  # how many of these may have been done by now
-        self._still_mutable: set[str] = set()  # what they may yet change, while no log reaches
+        self._possible_count = 0  # How many of these may have been applied so far.
+        self._still_mutable: set[str] = set()  # Paths that they may still change within a gap.
 
     def advance_to(self, index: int) -> None:
-        """The replay has come to this index, which is to be judged next."""
+        """Update the uncertain paths before the replay checks log index `index`."""
         gap = self._log.last_gap(index)
         was_in_gap, self._in_gap = self._in_gap, gap == index
         if gap <= self._last_gap:
             return
         self._last_gap, self.all_uncertain = gap, self._has_foreign_ops
-        # in a new gap, each of them may be done anew
+        # In a new gap, any of these writes may take effect again.
         first = self._possible_count if was_in_gap else 0
         self._possible_count = bisect_left(self._unplaced, gap, key=itemgetter(0))
         for _, req in self._unplaced[first : self._possible_count]:
             self._mark_possible_effects(req)
         ephemerals = self._tree.ephemerals
         for session in [s for s in ephemerals if self._last_seen_alive.get(s, 0) < gap]:
-            for path in ephemerals.pop(session):  # it stays unsure until it is made anew
+            for path in ephemerals.pop(session):  # It stays uncertain until it is recreated.
                 self.znodes.add(path)
                 self.parents.add(split_path(path)[0])
 
     def is_uncertain(self, path: str) -> bool:
-        """Whether this znode may be other than the replay says, or be there though it does not."""
+        """Return whether the state or existence of a znode may differ from the replay."""
         while not (self.all_uncertain or path in self.znodes):
             if path in self._tree.znodes or path == "/":
                 return False
@@ -384,8 +404,11 @@ class UncertainPaths:
         return True
 
     def is_outcome_uncertain(self, entry: CommittedEntry, paths: Iterable[str]) -> bool:
-        """Whether an update of these paths may end otherwise than the replay says. An ephemeral of
-        a session that nobody was told of may go at any time."""
+        """Return whether the outcome of an update to `paths` may differ from the replay.
+
+        An ephemeral znode of an unknown session is always uncertain, because it may vanish at any
+        time.
+        """
         if entry.session is None and creates_ephemeral(entry.type, entry.value):
             return True
         return any(
@@ -394,7 +417,7 @@ class UncertainPaths:
         )
 
     def adopt_result(self, entry: CommittedEntry, response: Any) -> None:
-        """Take over what the answer to such an update says of its znodes."""
+        """Update the tree from the response to an update whose outcome is uncertain."""
         for type_, value, result in zip_sub_op_results(entry.type, entry.value, response):
             flags = create_flags(value) if type_ == "create" else ""
             path = created_path(result) if "s" in flags else value[0]
@@ -415,7 +438,7 @@ class UncertainPaths:
             else:
                 self.znodes.add(path)
                 continue
-            # All is known of it now, unless an unknown write may yet change that.
+            # The znode is now certain, unless an indeterminate write may still change it.
             if not (self._in_gap and path in self._still_mutable):
                 self.znodes.discard(path)
                 self.parents.discard(path)
@@ -424,8 +447,10 @@ class UncertainPaths:
                 self.znodes.add(path)
 
     def _mark_possible_effects(self, req: ZooKeeperCall) -> None:
-        """All that an unknown write may change, now or later. A close changes nothing here: a
-        session of which nothing more is heard may have ended anyway."""
+        """Mark every path that an indeterminate write may change, now or later.
+
+        A close marks nothing, because any session that is not heard from again may have ended.
+        """
         for type_, value in list_sub_ops(*req.update):
             path, parent = value[0], split_path(value[0])[0]
             if type_ != "check" and not (type_ == "create" and "s" in create_flags(value)):
@@ -436,8 +461,10 @@ class UncertainPaths:
                 self._still_mutable.add(parent)
 
     def _assume_exists(self, path: str) -> None:
-        """A znode is there since another was made below it, whoever made it: so what is below goes
-        with it when it goes."""
+        """Add a znode and its ancestors to the tree, because a child was created under it.
+
+        This ensures that its descendants are removed when it is deleted.
+        """
         if path not in self._tree.znodes:
             self._assume_exists(split_path(path)[0])
             self._tree.force_create(path, ModelZnode())

@@ -1,14 +1,15 @@
-"""The search for one legal order of all requests, for histories whose answers name no zxid.
+"""Search for a legal order of all requests, for histories whose replies have no zxids.
 
-It is Wing and Gong's, with a memo. A configuration is how far each chain has come, and the state.
-A link can come next if all that it needs is in the order, and only links of unknown outcome are
-before it in its chain. These are then left out for good. Two rules keep the search small:
+This is Wing and Gong's algorithm with memoization. A configuration consists of the position in each
+chain (see `session_order`) and the state of the store. A step is enabled if all its dependencies
+are in the order, and only indeterminate steps precede it in its chain. Taking it drops those steps
+permanently. Two rules prune the search:
 
-- *Eager observers.* A read, or a refused update, at the very front of its chain that is legal now
-  is taken now. In any order that goes on from here it can be moved to this place: nothing else
-  changes by that, nothing was left out for it, and whatever must come before it has.
-- *Gone.* Where a value was written once, that write has been passed (or left out) and the value is
-  not there any more, a read that is still to come can never see it.
+- *Eager observers.* If a read or a rejected update is at the very front of its chain and is legal
+  now, it is taken immediately. In any order that extends the current one, it can be moved to this
+  point: it changes nothing, no step was dropped for it, and its dependencies are satisfied.
+- *Unreachable values.* If the only write of a value has been taken or dropped, and the value is not
+  in the store, no remaining read can ever see it.
 """
 
 from __future__ import annotations
@@ -39,16 +40,16 @@ from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
 
-MAX_CONFIGS = 2_000_000  # configurations; about 1 GB
-MAX_SHOWN_REQUESTS = 5  # requests beside the one that cannot be placed
+MAX_CONFIGS = 2_000_000  # About 1 GB of memory.
+MAX_SHOWN_REQUESTS = 5  # Requests to plot with the one that cannot be ordered.
 
 NO_VALID_ORDER = ConsistencyRule(
     FindingCode.NO_VALID_ORDER,
     "no order explains it",
-    "a client got an answer that no order of the requests explains",
+    "a client got a reply that no order of the requests explains",
 )
 
-OrderConfig = tuple[tuple[int, ...], StoreSnapshot]  # how far each chain has come, and the state
+OrderConfig = tuple[tuple[int, ...], StoreSnapshot]  # The position in each chain, and the state.
 
 
 def check_by_search(
@@ -58,15 +59,18 @@ def check_by_search(
     *,
     real_time: bool = True,
 ) -> CheckResult:
-    """Whether all requests have one legal order. After `max_configs` configurations it is unknown.
+    """Search for a legal order of all requests.
 
-    The order must respect that of each session, which is sequential consistency (Lamport 1979).
-    With `real_time`, an update or a sync must also come after all that had returned before its
-    call, which is ZooKeeper's guarantee. Then the anomaly shows the shortest prefix of the history
-    that has no order. Neither model composes, so all znodes or registers are judged as one object.
+    The order must respect the order of each session, which is sequential consistency (Lamport
+    1979). With `real_time`, an update or sync must also follow everything that returned before it
+    was invoked, which is ZooKeeper's guarantee. The anomaly then shows the shortest prefix of the
+    history that has no legal order.
+
+    Neither model is compositional, so all znodes or registers are checked as one object. The
+    verdict is unknown after `max_configs` configurations.
     """
     if foreign := ", ".join(index.foreign_ops):
-        message = f"the history has {foreign}, which are no requests of the service"
+        message = f"the history has operations that are not ZooKeeper requests: {foreign}"
         return CheckResult.unknown(FindingCode.MALFORMED_HISTORY.finding(message))
     data = {"operations": len(index.requests), "algorithm": "search"}
     try:
@@ -81,9 +85,9 @@ def check_by_search(
     except MalformedHistoryError as error:
         return CheckResult.unknown(error.finding())
     except _OrderSearchLimitError as exc:
-        message = f"{exc.limit}: no order of the requests found, none excluded"
+        message = f"{exc.limit}: no order of the requests was found or ruled out"
         return CheckResult.unknown(replace(exc.limit, message=message), data)
-    explanation = f"{_format_outcome(culprit)}; none keeps each session's own order"
+    explanation = f"{_format_outcome(culprit)}; no order respects each session's order"
     explanation += ", and real time among updates" if real_time else ""
     violation = Violation(
         NO_VALID_ORDER,
@@ -108,8 +112,11 @@ class _OrderSearchLimitError(Exception):
 def _search_order(
     chains: SessionChains, budget: CheckBudget, max_configs: int = MAX_CONFIGS
 ) -> list[ZooKeeperCall]:
-    """Nothing if there is a legal order of all that certainly took effect and some of what may
-    have. Else the requests that were due where the search came furthest, the first to return first.
+    """Search for a legal order of all required steps and any subset of the optional ones.
+
+    Returns:
+        An empty list if an order exists. Otherwise, the next required requests in the deepest
+            configuration that was reached, sorted by return time.
     """
     best: OrderConfig = (0,) * len(chains.chains), chains.initial
     if not chains.next_required(best[0]):
@@ -142,8 +149,7 @@ def _search_order(
 def _iter_successors(
     chains: SessionChains, fronts: tuple[int, ...], state: StoreSnapshot
 ) -> Iterator[OrderConfig]:
-    """The configurations after what can come next: what certainly took effect first, and of that
-    what was called first."""
+    """Yield the successors of a configuration: required steps first, then by invocation time."""
     if any(
         _is_value_unreachable(chains, step, fronts, state) for step in chains.next_required(fronts)
     ):
@@ -168,7 +174,7 @@ def _iter_successors(
 def _is_value_unreachable(
     chains: SessionChains, step: SessionStep, fronts: tuple[int, ...], state: StoreSnapshot
 ) -> bool:
-    """Whether the value that a link has seen can never be there again."""
+    """Return whether the value that a step observed can never be in the store again."""
     seen = chains.observed_value(step)
     if seen is None or seen[1] is None or len(writers := chains.writers.get(seen, ())) > 1:
         return False
@@ -178,11 +184,15 @@ def _is_value_unreachable(
 def _find_first_violation(
     requests: Sequence[ZooKeeperCall], stuck: list[ZooKeeperCall], budget: CheckBudget
 ) -> list[ZooKeeperCall]:
-    """The request whose answer completes the shortest violating prefix, the one before it in its
-    session, and those in its way. Where the budget does not allow that, the first that is `stuck`.
+    """Find the request that completes the shortest prefix that has no legal order.
 
-    A prefix of a history that has an order has one too: whatever returned by some time comes before
-    any update that is called later. So halving finds it.
+    If a history has a legal order, so does each of its prefixes, because everything that has
+    returned by a given time precedes every update that is invoked later. A binary search therefore
+    finds the prefix.
+
+    Returns:
+        That request, its predecessor in its session, and the requests at which the search got
+            stuck. If the budget runs out, `stuck[0]` is used as that request.
     """
     return_times = sorted({req.return_time for req in requests if not req.is_indeterminate})
     stuck_at: dict[int, list[ZooKeeperCall]] = {}
@@ -215,7 +225,7 @@ def _find_first_violation(
 
 
 def _truncate_requests(requests: Sequence[ZooKeeperCall], time: int) -> list[ZooKeeperCall]:
-    """What was known at a time (ns)."""
+    """Return the requests as of `time`, in nanoseconds. Pending ones become indeterminate."""
     return [
         req
         if req.return_time <= time
@@ -226,10 +236,10 @@ def _truncate_requests(requests: Sequence[ZooKeeperCall], time: int) -> list[Zoo
 
 
 def _format_outcome(req: ZooKeeperCall) -> str:
-    """A request and what came of it, without its Stat."""
+    """Describe a request and its outcome, without the Stat."""
     outcome = formatting.describe_call(req).outcome if req.f == "read" else "was acknowledged"
     if req.is_failed:
-        outcome = f"was refused with {req.code}"
+        outcome = f"was rejected with {req.code}"
     elif req.f == "exists":
         outcome = "found no znode" if req.result is None else "found the znode"
     elif req.f in ("getData", "getChildren"):

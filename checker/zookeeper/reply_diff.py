@@ -1,6 +1,7 @@
-"""How a reply differs from what the tree says. The replay and the search both ask here.
+"""Compare a reply with the tree model.
 
-Each takes only the kinds of difference that it can be sure of.
+Both the log replay and the order search use this module. Each ignores the kinds of difference that
+it cannot be certain of.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ from weaklink.harness.history import formatting
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.op import failed_index
 
-# Kinds of difference: an answer of the wrong form, a znode's data, what depends on its children,
-# and the number of a sequential znode.
+# Kinds of difference: a malformed reply, a znode's data, anything that depends on its children, and
+# the number of a sequential znode.
 MALFORMED, DATA, CHILDREN, SEQUENCE_NUMBER = "form", "data", "children", "number"
 
 ZXID_FIELDS = ("czxid", "mzxid", "pzxid")
@@ -33,9 +34,15 @@ CHILD_STAT_FIELDS = ("pzxid", "cversion", "numChildren")
 
 
 class ReplyDifference(Struct, frozen=True):
-    """What a reply said and the tree says, in words; the paths that it is about, and the zxids that
-    the reply named. `is_about_absence` is true for a no-node error that was returned or required
-    wrongly, and for a child that was not listed."""
+    """One way in which a reply differs from the tree.
+
+    Attributes:
+        message: The actual and expected results, as a phrase that follows the request's name.
+        paths: The paths involved.
+        zxids: The zxids in the reply's Stats.
+        is_about_absence: Whether a no-node error was wrongly returned or wrongly omitted, or a
+            child was missing from a listing.
+    """
 
     message: str
     paths: Sequence[str]
@@ -45,7 +52,7 @@ class ReplyDifference(Struct, frozen=True):
 
 
 def diff_read(req: ZooKeeperCall, path: str, tree: ZnodeTreeModel) -> Iterator[ReplyDifference]:
-    """How the answer to a read differs from the tree as it is now."""
+    """Yield the differences between the reply to a read and the current tree."""
     znode, result = tree.znodes.get(path), req.result
     if req.f in ("read", "cas"):
         if req.observed_value is not UNSET:
@@ -53,7 +60,7 @@ def diff_read(req: ZooKeeperCall, path: str, tree: ZnodeTreeModel) -> Iterator[R
     elif req.is_failed:
         if req.code in TREE_ERRORS and (znode or req.code != "no-node"):
             was = "was" if znode else "was not"
-            message = f"was refused ({req.code}), when the znode {was} there"
+            message = f"was rejected ({req.code}), when the znode {was} there"
             yield ReplyDifference(message, [path], is_about_absence=req.code == "no-node")
     elif req.f == "exists" and result is None:
         if znode:
@@ -78,13 +85,13 @@ def diff_read(req: ZooKeeperCall, path: str, tree: ZnodeTreeModel) -> Iterator[R
 def diff_update(
     req: ZooKeeperCall, type_: str, value: Any, outcome: TreeUpdateOutcome
 ) -> Iterator[ReplyDifference]:
-    """How the answer to an update differs from what the tree has `outcome` with it."""
+    """Yield the differences between the reply to an update and the model's `outcome`."""
     if req.is_ok and outcome.code is None:
         if req.f == type_:
             yield from _diff_result(type_, value, req.result, outcome.result)
     elif req.is_ok:
         op_text = f" (operation {outcome.failed_index})" if outcome.failed_index >= 0 else ""
-        message = f"was acknowledged, when it had to be refused: {outcome.code}{op_text}"
+        message = f"was acknowledged, when it should have been rejected: {outcome.code}{op_text}"
         is_about_absence = outcome.code == "no-node"
         yield ReplyDifference(
             message,
@@ -95,30 +102,34 @@ def diff_update(
     elif req.code in TREE_ERRORS and (mismatch := _describe_wrong_error(req, outcome)):
         is_about_absence = (req.code == "no-node") != (outcome.code == "no-node")
         yield ReplyDifference(
-            f"was refused {mismatch}", update_paths(type_, value), is_about_absence=is_about_absence
+            f"was rejected {mismatch}",
+            update_paths(type_, value),
+            is_about_absence=is_about_absence,
         )
 
 
 def zip_sub_op_results(type_: str, value: Any, result: Any) -> Iterator[tuple[str, Any, Any]]:
-    """Type, value and answer of each operation of an update. An answer that is missing is None."""
+    """Yield `(type, value, result)` for each operation of an update. A missing result is None."""
     results = iter([result] if type_ != "multi" else result if is_list(result) else ())
     return ((f, part, next(results, None)) for f, part in list_sub_ops(type_, value))
 
 
 def created_path(result: Any) -> str | None:
-    """The path that a create was told: alone, or beside a Stat."""
+    """Return the path in the result of a create, which is a path or `[path, stat]`."""
     first = result[0] if is_list(result) and result else result
     return first if isinstance(first, str) else None
 
 
 def _describe_wrong_error(req: ZooKeeperCall, outcome: TreeUpdateOutcome) -> str | None:
     if outcome.code is None:
-        return f"({req.code}), when nothing stood against it"
+        return f"({req.code}), when it should have succeeded"
     if outcome.code != req.code and (outcome.code, req.code) != ("refused", "node-exists"):
-        return f"with {req.code}, when it had to be {outcome.code}"
+        return f"with {req.code}, when it should have been {outcome.code}"
     index = failed_index(req.last_op.error)
     if outcome.failed_index >= 0 and index not in (None, outcome.failed_index):
-        return f"for its operation {index}, when it had to be operation {outcome.failed_index}"
+        return (
+            f"for its operation {index}, when it should have been operation {outcome.failed_index}"
+        )
     return None
 
 
@@ -133,7 +144,9 @@ def _diff_result(f: str, value: Any, result: Any, expected: Any) -> Iterator[Rep
             )
         if created not in (None, path):
             kind = SEQUENCE_NUMBER if "s" in create_flags(value) else ""
-            yield ReplyDifference(f"made {created}, when it had to make {path}", [path], kind=kind)
+            yield ReplyDifference(
+                f"created {created}, when it should have created {path}", [path], kind=kind
+            )
         yield from _diff_stat(path, result[1] if is_list(result, 2) else result, stat)
     elif f == "multi" and is_list(result, len(expected)):
         for sub_op, *pair in zip(value, result, expected, strict=True):
@@ -149,7 +162,10 @@ def _diff_data(
     path: str, actual: Any, expected: Any, stat: Any = None
 ) -> Iterator[ReplyDifference]:
     if not values_equal(actual, expected):
-        message = f"saw {formatting.format_value(actual)}, when it was {formatting.format_value(expected)}"
+        message = (
+            f"saw {formatting.format_value(actual)}, when it was "
+            f"{formatting.format_value(expected)}"
+        )
         yield ReplyDifference(message, [path], _collect_zxids(stat), DATA)
 
 
@@ -157,7 +173,7 @@ def _diff_children(
     path: str, actual: Any, expected: list[str], stat: Any
 ) -> Iterator[ReplyDifference]:
     if not is_list(actual) or sorted(set(map(str, actual))) != list(actual):
-        message = f"saw children {formatting.format_value(actual)}, which is no sorted list"
+        message = f"saw children {formatting.format_value(actual)}, which is not a sorted list"
         yield ReplyDifference(message, [path], kind=CHILDREN)
     elif differing := sorted(set(actual) ^ set(expected)):
         first, paths = differing[0], [path, *(child_path(path, name) for name in differing)]
@@ -186,8 +202,10 @@ def _diff_stat(path: str, actual: Any, expected: Mapping[str, Any]) -> Iterator[
 
 
 def _stat_field_matches(name: str, actual: Any, expected: Any) -> bool:
-    """Whether a field of a Stat may be right. A time may be unknown, and so may the name of an
-    owner: then the tree has a tuple for it."""
+    """Return whether a field of a Stat is consistent with the model.
+
+    The model has None for an unknown time, and a tuple for an owner whose session is unknown.
+    """
     if name != "ephemeralOwner":
         return actual == expected or (expected is None and name in ("ctime", "mtime"))
     if actual in (None, 0, "0x0"):
@@ -204,7 +222,7 @@ def _format_stat_field(name: str, value: Any) -> str:
 
 
 def _collect_zxids(result: Any) -> list[int]:
-    """The zxids that a reply's Stats name."""
+    """Return the zxids in all Stats of a reply."""
     if isinstance(result, dict):
         return [result[name] for name in ZXID_FIELDS if type(result.get(name)) is int]
     return [z for item in result for z in _collect_zxids(item)] if is_list(result) else []

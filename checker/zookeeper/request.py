@@ -1,4 +1,4 @@
-"""A client's request to a ZooKeeper-like service and its answer, and the words for one."""
+"""Parse and format the requests of a ZooKeeper-like service and their replies."""
 
 from __future__ import annotations
 
@@ -20,33 +20,41 @@ from weaklink.harness.history.op import FAIL, INFO, OK, Op, error_code
 READ, WRITE, SYNC = range(3)
 READ_OPS = frozenset({"exists", "getData", "getChildren", "read"})
 WRITE_OPS = frozenset({"create", "delete", "setData", "multi", "close", "write"})
-MULTI_SUB_OPS = frozenset({"create", "setData", "delete", "check"})  # what a multi is made of
+# The operations allowed in a multi.
+MULTI_SUB_OPS = frozenset({"create", "setData", "delete", "check"})
 SUPPORTED_OPS = READ_OPS | WRITE_OPS | {"sync", "cas"}
 ADMIN_OPS = frozenset({"add-node", "remove-node", "transfer"})
 ARGUMENT_FORMATS = {
     "create": '[path, data] or [path, data, flags], flags of "e" (ephemeral) and "s" (sequential)',
     "setData": "[path, data, version], version -1 for any",
     "delete": "[path, version], version -1 for any",
-    **dict.fromkeys(READ_OPS - {"read"}, "a path, or [path, true] to leave a watch"),
+    **dict.fromkeys(READ_OPS - {"read"}, "a path, or [path, true] to set a watch"),
     "multi": '[["check", path, version], ["create", path, data], ...]',
     "cas": "[old, new]",
 }
 
-# Refusals by the tree, at the write's place in the log.
+# Errors that the tree returns when the write is applied at its position in the log.
 TREE_ERRORS = frozenset(
     {"no-node", "node-exists", "bad-version", "not-empty", "no-children-for-ephemerals"}
 )
 LOGGED_ERRORS = TREE_ERRORS | {"refused", "too-large", "no-memory"}
-# a cas that got no further than its read
+# Errors of a compare-and-set that stopped after its read.
 CAS_READ_ERRORS = frozenset({"precondition-failed", "busy"})
 
 
 class ZooKeeperCall(Call, frozen=True, gc=False):
-    """A call, with what the rules ask of it millions of times at hand.
+    """A call, with the fields that the rules access most often precomputed.
 
-    `invoke_line` and `completion_line` are places in the history's ops (done: -1, nobody was told). `call_time` and `return_time`
-    are in ns: a before b in real time exactly if a.ret < b.call. `position` (zxid) is None where
-    none was told, or where it is not that of the request.
+    Attributes:
+        invoke_line: The index of the invocation in `history.ops`.
+        completion_line: The index of the completion, or -1 if there is none.
+        kind: READ, WRITE or SYNC.
+        call_time: The invocation time, in nanoseconds.
+        return_time: The completion time, or FOREVER if the call is indeterminate. `a` precedes `b`
+            in real time if and only if `a.return_time < b.call_time`.
+        code: The error code, if any.
+        seq: The request's sequence number in its session.
+        position: The zxid. None if the reply has none, or if it does not apply to the request.
     """
 
     invoke_line: int
@@ -64,12 +72,12 @@ class ZooKeeperCall(Call, frozen=True, gc=False):
 
     @property
     def key(self) -> Any:
-        """The register that was asked for; None where there is none."""
+        """The key of the register, or None."""
         return None if self.invoke.key is UNSET else self.invoke.key
 
     @property
     def path(self) -> str | None:
-        """The znode that was asked for; None where there is none, or several."""
+        """The path of the znode, or None if the request names no path or several."""
         if self.f in ("read", "write", "cas"):
             return f"/k{self.key}"
         value = self.value
@@ -79,19 +87,19 @@ class ZooKeeperCall(Call, frozen=True, gc=False):
 
     @property
     def sets_watch(self) -> bool:
-        """Whether it was to leave a watch."""
+        """Whether this is a read that asks to set a watch."""
         return self.kind == READ and is_list(self.value, 2) and self.value[1] is True
 
     @property
     def observed_value(self) -> Any:
-        """What a read or a refused cas saw in its register; UNSET where it does not say."""
+        """The register value that a read or a failed compare-and-set saw, or UNSET."""
         if self.is_ok:
             return self.result
         return self.last_op.observed if self.code == "precondition-failed" else UNSET
 
     @property
     def update(self) -> tuple[str, Any]:
-        """Type and value of a write, as a tree takes them."""
+        """The type and value of a write, as `ZnodeTreeModel.apply` takes them."""
         if self.f == "close":
             return "closeSession", self.session
         if self.f in ("write", "cas"):
@@ -100,7 +108,7 @@ class ZooKeeperCall(Call, frozen=True, gc=False):
 
 
 def parse_requests(history: History) -> list[ZooKeeperCall]:
-    """The history's operations that this service knows, and that are asked as they should be."""
+    """Return the well-formed ZooKeeper requests in a history, skipping other operations."""
     ops = history.ops
     supported = (
         i
@@ -111,10 +119,12 @@ def parse_requests(history: History) -> list[ZooKeeperCall]:
 
 
 def has_valid_args(f: str, value: Any) -> bool:
-    """Whether this is what the operation takes, as SHAPES says it in words.
+    """Return whether `value` has the format that `ARGUMENT_FORMATS` describes for `f`.
 
-    >>> has_valid_args("create", ["/a", 1]), has_valid_args("setData", ["/a", 1]), has_valid_args("multi", [["check", "/a", 0]])
-    (True, False, True)
+    >>> has_valid_args("create", ["/a", 1]), has_valid_args("setData", ["/a", 1])
+    (True, False)
+    >>> has_valid_args("multi", [["check", "/a", 0]])
+    True
     """
     match f, value:
         case "exists" | "getData" | "getChildren", str() | [str(), bool()]:
@@ -132,7 +142,7 @@ def has_valid_args(f: str, value: Any) -> bool:
 
 
 def values_equal(a: Any, b: Any) -> bool:
-    """Whether two values are equal, where a tuple is as good as a list."""
+    """Return whether two values are equal, treating tuples and lists alike."""
     return bool(a == b) or value_key(a) == value_key(b)
 
 
@@ -154,7 +164,7 @@ def _parse_request(ops: Sequence[Op], invoke_line: int, completion_line: int) ->
             position = completion.position
         if op.f == "cas" and completion.type == FAIL and code in CAS_READ_ERRORS:
             kind = READ
-    if op.index < 0:  # pictures call an operation by its index
+    if op.index < 0:  # Plots identify an operation by its index.
         op = replace(op, index=invoke_line)
     return ZooKeeperCall(
         op,
@@ -175,12 +185,12 @@ def _parse_request(ops: Sequence[Op], invoke_line: int, completion_line: int) ->
 
 
 def last_completion_line(*requests: ZooKeeperCall) -> int:
-    """The line at which the last of these was over."""
+    """Return the last index in `history.ops` that belongs to any of the requests."""
     return max(max(req.completion_line, req.invoke_line) for req in requests)
 
 
 def format_request(req: ZooKeeperCall) -> str:
-    """What was asked: "getData /a", "setData /a to 5"."""
+    """Format a request, such as "getData /a" or "setData /a to 5"."""
     description = formatting.describe_call(req).request
     if req.f in ("write", "cas"):
         return f"{description} at {req.path}"
@@ -188,14 +198,16 @@ def format_request(req: ZooKeeperCall) -> str:
 
 
 def format_request_origin(req: ZooKeeperCall) -> str:
-    """Whose it was: "getData /a by process 3 through n2"."""
+    """Format a request with its client and server: "getData /a by process 3 through n2"."""
     through = f" through {req.node}" if req.node else ""
     return f"{format_request(req)} by process {req.invoke.process}{through}"
 
 
 def prepare_for_plot(violation: Violation, requests: Sequence[ZooKeeperCall]) -> Violation:
-    """A violation as it is drawn: named, among the requests for all znodes, and with their zxids.
-    Where no request is to blame, the last one before its line stands in."""
+    """Label a violation with its rule and zxids, and have its plot show all znodes.
+
+    If the violation has no culprit, the last request before its detection is marked instead.
+    """
     culprit = (
         violation.culprit
         or requests[

@@ -1,7 +1,8 @@
-"""Each session's requests in their order (a chain), and what each does to a state of the search.
+"""The input of the order search: each session's requests, and their effects on the state.
 
-A state is a sorted tuple of places with what they hold: registers with their values, or paths with
-their znodes. Values in it are names (op_queries.name_of), so that 1 is not True.
+A *chain* is a sequence of requests in session order, and a *step* is one request in a chain. A
+state is a sorted tuple of `(location, content)` pairs: registers with their values, or paths with
+their znodes. Values are stored as `value_key(value)`, so that 1 differs from True.
 """
 
 from __future__ import annotations
@@ -40,17 +41,20 @@ from weaklink.harness.history import formatting
 REGISTER_OPS = frozenset({"read", "write", "cas", "sync"})
 READ_ONLY_OPS = READ_OPS | {"sync"}
 
-LocatedValue = tuple[Hashable, Any]  # a place (a register, or a znode's path) and a value there
+LocatedValue = tuple[Hashable, Any]  # A register or a znode's path, and a value.
 StoreSnapshot = tuple[tuple[Any, Any], ...]
 
 
 class SessionStep(Struct, frozen=True, gc=False):
-    """One request as the search sees it. `is_required` says that it certainly has a place in the order.
+    """One request, with its preconditions and effects in the search.
 
-    It can only be taken where the value is the one that it `expected`, and not the one that it
-    `excluded`. `written` are the values that it writes, at the place None for a create whose path
-    nobody knows. `update` is what a tree is to do. `dependencies` says of other chains how many of their
-    links must come before it.
+    Attributes:
+        is_required: Whether the request must appear in the order. False if it is indeterminate.
+        expected: A value that the store must hold for the step to be taken.
+        excluded: A value that the store must not hold.
+        written: The values that it writes. The location is None for a create with an unknown path.
+        update: The type and value of the update to apply to the tree.
+        dependencies: `(chain, count)` pairs: the first `count` steps of that chain must come first.
     """
 
     request: ZooKeeperCall
@@ -63,26 +67,31 @@ class SessionStep(Struct, frozen=True, gc=False):
 
     @property
     def is_read_only(self) -> bool:
-        """Whether it never changes anything."""
+        """Whether the step leaves the state unchanged."""
         return self.update is None or self.request.is_failed
 
 
 class SessionChains:
-    """The requests that tell something, in `chains`. Raises Unfit.
+    """The requests that constrain the order, grouped into chains.
 
-    Within a session, requests with a number (seq) are in the order of these, those without one of
-    the same process in the order of the file, and others in real time. A request whose session
-    nobody was told belongs to its process alone. With `real_time`, whatever had returned before an
-    update (or a sync) was called comes before it; nothing is asked of reads there.
+    Within a session, requests are ordered by sequence number if they have one. Otherwise they are
+    in history order within a process, and in real-time order across processes. A request with an
+    unknown session is ordered only within its process. With `real_time`, an update or sync also
+    follows everything that returned before it was invoked; reads have no such constraint.
 
-    `writers` has, by place and value, the links (chain, link) that write it. `registers_only` says that
-    there are only registers; else these are the znodes /k<key>.
+    Attributes:
+        writers: For each location and value, the `(chain, index)` of the steps that write it.
+        registers_only: Whether all requests are register operations. If not, registers are modeled
+            as the znodes `/k<key>`.
+
+    Raises:
+        MalformedHistoryError: If a read has a malformed result.
     """
 
     def __init__(self, requests: Sequence[ZooKeeperCall], *, real_time: bool) -> None:
         self.registers_only = all(req.f in REGISTER_OPS for req in requests)
         self.initial: StoreSnapshot = () if self.registers_only else INITIAL_ZNODES
-        # A register's place is a tuple, since the place None stands for any.
+        # Wrap a register's key in a tuple, because the location None means any location.
         all_steps = (
             _make_step(req, (value_key(req.key),) if self.registers_only else req.path)
             for req in requests
@@ -98,7 +107,7 @@ class SessionChains:
                     self.writers.setdefault(written, []).append((c, i))
 
     def next_required(self, fronts: Sequence[int]) -> list[SessionStep]:
-        """Of each chain, the first link from its front on that must have a place."""
+        """Return each chain's first required step at or after its position in `fronts`."""
         return [
             step
             for required, i in zip(self._next_required, fronts, strict=True)
@@ -106,17 +115,20 @@ class SessionChains:
         ]
 
     def observed_value(self, step: SessionStep) -> LocatedValue | None:
-        """The value that a link has certainly seen, unless that may be written at any place."""
+        """Return the value that a step certainly saw.
+
+        Returns None if there is none, or if a create with an unknown path may have written it.
+        """
         seen = step.expected
         return seen if seen and step.is_required and (None, seen[1]) not in self.writers else None
 
     def has_value(self, state: StoreSnapshot, expected: LocatedValue) -> bool:
-        """Whether a place has this value. One that is not there has None."""
+        """Return whether a location holds the given value. An absent location holds None."""
         current = dict(state).get(expected[0])
         return bool(expected[1] == (current if self.registers_only else current and current.data))
 
     def apply_step(self, state: StoreSnapshot, step: SessionStep) -> StoreSnapshot | None:
-        """The state after a link; None if it cannot have gone like that."""
+        """Return the state after a step, or None if the step is illegal in `state`."""
         req = step.request
         if step.expected and not self.has_value(state, step.expected):
             return None
@@ -135,7 +147,7 @@ class SessionChains:
             if outcome.code and not step.is_required:
                 return None
             differences = reply_diff.diff_update(req, *step.update, outcome)
-        # An answer of another form says nothing, and data was compared by its name.
+        # A malformed reply proves nothing, and the data was already compared by its key.
         if step.is_required and any(
             diff.kind not in (reply_diff.MALFORMED, reply_diff.DATA) for diff in differences
         ):
@@ -144,7 +156,7 @@ class SessionChains:
 
 
 def session_key(req: ZooKeeperCall) -> Hashable:
-    """The name of a request's session; where none was told, its process."""
+    """Return a key for a request's session, or for its process if the session is unknown."""
     return req.session if req.session is not None else ("process", req.invoke.process)
 
 
@@ -154,7 +166,7 @@ def _chain_key(step: SessionStep) -> Hashable:
 
 
 def _make_step(req: ZooKeeperCall, location: Hashable) -> SessionStep | None:
-    """The request as a link; None if it tells nothing, or has certainly not taken effect."""
+    """Convert a request to a step. Return None if it neither observed nor changed anything."""
     is_required = not req.is_indeterminate
     if req.f == "cas" and req.is_failed and req.code == "precondition-failed":
         if req.observed_value is UNSET:
@@ -197,7 +209,8 @@ def _make_read_step(req: ZooKeeperCall, location: Hashable) -> SessionStep:
         return SessionStep(req, True, (location, value_key(req.result)))
     if not is_list(req.result, 2) or (req.f == "getChildren" and not is_list(req.result[0])):
         raise MalformedHistoryError(
-            f"operation {req.invoke_line}: {format_request(req)}: no such answer ({formatting.format_value(req.result)})"
+            f"operation {req.invoke_line}: {format_request(req)}: malformed reply "
+            f"({formatting.format_value(req.result)})"
         )
     return SessionStep(
         req, True, (location, value_key(req.result[0])) if req.f == "getData" else None
@@ -205,8 +218,11 @@ def _make_read_step(req: ZooKeeperCall, location: Hashable) -> SessionStep:
 
 
 def _make_expiry_chains(chains: Sequence[Sequence[SessionStep]]) -> list[list[SessionStep]]:
-    """A session that made ephemerals may end without being asked to: once; or as often as it made
-    some, where nobody was told which session it was. Each end is a close that is called last."""
+    """Return chains of optional steps that expire the sessions that own ephemeral znodes.
+
+    A known session may expire once. If the session is unknown, it may expire once for each
+    ephemeral create. An expiry is modeled as a close that is invoked after all other requests.
+    """
     updates = (step.request for steps in chains for step in steps if not step.is_read_only)
     expiries = []
     for owner, creates in group_by(
@@ -222,8 +238,12 @@ def _make_expiry_chains(chains: Sequence[Sequence[SessionStep]]) -> list[list[Se
 def _add_dependencies(
     chains: Sequence[Sequence[SessionStep]], real_time: bool
 ) -> list[list[SessionStep]]:
-    """The links, each with what must come before it: all that had returned before its call, in the
-    chains that it waits for. An end waits for its own session alone, if that is known."""
+    """Return the chains with the dependencies of each step filled in.
+
+    A step follows everything that returned before its invocation in the other chains of its
+    session, or in all chains for an update or sync with `real_time`. An expiry depends only on its
+    own session, if that is known.
+    """
     rank = {
         step.request.invoke_line: i
         for steps in chains
@@ -254,7 +274,7 @@ def _add_dependencies(
 
 
 def _next_required_steps(chain: Sequence[SessionStep]) -> list[SessionStep | None]:
-    """For each place in a chain and its end, the next link that must have a place in the order."""
+    """Return the next required step, or None, for each position in a chain and for its end."""
     required: list[SessionStep | None] = [None]
     for step in reversed(chain):
         required.append(step if step.is_required else required[-1])

@@ -1,8 +1,9 @@
-"""The tree of znodes, and what each update does to it by ZooKeeper's rules.
+"""A model of the znode tree, which applies updates according to ZooKeeper's rules.
 
-`ZnodeTreeModel` has the rules. The search tries them on many small trees; `ReplayTree` follows one tree through a
-whole log. They are written from the service's table of operations and the ZooKeeper paper (section
-2.2), not from the service's code: they are the second opinion that every reply is compared with.
+`ZnodeTreeModel` implements the rules, and the order search uses it on many small trees.
+`ReplayTree` follows one tree through a whole log. The model was written from the service's table of
+operations and the ZooKeeper paper (section 2.2), not from the service's code, so that it is an
+independent reference for every reply.
 """
 
 from __future__ import annotations
@@ -19,13 +20,17 @@ from msgspec.structs import replace
 
 ANY_VERSION = -1
 CREATED, DELETED, CHANGED, CHILD = "created", "deleted", "changed", "child"
-# changes that a watch sees
+# The changes that trigger a data watch and a child watch.
 DATA_EVENTS, CHILD_EVENTS = ((CREATED, CHANGED, DELETED), (CHILD, DELETED))
 
 
 class ModelZnode(Struct, frozen=True, gc=False, cache_hash=True):
-    """One znode. `owner` is the session of an ephemeral one, and `children_created` counts the children that
-    it was ever given. A time that the log does not say is None."""
+    """One znode. Its times are None if the log does not record them.
+
+    Attributes:
+        owner: The session of an ephemeral znode, or None.
+        children_created: The number of children that were ever created under it.
+    """
 
     data: Any = None
     owner: Any = None
@@ -39,12 +44,15 @@ class ModelZnode(Struct, frozen=True, gc=False, cache_hash=True):
     children_created: int = 0
 
 
-INITIAL_ZNODES = (("/", ModelZnode()),)  # the znodes of a new tree
+INITIAL_ZNODES = (("/", ModelZnode()),)
 
 
 class TreeUpdateOutcome(Struct, frozen=True, gc=False):
-    """What came of an update: a result as clients are told it, or the code of a refusal. `failed_index`
-    is the operation of a multi that was refused."""
+    """The result of an update as a client receives it, or the error code of its rejection.
+
+    For a rejected multi, `failed_index` is the index of the operation that failed; otherwise it is
+    -1.
+    """
 
     result: Any = None
     code: str | None = None
@@ -52,15 +60,19 @@ class TreeUpdateOutcome(Struct, frozen=True, gc=False):
 
 
 class _UpdateRejectedError(Exception):
-    """The tree refuses an operation, with this code."""
+    """The tree rejects an operation. The argument is the error code."""
 
 
 class ZnodeTreeModel:
-    """Znodes by their paths. `last_changes` has what the last update did, in order: the path, the kind
-    of change, and the znode that was there before.
+    """A tree of znodes, indexed by path.
 
-    A sequential znode's number is how often its parent's list of children had changed (cversion);
-    or with `by_creates`, as Apache ZooKeeper has it, how many children it had been given.
+    Args:
+        number_by_creates: Number a sequential znode by how many children were ever created under
+            its parent, as Apache ZooKeeper does. By default, the number is the parent's cversion.
+
+    Attributes:
+        last_changes: The `(path, kind of change, previous znode)` of each change that the last
+            update made, in order.
     """
 
     def __init__(
@@ -72,7 +84,7 @@ class ZnodeTreeModel:
         self.znodes = dict(znodes)
         self.last_changes: list[tuple[str, str, Any]] = []
         self._number_by_creates = number_by_creates
-        self._children: dict[str, list[str]] = {}  # of new znodes, and of those that were asked for
+        self._children: dict[str, list[str]] = {}  # Filled in on creation or first use.
 
     @cached_property
     def ephemerals(self) -> dict[Any, set[str]]:
@@ -84,7 +96,7 @@ class ZnodeTreeModel:
         return paths
 
     def children(self, path: str) -> list[str]:
-        """The names of a znode's children, sorted. The list is the tree's own: never alter it."""
+        """Return the sorted names of a znode's children. The caller must not modify the list."""
         if path not in self._children:
             prefix = child_path(path, "")
             descendants = (
@@ -94,7 +106,7 @@ class ZnodeTreeModel:
         return self._children[path]
 
     def stat(self, path: str) -> dict[str, Any]:
-        """The part of a znode's Stat that depends on neither zxids nor clocks."""
+        """Return the fields of a znode's Stat that depend on neither zxids nor clocks."""
         znode = self.znodes[path]
         return {
             "version": znode.version,
@@ -106,8 +118,10 @@ class ZnodeTreeModel:
     def apply(
         self, type_: str, value: Any, zxid: int, session: Hashable, time: int | None
     ) -> TreeUpdateOutcome:
-        """Carry out an update as the log has it: all of it, or nothing. A "put" of [path, data]
-        writes a register, whether its znode is there or not."""
+        """Apply an update atomically, given its type and value as they appear in the log.
+
+        A "put" of `[path, data]` writes a register, and creates its znode if necessary.
+        """
         self._zxid, self._session, self._time = zxid, session, time
         self.last_changes = []
         results: list[Any] = []
@@ -183,7 +197,7 @@ class ZnodeTreeModel:
         self._record_child_change(split_path(path)[0], created=0)
 
     def _record_child_change(self, path: str, created: int) -> None:
-        """A znode was given a child, or lost one."""
+        """Update a parent's Stat after a child was created (`created=1`) or deleted (0)."""
         if old := self.znodes.get(path):
             self.znodes[path] = replace(
                 old,
@@ -222,31 +236,33 @@ class ZnodeTreeModel:
 
 
 class PathChangeLog:
-    """What happened to one path, in the order of the zxids."""
+    """The changes to one path, as `(zxid, kind)` pairs in zxid order."""
 
     def __init__(self, changes: Sequence[tuple[int, str]]) -> None:
         self._zxids, self._kinds = [z for z, _ in changes], [kind for _, kind in changes]
 
     def kinds_between(self, after: int, through: int) -> list[str]:
-        """The kinds of change after one zxid, up to and with another."""
+        """Return the kinds of the changes with zxids in `(after, through]`."""
         return self._kinds[bisect_right(self._zxids, after) : bisect_right(self._zxids, through)]
 
     def first_after(self, zxid: int) -> tuple[int, str] | None:
-        """Zxid and kind of the next change."""
+        """Return the `(zxid, kind)` of the first change after `zxid`, or None."""
         i = bisect_right(self._zxids, zxid)
         return (self._zxids[i], self._kinds[i]) if i < len(self._zxids) else None
 
     def last_through(self, zxid: int) -> tuple[int, str]:
-        """Zxid and kind of the last change up to a zxid. At 0, all znodes count as deleted."""
+        """Return the `(zxid, kind)` of the last change up to `zxid`, or `(0, DELETED)` if none."""
         i = bisect_right(self._zxids, zxid)
         return (self._zxids[i - 1], self._kinds[i - 1]) if i else (0, DELETED)
 
 
 class ReplayTree(ZnodeTreeModel):
-    """The tree at one zxid after another. It knows whole Stats, and refuses malformed paths.
+    """A tree that follows a whole log, with complete Stats and validation of paths.
 
-    `last_modified` says what last made, changed or removed each path: (zxid, type of entry). `changes`
-    are all that happened to each: (zxid, kind of change).
+    Attributes:
+        last_modified: For each path, the `(zxid, entry type)` that last created, changed or deleted
+            it.
+        changes: For each path, the `(zxid, kind)` of all its changes.
     """
 
     def __init__(self, *, number_by_creates: bool = False) -> None:
@@ -256,7 +272,7 @@ class ReplayTree(ZnodeTreeModel):
         self._change_cache: dict[tuple[str, tuple[str, ...]], PathChangeLog] = {}
 
     def changes_for(self, path: str, kinds: tuple[str, ...]) -> PathChangeLog:
-        """A path's changes of these kinds. Ask only when the replay is over."""
+        """Return a path's changes of the given kinds. Call this only after the replay has ended."""
         if (path, kinds) not in self._change_cache:
             self._change_cache[path, kinds] = PathChangeLog(
                 [c for c in self.changes[path] if c[1] in kinds]
@@ -266,7 +282,7 @@ class ReplayTree(ZnodeTreeModel):
     def apply(
         self, type_: str, value: Any, zxid: int, session: Hashable, time: int | None
     ) -> TreeUpdateOutcome:
-        """Carry out an entry of the log, and note what it changed."""
+        """Apply a log entry, and record its changes."""
         value = str(value) if type_ == "closeSession" else value
         outcome = super().apply(type_, value, zxid, session, time)
         for path, change, _ in self.last_changes:
@@ -276,7 +292,7 @@ class ReplayTree(ZnodeTreeModel):
         return outcome
 
     def stat(self, path: str) -> dict[str, Any]:
-        """A znode's Stat, as clients see it."""
+        """Return a znode's complete Stat, as clients see it."""
         znode = self.znodes[path]
         return super().stat(path) | {
             "czxid": znode.czxid,
@@ -295,10 +311,10 @@ class ReplayTree(ZnodeTreeModel):
                 raise _UpdateRejectedError("refused")
         return super()._apply_op(type_, value)
 
-    # --- where no log reaches
+    # Corrections for the parts of the history that no log covers.
 
     def force_create(self, path: str, znode: ModelZnode) -> None:
-        """Put a znode without children at a path, whatever the tree says."""
+        """Replace anything at `path` with a childless znode, bypassing the usual checks."""
         self.remove_subtree(path)
         self._link(path, znode)
         parent_path, _ = split_path(path)
@@ -306,7 +322,7 @@ class ReplayTree(ZnodeTreeModel):
             self.znodes[parent_path] = replace(parent, children_created=parent.children_created + 1)
 
     def remove_subtree(self, path: str) -> None:
-        """Take away a znode, if it is there, and all that is below it."""
+        """Remove a znode and its descendants, if it exists."""
         if path in self.znodes:
             for name in list(self.children(path)):
                 self.remove_subtree(child_path(path, name))
@@ -314,17 +330,17 @@ class ReplayTree(ZnodeTreeModel):
 
 
 def make_znode(data: Any, owner: Hashable, zxid: int, time: int | None) -> ModelZnode:
-    """A znode that was made at this zxid and time."""
+    """Return a newly created znode."""
     return ModelZnode(data, owner, zxid, zxid, zxid, time, time)
 
 
 def create_flags(args: Sequence[Any]) -> str:
-    """The flags in the value of a create: "e" for ephemeral, "s" for sequential."""
+    """Return the flags in the arguments of a create: "e" for ephemeral, "s" for sequential."""
     return (args[2] or "") if len(args) > 2 else ""
 
 
 def list_sub_ops(type_: str, value: Any) -> list[tuple[str, Sequence[Any]]]:
-    """Type and value of each operation that an update is made of; a path comes first in each.
+    """Return the `(type, arguments)` of each operation in an update. The path comes first.
 
     >>> list_sub_ops("multi", [["check", "/a", 0]]), list_sub_ops("closeSession", "0x1")
     ([('check', ['/a', 0])], [])
@@ -335,19 +351,19 @@ def list_sub_ops(type_: str, value: Any) -> list[tuple[str, Sequence[Any]]]:
 
 
 def update_paths(type_: str, value: Any) -> list[str]:
-    """The znodes that an update names."""
+    """Return the paths that an update names."""
     return [sub_op[0] for _, sub_op in list_sub_ops(type_, value)]
 
 
 def creates_ephemeral(type_: str, value: Any) -> bool:
-    """Whether an update has a create of an ephemeral znode."""
+    """Return whether an update creates an ephemeral znode."""
     return any(
         f == "create" and "e" in create_flags(sub_op) for f, sub_op in list_sub_ops(type_, value)
     )
 
 
 def data_length(data: Any) -> int:
-    """Bytes of a znode's data.
+    """Return the size of a znode's data in bytes.
 
     >>> data_length("é"), data_length(None), data_length([1, 2])
     (2, 0, 5)
@@ -358,12 +374,12 @@ def data_length(data: Any) -> int:
 
 
 def is_valid_path(path: str) -> bool:
-    """Whether this names a znode: "/", or "/" and names between single slashes."""
+    """Return whether `path` is "/", or an absolute path without empty components."""
     return path == "/" or (path.startswith("/") and all(path[1:].split("/")))
 
 
 def split_path(path: str) -> tuple[str, str]:
-    """The parent's path, and the name under it.
+    """Split a path into its parent's path and its last component.
 
     >>> split_path("/a/b"), split_path("/a")
     (('/a', 'b'), ('/', 'a'))
@@ -373,5 +389,4 @@ def split_path(path: str) -> tuple[str, str]:
 
 
 def child_path(path: str, name: str) -> str:
-    """The path of a znode's child."""
     return f"/{name}" if path == "/" else f"{path}/{name}"

@@ -1,15 +1,15 @@
-"""The rules for watches: an event comes once, in order, before the change is seen, and is true.
+"""Check ZooKeeper's guarantees for watch events.
 
-W1 before any reply of its session from a state at or after the change
-W2 exactly one for each watch, of the right type
-W3 in the order of the changes
-W4 not lost, also where the session moves to another server
-W5 none without a change, and none that nobody asked for
-W6 none after the session's end
+- W1: An event arrives before any reply in its session that reflects the change.
+- W2: Each watch fires exactly one event, of the right type.
+- W3: Events arrive in the order of the changes.
+- W4: No event is lost, even if the session moves to another server.
+- W5: No event arrives without a change, or without a watch.
+- W6: No event arrives after the end of its session.
 
-Source: the ZooKeeper paper (USENIX ATC 2010), sections 2.1 and 2.3. An event must have come only
-where a later reply of its session shows that the server had seen the change. A sync reply does not
-show that: it names an index that the server may not have applied yet.
+See the ZooKeeper paper (USENIX ATC 2010), sections 2.1 and 2.3. An event is required only if a
+later reply in its session shows that the server had applied the change. A sync reply does not show
+that, because it names an index that the server may not have applied yet.
 """
 
 from __future__ import annotations
@@ -41,12 +41,12 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.op import WATCH
 
-NO_WATCH_ERRORS = frozenset({"no-node", "refused"})  # a read that was so refused left no watch
+NO_WATCH_ERRORS = frozenset({"no-node", "refused"})  # A read that failed with these set no watch.
 
 EVENT_LATE = ConsistencyRule(
     FindingCode.WATCH_EVENT_LATE,
     "event after reply",
-    "a client saw a change before its watch told it",
+    "a client saw a change before its watch fired",
     "W1",
 )
 EVENT_DUPLICATED = ConsistencyRule(
@@ -66,7 +66,7 @@ EVENT_LOST = ConsistencyRule(
 )
 EVENT_UNREQUESTED = ConsistencyRule(
     FindingCode.WATCH_EVENT_UNREQUESTED,
-    "event that nobody asked for",
+    "event without a watch",
     "a client got an event without a watch",
     "W5",
 )
@@ -83,11 +83,16 @@ EVENT_AFTER_SESSION_END = ConsistencyRule(
     "W6",
 )
 
-WatchTarget = tuple[str, tuple[str, ...]]  # what a watch is on: a path, and OF_DATA or OF_CHILDREN
+WatchTarget = tuple[str, tuple[str, ...]]  # A path, and DATA_EVENTS or CHILD_EVENTS.
 
 
 class DeliveredWatchEvent(Struct, frozen=True, gc=False):
-    """One watch event that a client was sent: the change's type, path and zxid."""
+    """A watch event that a client received.
+
+    Attributes:
+        line: The event's index in `history.ops`.
+        position: The zxid of the change.
+    """
 
     line: int
     type: str
@@ -97,7 +102,7 @@ class DeliveredWatchEvent(Struct, frozen=True, gc=False):
 
     @property
     def targets(self) -> list[WatchTarget]:
-        """The kinds of watch that it may be of."""
+        """The watch targets that can fire this event."""
         return [
             (self.path, event_types)
             for event_types in (DATA_EVENTS, CHILD_EVENTS)
@@ -106,19 +111,23 @@ class DeliveredWatchEvent(Struct, frozen=True, gc=False):
 
     @property
     def description(self) -> str:
-        """What it says: "/a was deleted at zxid 1:5"."""
+        """The event as text, such as "/a was deleted at zxid 1:5"."""
         return _format_change(self.path, self.type, self.position)
 
 
 class ZooKeeperWatchChecker:
-    """What a history's sessions were told besides replies. `session_zxids` are the zxids at which sessions
-    were made. `event_count` is the number of events, and `expected_count` that of the watches that had to fire,
-    once `check` has run."""
+    """Collects the watches and events of all sessions, and checks rules W1 to W6.
+
+    Attributes:
+        session_zxids: The zxid that created each session.
+        event_count: The number of events that clients received.
+        expected_count: The number of watches that had to fire. `check` computes it.
+    """
 
     def __init__(self, index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
         self.index, self.tree = index, tree
         self.events: dict[str, list[DeliveredWatchEvent]] = defaultdict(list)
-        self.moves: dict[str, list[int]] = defaultdict(list)  # lines
+        self.moves: dict[str, list[int]] = defaultdict(list)  # Indexes in `history.ops`.
         self.session_zxids: dict[str, int] = {}
         for line, op in enumerate(index.history.ops):
             if op.process != WATCH or op.session is UNSET:
@@ -134,9 +143,9 @@ class ZooKeeperWatchChecker:
                     DeliveredWatchEvent(line, type_, path, op.position, op.node or None)
                 )
         self.event_count, self.expected_count = sum(map(len, self.events.values())), 0
-        # the reads that left a watch
+        # By session, the reads that set a watch.
         self.registered: dict[str, list[ZooKeeperCall]] = defaultdict(list)
-        self.maybe_registered: set[tuple[str | None, str | None]] = set()  # session and path
+        self.maybe_registered: set[tuple[str | None, str | None]] = set()  # `(session, path)`
         for req in (req for req in index.requests if req.sets_watch):
             if req.is_ok and req.position is not None and req.session is not None:
                 self.registered[req.session].append(req)
@@ -144,7 +153,10 @@ class ZooKeeperWatchChecker:
                 self.maybe_registered.add((req.session, req.path))
 
     def check(self, close_zxids: Mapping[str, int]) -> Iterator[Violation]:
-        """What breaks W1 to W6, once the log is replayed. `close_zxids`: when each session ended."""
+        """Yield the violations of W1 to W6. Call this after the log has been replayed.
+
+        `close_zxids` has the zxid at which each session ended.
+        """
         responses = (req for req in self.index.with_zxid if req.kind != SYNC and req.f != "close")
         replies = group_by(responses, lambda req: req.session)
         for name in sorted({*self.events, *self.registered}):
@@ -154,7 +166,7 @@ class ZooKeeperWatchChecker:
 
 
 class _SessionWatchChecker:
-    """One session's watches and events."""
+    """Checks the watches and events of one session."""
 
     def __init__(
         self, watches: ZooKeeperWatchChecker, name: str, replies: list[ZooKeeperCall]
@@ -165,10 +177,10 @@ class _SessionWatchChecker:
         self._replies = sorted(replies, key=lambda req: req.completion_line)
         self._reply_lines = [req.completion_line for req in self._replies]
         self._newest_replies = running_max(self._replies, call_zxid)
-        self._last_fired: dict[WatchTarget, int] = {}  # the zxid of the last event
+        self._last_fired: dict[WatchTarget, int] = {}  # The zxid of the last event.
 
     def check_delivered_events(self, close_zxid: int | None) -> Iterator[Violation]:
-        """Events that are untrue, unasked, out of order, or too late."""
+        """Yield violations for events that are wrong, unrequested, out of order or late."""
         maxima = running_max(self._events, lambda event: event.position)
         for event, newest in zip(self._events, maxima, strict=True):
             if violation := self._check_event_happened(event) or self._check_event_requested(event):
@@ -177,7 +189,7 @@ class _SessionWatchChecker:
                 yield self._explain_bad_event(
                     EVENTS_REORDERED,
                     event,
-                    f" only after it had been told that {newest.description}",
+                    f" only after it had been notified that {newest.description}",
                 )
             if close_zxid is not None and event.position > close_zxid:
                 detail = f", though the session had ended at zxid {format_zxid(close_zxid)}"
@@ -186,7 +198,7 @@ class _SessionWatchChecker:
                 yield self._explain_late_event(event, reply)
 
     def find_missing_events(self) -> Iterator[Violation]:
-        """Watches that did not fire the event that they had to."""
+        """Yield a violation for each watch that should have fired but did not."""
         for target, watches in sorted(self._registered.items()):
             changes, last = self._tree.changes_for(*target), None
             for watch in watches:
@@ -203,8 +215,9 @@ class _SessionWatchChecker:
                 )
                 if reply and not self._was_created_and_deleted(target, watch, reply):
                     message = (
-                        f"{format_request_origin(watch)} had set a watch, and {_format_change(target[0], type_, position)}, but its "
-                        f"session never heard of it, though {format_request_origin(reply)} was answered from zxid "
+                        f"{format_request_origin(watch)} had set a watch, and "
+                        f"{_format_change(target[0], type_, position)}, but its session was never "
+                        f"notified, though {format_request_origin(reply)} was answered from zxid "
                         f"{format_zxid(reply.position)}"
                     )
                     yield self._make_watch_violation(
@@ -212,7 +225,7 @@ class _SessionWatchChecker:
                     )
 
     def _check_event_happened(self, event: DeliveredWatchEvent) -> Violation | None:
-        """Whether an event tells of what did not happen at its zxid."""
+        """Return a violation if the event reports a change that did not happen at its zxid."""
         position, path = event.position, event.path
         data, children = (
             self._tree.changes_for(path, kinds) for kinds in (DATA_EVENTS, CHILD_EVENTS)
@@ -222,7 +235,7 @@ class _SessionWatchChecker:
         )
         if event.type in happened or not self._log.has_prefix_through(position):
             return None
-        # A server to which a session has moved fires the missed watches from the tree as it is.
+        # After a session moves, its new server fires missed watches from the current tree.
         matches_state = event.type == CHILD or (data.last_through(position)[1] == DELETED) == (
             event.type == DELETED
         )
@@ -237,8 +250,10 @@ class _SessionWatchChecker:
         )
 
     def _check_event_requested(self, event: DeliveredWatchEvent) -> Violation | None:
-        """Whether no watch can have fired an event. A deletion may be told once for both kinds of
-        watch, or once for each."""
+        """Return a violation if no pending watch can have fired the event.
+
+        A deletion may be reported once for both the data and child watches, or once for each.
+        """
         for target in event.targets:
             since = self._last_fired.get(target, -1)
             if any(
@@ -248,20 +263,23 @@ class _SessionWatchChecker:
                 self._last_fired[target] = event.position
                 return None
         maybe_set = {(self._name, event.path), (None, event.path)} & self._parent.maybe_registered
-        # recipes set watches that the history does not show
+        # Recipes set watches that the history does not show.
         if maybe_set or self._parent.index.foreign_ops:
             return None
         if earlier := self._watches_set_before(event):
-            detail = f", a second time for the one watch that {format_request_origin(earlier[-1])} had set"
+            detail = (
+                f", a second time for the one watch that {format_request_origin(earlier[-1])} had "
+                "set"
+            )
             return self._explain_bad_event(EVENT_DUPLICATED, event, detail, earlier[-1])
         return self._explain_bad_event(
-            EVENT_UNREQUESTED, event, ", though it had set no watch on that"
+            EVENT_UNREQUESTED, event, ", though it had set no such watch"
         )
 
     def _explain_late_event(self, event: DeliveredWatchEvent, reply: ZooKeeperCall) -> Violation:
         message = (
-            f"{format_request_origin(reply)} was answered from zxid {format_zxid(reply.position)} before its session was "
-            f"told that {event.description}"
+            f"{format_request_origin(reply)} was answered from zxid {format_zxid(reply.position)} "
+            f"before its session was notified that {event.description}"
         )
         if watch := max(self._watches_set_before(event), key=call_zxid, default=None):
             message += f", for which {format_request(watch)} had set a watch"
@@ -271,15 +289,17 @@ class _SessionWatchChecker:
         return self._make_event_violation(EVENT_LATE, message, event, reply)
 
     def _watches_set_before(self, event: DeliveredWatchEvent) -> list[ZooKeeperCall]:
-        """The watches that an event may have been of."""
+        """Return the reads that set a matching watch before the event's zxid."""
         watches = (watch for target in event.targets for watch in self._registered.get(target, ()))
         return [watch for watch in watches if call_zxid(watch) < event.position]
 
     def _find_fired_event(
         self, target: WatchTarget, watch: ZooKeeperCall, position: int
     ) -> DeliveredWatchEvent | None:
-        """The event that the watch fired: of the first change, or, where the session has moved, of
-        another after it."""
+        """Return the event that a watch fired for the change at zxid `position`, or None.
+
+        If the session has moved to another server, an event for a later change also counts.
+        """
         path, event_types = target
         for event in self._events:
             if event.path == path and event.type in event_types and event.position >= position:
@@ -292,7 +312,10 @@ class _SessionWatchChecker:
     def _first_reply_since(
         self, position: int, before: DeliveredWatchEvent | None
     ) -> ZooKeeperCall | None:
-        """The session's first reply from a state at or after z, unless the event came first."""
+        """Return the session's first reply that reflects zxid `position`, or None.
+
+        If `before` is given, only replies that precede that event count.
+        """
         end = bisect_left(self._reply_lines, before.line) if before else len(self._reply_lines)
         i = bisect_left(self._newest_replies, position, 0, end, key=call_zxid)
         return self._replies[i] if i < end else None
@@ -300,8 +323,11 @@ class _SessionWatchChecker:
     def _was_created_and_deleted(
         self, target: WatchTarget, watch: ZooKeeperCall, reply: ZooKeeperCall
     ) -> bool:
-        """Whether the watch was for a znode that was not there, and was not there again by the time
-        at which the session's next server looked: then there was nothing to tell."""
+        """Return whether a watch on an absent znode may legitimately have missed its creation.
+
+        This happens if the session moved, and the znode was deleted again before the new server
+        examined the watch.
+        """
         existed = watch.f != "exists" or watch.result is not None
         if existed or not self._changed_server(
             watch.completion_line, reply.completion_line, watch.node
@@ -309,13 +335,14 @@ class _SessionWatchChecker:
             return False
         i = bisect_left(self._reply_lines, reply.completion_line)
         reads = (req.position for req in self._replies[i:] if req.kind == READ)
-        read_zxid = next(reads, None)  # not before: a write may be answered from what it once gave
+        # Only a read shows the new server's state. A retried write may get a cached reply.
+        read_zxid = next(reads, None)
         if read_zxid is None or not self._log.has_prefix_through(read_zxid):
-            return True  # it may have gone by then
+            return True  # The znode may have been deleted by then.
         return DELETED in self._tree.changes_for(*target).kinds_between(call_zxid(watch), read_zxid)
 
     def _changed_server(self, start_line: int, end_line: int, node: str | None) -> bool:
-        """Whether the session changed its server, or came back to it, between two lines."""
+        """Return whether the session reconnected, to any server, between two history lines."""
         if any(start_line < line < end_line for line in self._parent.moves[self._name]):
             return True
         replies = self._replies[
@@ -330,12 +357,14 @@ class _SessionWatchChecker:
         detail: str,
         culprit: ZooKeeperCall | None = None,
     ) -> Violation:
-        """An event, and `detail` it is wrong. Unless a request is given, the session's last reply
-        before the event is marked, or else its first one."""
+        """Build the violation for an event. `detail` completes the message.
+
+        The default culprit is the session's last reply before the event, or else its first reply.
+        """
         if culprit is None and self._replies:
             culprit = self._replies[max(bisect_left(self._reply_lines, event.line) - 1, 0)]
         through = f" through {event.node}" if event.node else ""
-        message = f"session {self._name} was told{through} that {event.description}{detail}"
+        message = f"session {self._name} was notified{through} that {event.description}{detail}"
         return self._make_event_violation(rule, message, event, culprit)
 
     def _make_event_violation(
@@ -365,7 +394,7 @@ class _SessionWatchChecker:
         reply: ZooKeeperCall,
         line: int,
     ) -> Violation:
-        """A watch, the change at zxid z that had to fire it, and a reply that saw the change."""
+        """Build a violation from a watch, its change at zxid `position`, and a later reply."""
         related, edges = [watch], [make_edge(watch, reply, "session", "set a watch before this")]
         if change := self._parent.index.write_by_zxid.get(position):
             related.append(change)
@@ -387,5 +416,5 @@ def _format_change(path: str, type_: str, position: int) -> str:
 
 
 def _event_verb(type_: str) -> str:
-    """A type of event as it is said of a path."""
-    return "given or rid of a child" if type_ == CHILD else type_
+    """Return the phrase that completes "<path> was ..." for a type of event."""
+    return "changed in its children" if type_ == CHILD else type_

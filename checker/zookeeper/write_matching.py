@@ -1,10 +1,11 @@
-"""Finds each write in the log: an acknowledged one must be there, and a refused one must not.
+"""Find each write in the log: an acknowledged write must be there, and a rejected one must not.
 
-Z2 a write that was lost takes with it all that its session had issued after it by the time it was
-   told so (FIFO client order with several requests outstanding, paper section 2.3).
-Z7 the logs of all nodes agree, and go forward.
-Z8 an acknowledged write is in the committed log at the zxid that was told.
-Writes whose outcome the clients were not told are found by session and number.
+- Z2: If a write is lost, so is every write that its session issued while it was pending. This is
+  FIFO client order with several outstanding requests (ZooKeeper paper, section 2.3).
+- Z7: The logs of all nodes agree, and their zxids increase.
+- Z8: An acknowledged write is in the committed log, at the zxid in its reply.
+
+Indeterminate writes are found by their session and sequence number.
 """
 
 from __future__ import annotations
@@ -57,13 +58,13 @@ SESSION_WRITE_SKIPPED = ConsistencyRule(
 FAILED_WRITE_VISIBLE = ConsistencyRule(
     FindingCode.FAILED_WRITE_VISIBLE,
     "refused write done",
-    "a write took effect, though it was refused",
+    "a write took effect, though it was rejected",
     "Z3",
 )
 LOGS_DIVERGED = ConsistencyRule(
     FindingCode.LOGS_DIVERGED,
     "logs disagree",
-    "two servers committed different entries at one place of the log",
+    "two servers committed different entries at the same log index",
     "Z7",
 )
 LOG_EPOCH_DECREASED = ConsistencyRule(
@@ -81,12 +82,15 @@ LOG_ZXID_REUSED = ConsistencyRule(
 
 
 class ZooKeeperHistoryIndex:
-    """A history's requests, the log of its nodes, and the places of the writes in that log.
+    """The requests of a history, the merged log of its nodes, and the zxid of each write.
 
-    `foreign_ops` names the operations that are no requests, such as those of recipes: these make
-    requests that the history does not show. `with_zxid` are the requests whose answers name a zxid.
-    `writes` are sorted by their zxids; one that was told none has that of the log. `write_by_zxid` has
-    one write of each zxid. `unplaced_writes` are the writes whose zxid neither an answer nor the log says.
+    Attributes:
+        foreign_ops: The names of operations that are not ZooKeeper requests, such as those of
+            recipes. They issue requests that the history does not show.
+        with_zxid: The requests whose replies have a zxid.
+        writes: The writes in zxid order. If a reply has no zxid, it is taken from the log.
+        write_by_zxid: One write for each zxid.
+        unplaced_writes: The writes whose zxid is in neither a reply nor the log.
     """
 
     def __init__(self, history: History) -> None:
@@ -118,21 +122,21 @@ class ZooKeeperHistoryIndex:
 
 
 def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
-    """What breaks Z7: epochs never go back, no zxid is given twice, and what one node has committed
-    no other has otherwise."""
+    """Yield violations of Z7: conflicting entries, a decreasing epoch, or a reused zxid."""
     log = index.log
     if log.conflicts:
         (node_a, a), (node_b, b) = log.conflicts[0]
         first, second = _format_conflicting_entries(a, b)
         message = (
-            f"at place {a.index} of the log {node_a} holds {first}, and {node_b} {second}; "
-            f"{len(log.conflicts)} places differ"
+            f"at index {a.index} of the log {node_a} holds {first}, and {node_b} {second}; "
+            f"{len(log.conflicts)} entries differ"
         )
         yield _make_log_violation(LOGS_DIVERGED, message, (a, b), index)
     for a, b in pairwise(log.entries):
         if b.term < a.term or b.position <= a.position:
             message = (
-                f"entry {b.index} of the log ({b.type}) is at zxid {format_zxid(b.position)}, and entry "
+                f"entry {b.index} of the log ({b.type}) is at zxid {format_zxid(b.position)}, and "
+                "entry "
                 f"{a.index} before it ({a.type}) at zxid {format_zxid(a.position)}"
             )
             yield _make_log_violation(
@@ -142,7 +146,7 @@ def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
 
 
 def check_writes_against_log(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
-    """The writes whose answers the log contradicts."""
+    """Yield a violation for each write whose reply the log contradicts."""
     log, writes = index.log, [req for req in index.requests if req.kind == WRITE]
     for req in writes:
         if (
@@ -150,7 +154,10 @@ def check_writes_against_log(index: ZooKeeperHistoryIndex) -> Iterator[Violation
             and req.position is not None
             and (reason := _describe_lost_write(req, req.position, log))
         ):
-            message = f"{format_request_origin(req)} was acknowledged at zxid {format_zxid(req.position)}, but {reason}"
+            message = (
+                f"{format_request_origin(req)} was acknowledged at zxid "
+                f"{format_zxid(req.position)}, but {reason}"
+            )
             yield Violation(
                 ACKNOWLEDGED_WRITE_LOST, message, req, notes=log.format_entries(req.position)
             )
@@ -159,8 +166,11 @@ def check_writes_against_log(index: ZooKeeperHistoryIndex) -> Iterator[Violation
                 req.session, req.seq
             )
             if entry and entry.error is None and not _is_rejected_outside_log(req, log):
-                applied = f"it was done, at zxid {format_zxid(entry.position)}"
-                message = f"{format_request_origin(req)} was refused ({req.code}), but the log says {applied}"
+                applied = f"it was applied, at zxid {format_zxid(entry.position)}"
+                message = (
+                    f"{format_request_origin(req)} was rejected ({req.code}), but the log says "
+                    f"{applied}"
+                )
                 yield Violation(
                     FAILED_WRITE_VISIBLE, message, req, notes=log.format_entries(entry.position)
                 )
@@ -171,7 +181,7 @@ def check_writes_against_log(index: ZooKeeperHistoryIndex) -> Iterator[Violation
 
 
 def matches_entry(req: ZooKeeperCall, entry: CommittedEntry) -> bool:
-    """Whether an entry is this request's."""
+    """Return whether a log entry belongs to the request."""
     if req.session is not None and req.seq is not None and entry.session is not None and entry.seq:
         return (entry.session, entry.seq) == (req.session, req.seq)
     if entry.type not in ENTRY_TYPES_BY_OP.get(req.f, (req.f,)):
@@ -180,13 +190,13 @@ def matches_entry(req: ZooKeeperCall, entry: CommittedEntry) -> bool:
 
 
 def _entry_at_reported_zxid(req: ZooKeeperCall, log: CommittedLog) -> CommittedEntry | None:
-    """The request's entry, if the log has it at the zxid that was told."""
+    """Return the request's log entry if it is at the zxid in the reply, or else None."""
     entry = None if req.position is None else log.entry_at(req.position)
     return entry if entry and matches_entry(req, entry) else None
 
 
 def _is_rejected_outside_log(req: ZooKeeperCall, log: CommittedLog) -> bool:
-    """Whether the tree refused a write at a zxid that no log covers."""
+    """Return whether the tree rejected a write at a zxid that no log covers."""
     return (
         req.position is not None
         and req.code in DEFINITE_TREE_ERRORS
@@ -195,11 +205,13 @@ def _is_rejected_outside_log(req: ZooKeeperCall, log: CommittedLog) -> bool:
 
 
 def _describe_lost_write(req: ZooKeeperCall, position: int, log: CommittedLog) -> str | None:
-    """What the log has in place of a write that was acknowledged at this zxid. None if it has the
-    write, or cannot tell."""
+    """Describe how the log contradicts a write that was acknowledged at zxid `position`.
+
+    Returns None if the log has the write, or does not cover that zxid.
+    """
     if entry := _entry_at_reported_zxid(req, log):
         if entry.error is not None:
-            return f"the log says of it that it was refused ({error_code(entry.error)})"
+            return f"the log says that it was rejected ({error_code(entry.error)})"
         if not _has_same_value(req, entry):
             return f"what the log holds there is {entry.type} {entry.value}"
         return None
@@ -209,11 +221,11 @@ def _describe_lost_write(req: ZooKeeperCall, position: int, log: CommittedLog) -
         return f"it is in the log at zxid {format_zxid(elsewhere.position)}"
     if entry := log.entry_at(position):
         return f"the log has another entry there ({entry.type})"
-    return "the log went on without it"
+    return "the log continued without it"
 
 
 def _find_skipped_writes(writes: Sequence[ZooKeeperCall], log: CommittedLog) -> Iterator[Violation]:
-    """A session's lost writes of which a later one, issued while they were open, was done."""
+    """Yield a session's lost writes for which a later, pipelined write was applied."""
     entries = [(req, log.find_request_entry(req.session, req.seq)) for req in writes]
     applied = [req for req, entry in entries if entry and entry.error is None]
     for req in (req for req, entry in entries if entry is None and req.is_indeterminate):
@@ -225,8 +237,8 @@ def _find_skipped_writes(writes: Sequence[ZooKeeperCall], log: CommittedLog) -> 
         )
         if later := min(successors, key=lambda o: o.seq or 0, default=None):
             message = (
-                f"{format_request_origin(req)} was lost, but {format_request_origin(later)}, which its session had issued after it "
-                "while it was open, was done"
+                f"{format_request_origin(req)} was lost, but {format_request_origin(later)}, "
+                "which its session had issued while it was pending, was applied"
             )
             edges = [make_edge(req, later, "session", "comes before it in the session")]
             yield Violation(
@@ -240,7 +252,7 @@ def _find_skipped_writes(writes: Sequence[ZooKeeperCall], log: CommittedLog) -> 
 
 
 def _has_same_value(req: ZooKeeperCall, entry: CommittedEntry) -> bool:
-    """Whether the log holds what was asked for."""
+    """Return whether the log entry has the same arguments as the request."""
     if req.f == "close":
         return True
     if entry.type not in ENTRY_TYPES_BY_OP.get(req.f, (req.f,)):
@@ -253,7 +265,7 @@ def _has_same_value(req: ZooKeeperCall, entry: CommittedEntry) -> bool:
 
 
 def _normalize_update(type_: str, value: object) -> object:
-    """The operations of an update, each create with its flags."""
+    """Return the operations of an update in a comparable form, with explicit create flags."""
     sub_ops = list_sub_ops(type_, value)
     return [
         (f, *args[:2], create_flags(args)) if f == "create" else (f, *args) for f, args in sub_ops
@@ -261,8 +273,7 @@ def _normalize_update(type_: str, value: object) -> object:
 
 
 def _format_conflicting_entries(a: CommittedEntry, b: CommittedEntry) -> tuple[str, str]:
-    """Two entries in words, such that they can be told apart: with each other field that differs
-    where what they say is the same."""
+    """Describe two conflicting entries, adding their differing fields if they look the same."""
     phrases = [f"{entry.description} at zxid {format_zxid(entry.position)}" for entry in (a, b)]
     if phrases[0] != phrases[1]:
         return phrases[0], phrases[1]
@@ -282,7 +293,7 @@ def _make_log_violation(
     entries: Sequence[CommittedEntry],
     index: ZooKeeperHistoryIndex,
 ) -> Violation:
-    """A violation that these entries show, with the requests that made them."""
+    """Build a violation for log entries, with the requests that created them."""
     writers = ((e, index.write_by_zxid.get(e.position)) for e in entries)
     related = [
         req for e, req in writers if req and (req.session, req.seq) == (e.session, e.seq or 0)

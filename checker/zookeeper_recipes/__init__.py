@@ -1,1 +1,1 @@
-"""Judging recipes: locks and other coordination, each by its own promise."""
+"""Checkers for ZooKeeper recipes: locks, elections, barriers, queues, counters, configuration."""

@@ -1,21 +1,21 @@
-"""Checkers of a double barrier: all begin together, and nobody leaves before all have finished.
+"""Check a double barrier: all participants start together, and none leaves before all finish.
 
-`size` participants meet in round after round. Each enters with an ephemeral znode, so one that dies
-is gone when its session has run out, and another client comes in its place. What is promised:
+`size` participants meet in successive rounds. Each enters by creating an ephemeral znode. If a
+client crashes, its znode disappears when its session expires, and another client replaces it. The
+guarantees are:
 
-- B1 nobody begins a round before a client has entered it for each participant: by the clock before
-  each begin every participant has asked to enter, and by zxid every one's znode was made before
-  the state in which all were found there. A client that dies after it has entered still counts,
-  for as long as its znode is there;
-- B2 nobody leaves a round before all that are in it have finished: at the zxid at which somebody
-  finds that all are gone, no other's znode is there, and none of these computes later. One whose
-  session has ended is not waited for: it may have finished or not, but can do nothing more for
-  that round. One that comes in its place later (a round stays open once it has begun) is waited
-  for only by those that see it;
-- B3 rounds do not mix: nobody begins a round while another is still in an earlier one.
+- B1: No client starts a round before every participant has entered it. In real time, every
+  participant has invoked `enter` before any start. By zxid, every participant's znode was created
+  no later than the state in which the client found them all. A client that crashes after entering
+  counts for as long as its znode exists.
+- B2: No client leaves a round before all its members have finished. At the zxid at which a client
+  finds all members gone, no other member's znode exists, and no member computes later. A member
+  whose session has ended is not waited for: it may not have finished, but it can do nothing more in
+  that round. A round stays open once it has started, and a replacement that joins later is waited
+  for only by the clients that see it.
+- B3: Rounds do not overlap: no client starts a round while another is still in an earlier one.
 
-All three are judged by what certainly was: an operation without an answer is never held against
-anybody, and counts as an entering that may have been.
+Only definite outcomes count as violations. An indeterminate `enter` may have taken effect.
 """
 
 from __future__ import annotations
@@ -70,11 +70,12 @@ ROUNDS_OVERLAP = ConsistencyRule(
 
 
 class BarrierMember(Struct):
-    """One client in one round: from an `enter` that came out ok.
+    """One client's participation in one round, starting with a successful `enter`.
 
-    The numbers are zxids, None where the history does not say. `start_zxid` is that of the state in
-    which it found that all were there (at most that of /ready). `delete_zxid` is that at which it deleted
-    its znode, if it was told so.
+    Attributes:
+        start_zxid: The zxid at which it found all participants present, which is at most that of
+            `/ready`. None if the history does not record it.
+        delete_zxid: The zxid at which it deleted its znode, or None if that was not acknowledged.
     """
 
     enter: Call
@@ -85,18 +86,18 @@ class BarrierMember(Struct):
 
     @property
     def has_left(self) -> bool:
-        """Whether it came out again, and did not die or lose its session."""
+        """Whether it left the round normally, without crashing or losing its session."""
         return self.leave is not None and self.leave.is_ok
 
     @property
     def last_active_zxid(self) -> int:
-        """The last zxid at which it certainly was still in the round, or worked for it; else 0."""
+        """The last zxid at which it was certainly in the round or computing, or 0."""
         compute_zxid = call_zxid(self.compute) if self.compute and self.compute.is_ok else 0
         return max(compute_zxid, self.delete_zxid or 0)
 
 
 class BarrierRound(Struct):
-    """All that tried to enter one round of one barrier, and those that did."""
+    """One round of one barrier: all attempts to enter it, and the members that succeeded."""
 
     key: Any
     number: int
@@ -105,9 +106,9 @@ class BarrierRound(Struct):
 
 
 def _parse_rounds(history: History) -> list[BarrierRound]:
-    """The rounds of each barrier, in order."""
+    """Return the rounds, sorted by barrier and round number."""
     rounds: dict[tuple[Hashable, int], BarrierRound] = {}
-    inside: dict[Any, BarrierMember] = {}  # by process
+    inside: dict[Any, BarrierMember] = {}  # By process.
     for call in sorted(
         filter_calls(history.calls, "enter", "compute", "leave"), key=invocation_order
     ):
@@ -138,7 +139,7 @@ def _parse_rounds(history: History) -> list[BarrierRound]:
 
 
 def _round_and_participant(call: Call) -> tuple[int, int]:
-    """The round and the participant that an operation is for; zeros where it does not say."""
+    """Return the round and participant numbers of an operation, with 0 for a missing one."""
     value = call.invoke.value
     return (as_int(value[0]) or 0, as_int(value[1]) or 0) if is_list(value, 2) else (0, 0)
 
@@ -148,12 +149,12 @@ def _participant_id(call: Call) -> int:
 
 
 def _entry_zxid(enter: Call) -> int:
-    """The czxid of the znode that an ok enter made."""
+    """Return the czxid of the znode that a successful `enter` created."""
     return result_int_field(enter, "czxid") or 0
 
 
 class DoubleBarrierChecker:
-    """The checker `barrier`, for so many participants."""
+    """Checks rules B1 to B3 for a double barrier with `size` participants."""
 
     name = "barrier"
 
@@ -161,9 +162,11 @@ class DoubleBarrierChecker:
         self._size = size
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Invalid with the first broken rule in words. `data`: rounds in which somebody began, and
-        those that all left again; entered, left, and lost on the way. Unknown where nobody
-        entered, or where zxids are missing."""
+        """Check the history. The verdict is unknown if no client entered or zxids are missing.
+
+        `data` counts the started `rounds`, the `whole` rounds that all participants left, and the
+        members that `entered`, `left` or were `lost`.
+        """
         rounds = [round_ for round_ in _parse_rounds(history) if round_.members]
         members = [member for round_ in rounds for member in round_.members]
         left = [member for member in members if member.has_left]
@@ -173,15 +176,15 @@ class DoubleBarrierChecker:
         data = {"rounds": len(rounds), "whole": sum(len(ids) == self._size for ids in finishers)}
         data |= {"entered": len(members), "left": len(left), "lost": len(members) - len(left)}
         if not members:
-            message = "nobody entered a barrier"
+            message = "no client entered a barrier"
             return CheckResult.unknown(FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message), data)
         if any(result_int_field(m.enter, "czxid") is None or m.start_zxid is None for m in members):
-            message = "an enter says no zxid, so their order is not known"
+            message = "an enter has no zxid, so the order of the enters is not known"
             return CheckResult.unknown(
                 FindingCode.MISSING_FIELD.finding(message, field="position"), data
             )
         if any(m.delete_zxid is None or (m.leave and m.leave.position is None) for m in left):
-            message = "a leave says no zxid, so their order is not known"
+            message = "a leave has no zxid, so the order of the leaves is not known"
             return CheckResult.unknown(
                 FindingCode.MISSING_FIELD.finding(message, field="position"), data
             )
@@ -195,11 +198,17 @@ class DoubleBarrierChecker:
 
 
 def _find_early_starts(round_: BarrierRound, size: int) -> Iterator[Violation]:
-    """B1: who began a round before all had entered it. Of a participant its first znode counts,
-    unless one may have been made of which nobody knows."""
+    """Yield a violation for each member that started a round before all had entered (B1).
+
+    A participant's first znode counts, unless an unacknowledged `enter` may have created an earlier
+    one.
+    """
     for member in round_.members:
         enter, start_zxid = member.enter, member.start_zxid or 0
-        message = f"{format_process(enter)} began round {round_.number} at zxid {format_zxid(start_zxid)}, though"
+        message = (
+            f"{format_process(enter)} began round {round_.number} at zxid "
+            f"{format_zxid(start_zxid)}, though"
+        )
         attempts = group_by(
             (call for call in round_.enter_calls if call.invoke.time <= enter.end_time),
             _participant_id,
@@ -227,19 +236,21 @@ def _find_early_starts(round_: BarrierRound, size: int) -> Iterator[Violation]:
 
 
 def _find_early_exits(round_: BarrierRound) -> Iterator[Violation]:
-    """B2: who left a round before all had finished."""
+    """Yield a violation for each member that left a round before all had finished (B2)."""
     for member in round_.members:
         leave, others = member.leave, (other for other in round_.members if other is not member)
         if leave and leave.is_ok and (other := _find_unfinished_member(others, call_zxid(leave))):
             message = (
-                f"{format_process(member.enter)} left round {round_.number} {format_at_zxid(leave)}, though "
-                f"{format_process(other.enter)}, which had entered at zxid {format_zxid(_entry_zxid(other.enter))},"
+                f"{format_process(member.enter)} left round {round_.number} "
+                f"{format_at_zxid(leave)}, though "
+                f"{format_process(other.enter)}, which had entered at zxid "
+                f"{format_zxid(_entry_zxid(other.enter))},"
             )
             yield _explain_premature_call(LEFT_EARLY, message, leave, call_zxid(leave), other)
 
 
 def _find_round_overlaps(rounds: Sequence[BarrierRound]) -> Iterator[Violation]:
-    """B3 at one barrier: who began a round while another was in an earlier one."""
+    """Yield a violation for each member that started while an earlier round was active (B3)."""
     earlier: list[BarrierMember] = []
     latest = 0
     for round_ in rounds:
@@ -247,8 +258,10 @@ def _find_round_overlaps(rounds: Sequence[BarrierRound]) -> Iterator[Violation]:
             start_zxid = member.start_zxid or 0
             if latest > start_zxid and (other := _find_unfinished_member(earlier, start_zxid)):
                 message = (
-                    f"{format_process(member.enter)} began round {round_.number} at zxid {format_zxid(start_zxid)}, while "
-                    f"{format_process(other.enter)} was still in round {_round_and_participant(other.enter)[0]}: it"
+                    f"{format_process(member.enter)} began round {round_.number} at zxid "
+                    f"{format_zxid(start_zxid)}, while "
+                    f"{format_process(other.enter)} was still in round "
+                    f"{_round_and_participant(other.enter)[0]}: it"
                 )
                 yield _explain_premature_call(
                     ROUNDS_OVERLAP, message, member.enter, start_zxid, other
@@ -260,7 +273,7 @@ def _find_round_overlaps(rounds: Sequence[BarrierRound]) -> Iterator[Violation]:
 def _find_unfinished_member(
     members: Iterable[BarrierMember], position: int
 ) -> BarrierMember | None:
-    """Of those that had entered at a zxid and certainly were not finished, the last to finish."""
+    """Return the last to finish of the members that were certainly active at zxid `position`."""
     unfinished = (
         member
         for member in members
@@ -272,8 +285,10 @@ def _find_unfinished_member(
 def _explain_premature_call(
     rule: ConsistencyRule, message: str, call: Call, position: int, other: BarrierMember
 ) -> Violation:
-    """A call at a zxid at which another member was not finished. The text goes on with the last
-    thing that the other is known to have done."""
+    """Build the violation for a call at zxid `position`, before member `other` had finished.
+
+    The last known action of `other` is appended to `message`.
+    """
     has_deleted = other.last_active_zxid == other.delete_zxid
     last, action = (
         (other.leave, "deleted its znode") if has_deleted else (other.compute, "computed")
@@ -296,9 +311,10 @@ def _explain_premature_call(
 
 
 class BarrierProgressChecker:
-    """The checker `progress` of a double barrier: invalid where for longer than `limit` all of a
-    round's participants waited for one another, while there was no excuse: excuses are those of
-    lock.py, faults and clients that ended."""
+    """Checks that a double barrier opens within `limit` once all participants are waiting.
+
+    Time during faults or after a client crash does not count; see `find_exempt_spans`.
+    """
 
     name = "progress"
 
@@ -316,8 +332,10 @@ class BarrierProgressChecker:
         )
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """`data`: how long it took, over all rounds, from the last one's asking to the last one's
-        answer (without excuses): the longest, in ns."""
+        """Check the history. `data["longest_ns"]` is the longest wait outside exempt periods.
+
+        A wait lasts from the invocation by the last participant to the last completion.
+        """
         rounds = _parse_rounds(history)
         exempt = {
             name: find_exempt_spans(history, key, self._session_timeout, self._grace_period)
@@ -336,7 +354,7 @@ class BarrierProgressChecker:
             for call, span in self._longest_waits(round_)
         ]
         if not idle:
-            message = "no round was asked for by all"
+            message = "no round was attempted by all participants"
             return CheckResult.unknown(
                 FindingCode.TOO_FEW_OPERATIONS.finding(message), {"longest_ns": 0}
             )
@@ -346,9 +364,9 @@ class BarrierProgressChecker:
             return CheckResult(Verdict.VALID, None, data)
         phase = "begin" if call.invoke.f == "enter" else "end"
         explanation = (
-            f"the barrier stands still: {format_process(call)} waited {format_duration(longest)} for "
-            f"round {round_.number} to {phase}, which all had asked for, while there was no fault; "
-            f"the limit is {format_duration(self._limit)}"
+            f"the barrier is stuck: {format_process(call)} waited {format_duration(longest)} for "
+            f"round {round_.number} to {phase}, although all participants were waiting and there "
+            f"was no fault; the limit is {format_duration(self._limit)}"
         )
         others = [c for c in round_.enter_calls if c is not call and phase == "begin"]
         headline = (
@@ -363,8 +381,10 @@ class BarrierProgressChecker:
         )
 
     def _longest_waits(self, round_: BarrierRound) -> Iterator[tuple[Call, Interval]]:
-        """For the beginning and the end of a round, who waited longest, and from when all had asked
-        to when it was answered."""
+        """Yield the last call to complete in each phase of a round (enter, leave), and its wait.
+
+        The wait starts when all participants have invoked the operation.
+        """
         leaves = [member.leave for member in round_.members if member.leave is not None]
         for calls in (round_.enter_calls, leaves):
             by_participant = group_by(calls, _participant_id).values()

@@ -1,16 +1,16 @@
-"""The checker `config`: a client reads a configuration whole, and never an older one afterwards.
+"""Check the configuration recipe: reads are atomic, and never go back to an older version.
 
-Configurations of a key are numbered in the order in which they were asked for, one after the other;
-a read says what it found in each part. A history is valid if and only if, for each key,
+The configurations of a key are written one at a time, and numbered in that order. A read returns
+the number that it found in each part. A history is valid if and only if, for each key:
 
-- C1 all parts of a read are of one configuration;
-- C2 that one was asked for before the read returned, and did not certainly fail; none of them is
-  nothing, as before the first;
-- C3 it is no older than what had been read, or made ready, in the read's session before;
-- C4 nor older than the last that was ready at or before the read's zxid;
-- C5 and it was ready by then.
+- C1: All parts of a read belong to one configuration.
+- C2: That configuration's write was invoked before the read returned, and did not fail. No part is
+  empty, as it is before the first write.
+- C3: It is not older than any that the read's session had already read or made ready.
+- C4: It is not older than the last one that was ready at the read's zxid.
+- C5: It was ready at the read's zxid.
 
-A configuration of unknown outcome may have become ready or not; nothing is asked of its zxid.
+An indeterminate write may or may not have become ready, and its zxid is not constrained.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ CONFIG_MIXED = ConsistencyRule(
 UNWRITTEN_CONFIG = ConsistencyRule(
     FindingCode.UNWRITTEN_VALUE,
     "configuration from nowhere",
-    "a client read a configuration that nobody had written",
+    "a client read a configuration that no client had written",
 )
 STALE_CONFIG = ConsistencyRule(
     FindingCode.NON_MONOTONIC_READ, "older configuration", "a client read an outdated configuration"
@@ -68,19 +68,20 @@ CONFIG_NOT_READY = ConsistencyRule(
     "a client read a configuration before it was ready",
 )
 
-MAX_SHOWN_CONFIGS = 3  # configurations of a mix that are drawn
+MAX_SHOWN_CONFIGS = 3  # Configurations to plot for a mixed read.
 
 
 class ConfigRecipeChecker:
-    """The checker `config`."""
+    """Checks rules C1 to C5 for the configuration recipe."""
 
     name = "config"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Invalid with the first broken rule in words; `data` counts configurations that became
-        ready, those of unknown outcome, reads, and each broken rule. Unknown where nothing was
-        read, where values, zxids or sessions are missing, or where two of a key were written at a
-        time."""
+        """Check the history. `data` counts the writes by outcome, the reads and the violations.
+
+        The verdict is unknown if nothing was read, if values, zxids or sessions are missing, or if
+        writes to one key overlapped.
+        """
         calls = filter_calls(history.calls, "configure", "read")
         violations = [
             violation for key_calls in group_by_key(calls) for violation in _check_key(key_calls)
@@ -103,20 +104,20 @@ def _find_unknown_reason(calls: Sequence[Call]) -> Finding | None:
             "no configuration was read", operation="read"
         )
     if not all(is_list(call.result) for call in reads):
-        return FindingCode.MISSING_FIELD.finding("a read does not say what it found", field="value")
+        return FindingCode.MISSING_FIELD.finding("a read has no list of parts", field="value")
     if any(call.position is None for call in oks):
-        return FindingCode.MISSING_FIELD.finding("an operation says no zxid", field="position")
+        return FindingCode.MISSING_FIELD.finding("an operation has no zxid", field="position")
     if any(call.last_op.session is UNSET for call in reads):
-        return FindingCode.MISSING_FIELD.finding("a read says no session", field="session")
+        return FindingCode.MISSING_FIELD.finding("a read has no session", field="session")
     if not all(map(_has_sequential_writes, group_by_key(calls))):
         return FindingCode.MALFORMED_HISTORY.finding(
-            "configurations were not asked for one after the other, by number"
+            "configurations were not written one at a time in the order of their numbers"
         )
     return None
 
 
 def _has_sequential_writes(calls: Sequence[Call]) -> bool:
-    """Whether configurations were asked for one at a time, in the order of their numbers."""
+    """Return whether the configurations were written one at a time, in numerical order."""
     writes = filter_calls(calls, "configure")
     return all(
         first.completion is not None
@@ -127,12 +128,12 @@ def _has_sequential_writes(calls: Sequence[Call]) -> bool:
 
 
 def _config_number(call: Call) -> int:
-    """The configuration that was written, or that a whole read found."""
+    """Return the number of the configuration that a call wrote or consistently read."""
     return call.result[0] if call.invoke.f == "read" else as_int(call.invoke.value) or 0
 
 
 def _check_key(calls: Sequence[Call]) -> Iterator[Violation]:
-    """C1 and C2 for each read; the other rules for those that keep these."""
+    """Check C1 and C2 for every read of a key, and C3 to C5 for the reads that pass."""
     writes = {_config_number(call): call for call in filter_calls(calls, "configure")}
     consistent_reads: list[Call] = []
     for read in filter(result_list, filter_calls(calls, "read")):
@@ -150,14 +151,14 @@ def _check_key(calls: Sequence[Call]) -> Iterator[Violation]:
 
 
 def _find_unwritten_values(read: Call, writes: dict[int, Call]) -> Iterator[Violation]:
-    """C2: the parts of a read that it cannot have seen."""
+    """Yield a violation for each part of a read that no write can have produced (C2)."""
     for value in read.result:
         if as_int(value) is None or (call := writes.get(value)) is None:
-            related, reason = [], "which nobody asked for"
+            related, reason = [], "which no client tried to write"
         elif call.is_failed:
-            related, reason = [call], f"which {format_process(call)} was told had not been written"
+            related, reason = [call], f"which {format_process(call)} had failed to write"
         elif call.invoke.time > read.end_time:
-            related, reason = [call], f"which {format_process(call)} asked for only later"
+            related, reason = [call], f"which {format_process(call)} wrote only later"
         else:
             continue
         message = (
@@ -173,11 +174,12 @@ def _find_unwritten_values(read: Call, writes: dict[int, Call]) -> Iterator[Viol
 
 
 def _explain_empty_part(read: Call, writes: dict[int, Call]) -> Violation:
-    """A part that nobody had written yet: the first configuration was being written."""
+    """Build the violation for a read that found an empty part during the first write."""
     parts = list(read.result)
     part = parts.index(None) + 1
     message = (
-        f"{format_process(read)} read {formatting.format_value(parts)} of key {read.invoke.key}, where part "
+        f"{format_process(read)} read {formatting.format_value(parts)} of key {read.invoke.key}, "
+        "where part "
         f"{part} had never been written, so no configuration was ready"
     )
     related = tuple(call for call in writes.values() if call.invoke.time <= read.end_time)[:1]
@@ -191,8 +193,9 @@ def _explain_mixed_read(read: Call, writes: dict[int, Call]) -> Violation:
     newest_write, newest = writes[numbers[-1]], numbers[-1]
     parts = " and ".join(f"{seen.count(n)} of {n}" for n in numbers)
     message = (
-        f"{format_process(read)} read {seen} of key {read.invoke.key}: of {len(seen)} parts {parts}, so "
-        f"{format_process(newest_write)} was writing {newest} meanwhile, and the reader did not begin again"
+        f"{format_process(read)} read {seen} of key {read.invoke.key}: of {len(seen)} parts "
+        f"{parts}, so {format_process(newest_write)} was writing {newest} meanwhile, and the "
+        "reader did not retry"
     )
     edges = [make_edge(writes[n], read, "wr", f"part {seen.index(n) + 1} is {n}") for n in numbers]
     old_part = next(i for i, value in enumerate(seen) if value != newest)
@@ -203,7 +206,7 @@ def _explain_mixed_read(read: Call, writes: dict[int, Call]) -> Violation:
 def _check_session_order(
     consistent_reads: Sequence[Call], writes: dict[int, Call]
 ) -> Iterator[Violation]:
-    """C3: reads older than the newest configuration that their session had seen before."""
+    """Yield reads that are older than a configuration that their session had seen (C3)."""
     acked = [call for call in writes.values() if call.is_ok]
     with_session = sort_by_completion(
         call for call in (*consistent_reads, *acked) if call.last_op.session is not UNSET
@@ -234,7 +237,7 @@ def _explain_stale_read(
 def _check_zxid_order(
     consistent_reads: Sequence[Call], writes: dict[int, Call]
 ) -> Iterator[Violation]:
-    """C4 and C5."""
+    """Yield reads of a configuration that was outdated (C4) or not ready (C5) at their zxid."""
     ready = [call for call in writes.values() if call.is_ok and call.position]
     ready.sort(key=call_zxid)
     for read in filter(call_zxid, consistent_reads):
@@ -245,8 +248,10 @@ def _check_zxid_order(
             yield _explain_stale_read(read, new, writes, reason)
         elif i < len(ready) and _config_number(write := ready[i]) <= _config_number(read):
             message = (
-                f"{format_process(read)} read configuration {_config_number(read)} of key {read.invoke.key} "
-                f"{format_at_zxid(read)}, though {format_process(write)} made {_config_number(write)} ready only "
+                f"{format_process(read)} read configuration {_config_number(read)} of key "
+                f"{read.invoke.key} "
+                f"{format_at_zxid(read)}, though {format_process(write)} made "
+                f"{_config_number(write)} ready only "
                 f"{format_at_zxid(write)}"
             )
             edges = (

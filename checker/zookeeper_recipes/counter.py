@@ -1,17 +1,18 @@
-"""Counters: every increment counts, and none counts twice.
+"""Check the counter recipe: every increment takes effect exactly once.
 
-An increment says which value it made, and the zxid at which it made it. A history is valid if and
-only if, for each counter,
+An increment returns the value that it produced, and its zxid. A history is valid if and only if,
+for each counter:
 
-- N1 no value was made by two increments (else the first was lost);
-- N2 in the order of the zxids each increment makes more than what was made or read before, and a
-  read has no less; and what is read at one zxid is one value, that of an increment made there;
-- N3 whoever asked after a value had been made, or read, makes a higher one, or reads no lower one;
-- N4 each value up to the highest that was made or read was made by somebody: by an increment that
-  said so, or by one of unknown outcome that was asked for before anybody saw that value or a
-  higher one. One that names the value it would have made can have made no other.
+- N1: No two increments produce the same value; otherwise the first was lost.
+- N2: In zxid order, an increment produces more than any earlier value, and a read returns no less.
+  All reads at one zxid return the same value, which is that of the increment at that zxid, if any.
+- N3: An operation that is invoked after a value was produced or read produces a higher value, or
+  reads one that is no lower.
+- N4: Every value up to the highest one seen was produced by an increment: either one that returned
+  it, or an indeterminate one that was invoked before any client saw that value or a higher one. An
+  indeterminate increment that names its value can have produced only that value.
 
-N3 may be asked of reads since they come after a sync, which ZooKeeper orders as a write.
+N3 applies to reads because each follows a sync, which ZooKeeper orders like a write.
 """
 
 from __future__ import annotations
@@ -56,14 +57,16 @@ COUNTER_TOO_HIGH = ConsistencyRule(
 
 
 class CounterRecipeChecker:
-    """The checker `counter`."""
+    """Checks rules N1 to N4 for the counter recipe."""
 
     name = "counter"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Invalid with the first broken rule in words; `data` counts increments by outcome, reads,
-        the highest value of all counters together, and each broken rule. Unknown where nothing was
-        incremented, or values or zxids are missing."""
+        """Check the history. `data` counts increments by outcome, reads and violations.
+
+        `data["total"]` is the sum of the highest values of all counters. The verdict is unknown if
+        no increment succeeded, or if values or zxids are missing.
+        """
         calls = filter_calls(history.calls, "increment", "read")
         violations: list[Violation] = []
         total = 0
@@ -99,10 +102,10 @@ def _find_unknown_reason(calls: Iterable[Call]) -> Finding | None:
     min_value = {"read": 0, "increment": 1}
     if any(as_int(call.result) is None or call.result < min_value[call.invoke.f] for call in oks):
         return FindingCode.MISSING_FIELD.finding(
-            "an operation does not say the counter's value", field="value"
+            "an operation does not record the counter's value", field="value"
         )
     if any(call.position is None for call in oks):
-        return FindingCode.MISSING_FIELD.finding("an operation says no zxid", field="position")
+        return FindingCode.MISSING_FIELD.finding("an operation has no zxid", field="position")
     return None
 
 
@@ -115,32 +118,35 @@ def _action_verb(call: Call) -> str:
 
 
 def _format_action(call: Call) -> str:
-    return f"{format_process(call)} {_action_verb(call)} {_counter_value(call)} of counter {call.invoke.key}"
+    return (
+        f"{format_process(call)} {_action_verb(call)} {_counter_value(call)} of counter "
+        f"{call.invoke.key}"
+    )
 
 
 def _find_lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
-    """N1. The increments are in the order of their values."""
+    """Yield increments that produced the same value (N1). They must be sorted by value."""
     for pair in pairwise(increments):
         if _is_duplicate(*pair):
             (a, b), value = sorted(pair, key=call_zxid), _counter_value(pair[0])
             message = (
-                f"{format_process(a)} and {format_process(b)} both made {value} of counter {a.invoke.key}, {format_at_zxid(a)} "
-                f"and {format_at_zxid(b)}: the second was made of what had been there before the first, "
-                "which is lost"
+                f"{format_process(a)} and {format_process(b)} both made {value} of counter "
+                f"{a.invoke.key}, {format_at_zxid(a)} and {format_at_zxid(b)}: the second was "
+                "based on the value before the first, which is lost"
             )
             edges = (zxid_edge(a, b), make_edge(b, a, "unseen", f"made {value} of {value - 1}"))
             yield Violation(LOST_UPDATE, message, b, (a,), edges)
 
 
 def _is_duplicate(call: Call, other: Call) -> bool:
-    """Whether both are increments to one value, which rule N1 judges."""
+    """Return whether both calls are increments to the same value, which N1 reports."""
     return call.invoke.f == other.invoke.f == "increment" and _counter_value(
         call
     ) == _counter_value(other)
 
 
 def _check_zxid_order(observed: Sequence[Call]) -> Iterator[Violation]:
-    """N2. At one zxid the increment comes first: it made that state."""
+    """Yield violations of N2. At equal zxids, the increment precedes the reads."""
     with_zxid = [call for call in observed if call.position is not None]
     highest = None
     for call in sorted(with_zxid, key=lambda call: (call.position, call.invoke.f == "read")):
@@ -150,7 +156,10 @@ def _check_zxid_order(observed: Sequence[Call]) -> Iterator[Violation]:
             highest = call
         elif not _is_duplicate(call, highest):
             old, new = _counter_value(highest), _counter_value(call)
-            message = f"{_format_action(call)} {format_at_zxid(call)}, though {format_process(highest)} had {_action_verb(highest)} {old} "
+            message = (
+                f"{_format_action(call)} {format_at_zxid(call)}, though {format_process(highest)} "
+                f"had {_action_verb(highest)} {old} "
+            )
             yield _explain_regression(
                 message + format_at_zxid(highest),
                 call,
@@ -161,20 +170,23 @@ def _check_zxid_order(observed: Sequence[Call]) -> Iterator[Violation]:
 
 
 def _check_real_time_order(observed: Sequence[Call]) -> Iterator[Violation]:
-    """N3: values that are too low for what had been returned before their operation was called."""
+    """Yield calls whose value is too low for one that was returned before they began (N3)."""
     highest_before = index_max_before(observed, _counter_value)
     for call in observed:
         highest = highest_before(call)
         if highest and not _may_follow(call, highest) and not _is_duplicate(call, highest):
             old, new = _counter_value(highest), _counter_value(call)
-            message = f"{_format_action(call)}, though {format_process(highest)} had {_action_verb(highest)} {old} before it asked"
+            message = (
+                f"{_format_action(call)}, though {format_process(highest)} had "
+                f"{_action_verb(highest)} {old} before that call began"
+            )
             yield _explain_regression(
                 message, call, highest, make_edge(highest, call, "rt"), f"{new} is below {old}"
             )
 
 
 def _may_follow(call: Call, earlier: Call, *, may_grow: bool = True) -> bool:
-    """Whether a call has a higher value, or reads the same one."""
+    """Return whether `call` has a higher value than `earlier`, or reads the same value."""
     if _counter_value(call) == _counter_value(earlier):
         return call.invoke.f == "read"
     return may_grow and _counter_value(call) > _counter_value(earlier)
@@ -183,7 +195,10 @@ def _may_follow(call: Call, earlier: Call, *, may_grow: bool = True) -> bool:
 def _explain_regression(
     message: str, call: Call, earlier: Call, order_edge: DependencyEdge, label: str
 ) -> Violation:
-    """A call that comes `order_edge` another, with a value that cannot."""
+    """Build the violation for a call whose value cannot follow that of `earlier`.
+
+    `order_edge` shows why `earlier` comes first, and `label` describes the conflicting values.
+    """
     is_read = call.invoke.f == "read"
     rule = (
         LOST_UPDATE
@@ -197,14 +212,17 @@ def _explain_regression(
 def _find_unexplained_value(
     increments: Sequence[Call], observed: Sequence[Call], key_calls: Sequence[Call]
 ) -> Iterator[Violation]:
-    """N4: the first value that nobody can have made. Whoever names no value may have made any.
-    A higher value is first seen no earlier than a lower one, so it is enough to count them."""
+    """Yield a violation for the first value that no increment can have produced (N4).
+
+    An indeterminate increment that names no value may have produced any one value. A higher value
+    is first seen no earlier than a lower one, so it suffices to count these increments.
+    """
     indeterminate = [call for call in filter_calls(key_calls, "increment") if call.is_indeterminate]
     by_value = group_by(indeterminate, lambda call: as_int(call.result))
     wildcard_times = sorted(call.invoke.time for call in by_value.get(None, ()))
     values = set(map(_counter_value, increments))
     used = max_seen = 0
-    for observer in observed:  # it is the first to see these values, or a higher one
+    for observer in observed:  # Each value is checked at the first call that saw it or more.
         for value in range(max_seen + 1, _counter_value(observer) + 1):
             if value in values or (
                 value in by_value and by_value[value][0].invoke.time <= observer.end_time
@@ -223,8 +241,8 @@ def _explain_extra_increment(value: int, observer: Call, increments: Sequence[Ca
         f", where {format_process(last[0])} had made {_counter_value(last[0])}" if last else ""
     )
     message = (
-        f"{_format_action(observer)}{context}: no increment that was answered made {value}, nor can one of "
-        "unknown outcome have made it"
+        f"{_format_action(observer)}{context}: neither an acknowledged nor an indeterminate "
+        f"increment can have made {value}"
     )
     edges = [
         make_edge(

@@ -1,4 +1,4 @@
-"""What a lock or a counter costs when many clients want it at once (docs/why/herd.md)."""
+"""Check the message cost of locks and counters under contention. See docs/why/herd.md."""
 
 from __future__ import annotations
 
@@ -22,17 +22,20 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import WATCH
 
-MIN_ACQUIRES = 20  # acquires, below which a mean says nothing
+MIN_ACQUIRES = 20  # With fewer acquires, the mean is not meaningful.
 MESSAGE_COUNT_FORMULAS = {"simple": "1.5 n^2 + 0.5 n", "scalable": "6 n - 3"}
 
 
 class HerdEffectChecker:
-    """The checker `herd`: invalid where the clients that got a lock had been woken up more than
-    `max_request_count` times for each acquire that was asked for; None: any number will do, only figures.
+    """Checks that a lock does not suffer from the herd effect.
 
-    In a scalable lock each znode that goes wakes the one client behind it: so there are at most as
-    many wake-ups as znodes, one for each acquire (a second one where the first create's answer was
-    lost). In a simple lock each release wakes all that wait.
+    In a scalable lock, deleting a znode wakes only the next waiter. There are therefore at most as
+    many wake-ups as znodes: one per acquire, or two if the reply to the first create was lost. In a
+    simple lock, each release wakes all waiters.
+
+    Args:
+        max_wakeups: The allowed mean number of wake-ups per attempted acquire. None only collects
+            the metrics.
     """
 
     name = "herd"
@@ -41,8 +44,11 @@ class HerdEffectChecker:
         self._max_wakeups = max_wakeups
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """`data`: acquires asked for and ok, and the requests and events of those that came out ok:
-        all, the mean, the most."""
+        """Count the wake-ups of the successful acquires.
+
+        `data` has the number of attempted and successful acquires, and the total, mean and maximum
+        number of requests and watch events.
+        """
         attempts = len(filter_calls(history.calls, "acquire"))
         acquired = sort_by_completion(ok_calls(history.calls, "acquire"))
         data: dict[str, Any] = {"asked": attempts, "acquired": len(acquired)}
@@ -53,16 +59,16 @@ class HerdEffectChecker:
         if self._max_wakeups is None:
             return CheckResult(Verdict.VALID, None, data)
         if len(acquired) < MIN_ACQUIRES:
-            cause = f"only {len(acquired)} of {MIN_ACQUIRES} acquires came out ok"
+            cause = f"only {len(acquired)} of the required {MIN_ACQUIRES} acquires succeeded"
             return CheckResult.unknown(FindingCode.TOO_FEW_OPERATIONS.finding(cause), data)
         wakeups = data["events"]["all"]
         if wakeups <= self._max_wakeups * attempts:
             return CheckResult(Verdict.VALID, None, data)
         worst = max(acquired, key=lambda call: _reported_count(call, "events"))
         message = (
-            f"the herd is woken: {wakeups} wake-ups for {attempts} acquires, where a scalable lock "
-            f"needs one each; {format_process(worst)} was woken {_reported_count(worst, 'events')} times before it got "
-            "the lock"
+            f"herd effect: {wakeups} wake-ups for {attempts} acquires, where a scalable lock "
+            f"needs one each; {format_process(worst)} was woken "
+            f"{_reported_count(worst, 'events')} times before it got the lock"
         )
         headline = f"the lock woke its waiters {wakeups:,} times for {attempts:,} acquires"
         rule = ConsistencyRule(FindingCode.HERD_EFFECT, "woken most often", headline)
@@ -72,12 +78,11 @@ class HerdEffectChecker:
 
 
 class LockMessageCountChecker:
-    """The checker `expected_message_count`: n clients that each got the lock once, all at the same time, sent and
-    received exactly as many messages as the recipe says; `kind` is simple or scalable.
+    """Checks the exact number of messages when n clients contend for a lock once each.
 
-    Counted are the clients' requests and the watch events, no replies: 1.5 n^2 + 0.5 n and 6 n - 3.
-    docs/why/herd.md explains each term. Unknown where not everybody got the lock, since then the
-    recipe was not gone through as a whole.
+    Requests and watch events count, but replies do not. If `lock_kind` is "simple", there must be
+    1.5 n^2 + 0.5 n messages, and if it is "scalable", 6 n - 3. docs/why/herd.md derives each term.
+    The verdict is unknown unless every client acquired and released the lock.
     """
 
     name = "messages"
@@ -86,8 +91,7 @@ class LockMessageCountChecker:
         self._lock_kind = lock_kind
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """`data`: n, requests, events, their sum `expected_message_count`, what was `expected`, and where
-        they are the same, a `statement` that says so."""
+        """Compare the number of `messages` (requests plus events) with the `expected` number."""
         calls = filter_calls(history.calls, "acquire", "release")
         n = len({call.invoke.process for call in calls})
         oks = [call for call in calls if call.is_ok]
@@ -97,7 +101,7 @@ class LockMessageCountChecker:
         data: dict[str, Any] = {"n": n, "requests": requests, "events": events}
         data |= {"messages": requests + events, "expected": expected}
         if len(oks) < max(2 * n, 1):
-            cause = f"{len(oks)} of {2 * n} acquires and releases came out ok"
+            cause = f"{len(oks)} of {2 * n} acquires and releases succeeded"
             return CheckResult.unknown(FindingCode.TOO_FEW_OPERATIONS.finding(cause), data)
         if requests + events == expected:
             data["statement"] = (
@@ -106,7 +110,8 @@ class LockMessageCountChecker:
             )
             return CheckResult(Verdict.VALID, None, data)
         message = (
-            f"{n} clients that each got the {self._lock_kind} lock once needed {requests} requests and "
+            f"{n} clients that each got the {self._lock_kind} lock once needed {requests} "
+            "requests and "
             f"{events} watch events, {requests + events} messages in all, not {expected}"
         )
         headline = f"the lock needed {requests + events:,} messages, not {expected:,}"
@@ -115,7 +120,7 @@ class LockMessageCountChecker:
 
 
 def expected_message_count(lock_kind: str, n: int) -> int:
-    """Requests and watch events until each of n clients has had the lock once.
+    """Return the number of requests and watch events for n clients to get the lock once each.
 
     >>> [expected_message_count("simple", n) for n in (1, 100, 1000)]
     [2, 15050, 1500500]
@@ -128,25 +133,24 @@ def expected_message_count(lock_kind: str, n: int) -> int:
 
 
 def _reported_count(call: Call, field: str) -> int:
-    """How many requests or events an operation says that it took."""
+    """Return the "requests" or "events" count in a call's result, or 0 if it has none."""
     return result_int_field(call, field) or 0
 
 
 class CounterRetryChecker:
-    """The checker `retries`: n clients that each increment once needed from 2 n to n^2 + n
-    requests.
+    """Checks that n clients that increment a counter once each need 2 n to n^2 + n requests.
 
-    Each try is a getData and a setData. A try is refused only where another's setData came between
-    the two, and no client is refused twice for the same one; so when the k-th increment is made, at
-    most the n - k others that are not done yet lose a try by it. How many do is a matter of who is
-    faster. docs/why/herd.md has the figures. Unknown where not every increment came out ok.
+    Each attempt is a getData and a setData. An attempt fails only if another client's setData comes
+    between the two, and one setData fails each client at most once. The k-th increment therefore
+    costs at most one attempt for each of the n - k unfinished clients. The actual number depends on
+    timing; docs/why/herd.md has measurements. The verdict is unknown unless every increment
+    succeeded.
     """
 
     name = "retries"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """`data`: n, requests, `refused` (tries), and the fewest and the most requests there can
-        be; where all is well, a `statement` that says so."""
+        """Compare the number of requests with its bounds, `fewest` and `most` in `data`."""
         increments = filter_calls(history.calls, "increment")
         counts = [as_int(call.result) or 0 for call in ok_calls(history.calls, "requests")]
         n, requests = len(increments), sum(counts)
@@ -154,19 +158,20 @@ class CounterRetryChecker:
         data |= {"fewest": 2 * n, "most": max_request_count(n)}
         ok_count = sum(call.is_ok for call in increments)
         if not n or ok_count < n:
-            message = f"{ok_count} of {n} increments came out ok"
+            message = f"{ok_count} of {n} increments succeeded"
             return CheckResult.unknown(FindingCode.TOO_FEW_OPERATIONS.finding(message), data)
         if len(counts) < n:
-            message = f"the requests of {len(counts)} of {n} are known"
+            message = f"the number of requests is known for only {len(counts)} of {n} increments"
             return CheckResult.unknown(FindingCode.INCOMPLETE_HISTORY.finding(message), data)
         if requests % 2 == 0 and 2 * n <= requests <= max_request_count(n):
             data["statement"] = (
-                f"{requests:,} requests, from 2 n = {2 * n:,} to n^2 + n = {max_request_count(n):,} for n = {n}"
+                f"{requests:,} requests, from 2 n = {2 * n:,} to n^2 + n = "
+                f"{max_request_count(n):,} for n = {n}"
             )
             return CheckResult(Verdict.VALID, None, data)
         text = (
-            f"{n} clients that each incremented the counter once needed {requests} requests, which "
-            f"is not 2 for each try, or not from {2 * n} to {max_request_count(n)}"
+            f"{n} clients that each incremented the counter once needed {requests} requests; "
+            f"expected an even number from {2 * n} to {max_request_count(n)}"
         )
         headline = f"{n} increments needed an unexpected number of requests: {requests:,}"
         rule = ConsistencyRule(FindingCode.WRONG_MESSAGE_COUNT, "requests", headline)
@@ -174,7 +179,9 @@ class CounterRetryChecker:
 
 
 def max_request_count(n: int) -> int:
-    """Requests where all that are not done yet try together, each time: 2 n + 2 (n - 1) + ... + 2.
+    """Return the worst-case number of requests for n increments: 2 n + 2 (n - 1) + ... + 2.
+
+    This is reached if all unfinished clients collide in every round.
 
     >>> [max_request_count(n) for n in (1, 2, 100, 1000)]
     [2, 6, 10100, 1001000]

@@ -1,16 +1,16 @@
-"""Leader election: at most one leads, judged by fencing token at a guarded register.
+"""Check leader election: at most one client leads, as shown by tokens at a fenced register.
 
-A leader's token is the czxid of its znode. The rules are those of a guarded lock (T1 to T4, in
-checker.recipes.lock), and two that only an election has:
+A leader's fencing token is the czxid of its znode. Rules T1 to T4 of a fenced lock apply (see
+`lock`), and two more:
 
-- L1 in the order of the states in which each saw that its znode was the first, tokens only grow:
-  who was created earlier than a leader cannot lead after it;
-- L2 a leader stops as soon as it hears that its session has ended: no accepted write of a leader
-  is of another session than its znode, since a client has a new one only when it knows that the
-  old one is over.
+- L1: Tokens increase in the order of the zxids at which each leader found its znode first in line.
+  A candidate that is older than a leader cannot lead after it.
+- L2: A leader stops as soon as it learns that its session has ended. No accepted write belongs to a
+  different session than the leader's znode, because a client opens a new session only after it
+  knows that the old one has ended.
 
-A leader that died or stood still is not seen to stop. What is reported of those is how long it
-took from the last thing such a leader did to the next one's election.
+The history does not show when a crashed or paused leader stops leading. For such a leader, the
+checker reports the time from its last activity to the next election.
 """
 
 from __future__ import annotations
@@ -46,21 +46,23 @@ OLDER_LEADER_ELECTED = ConsistencyRule(
 LEADER_OUTLIVED_SESSION = ConsistencyRule(
     FindingCode.LEADER_OUTLIVED_SESSION,
     "led after its session had ended",
-    "a leader went on writing after its session had ended",
+    "a leader kept writing after its session had ended",
 )
 
 
 class LeaderElectionChecker:
-    """The checker `leader`."""
+    """Checks rules T1 to T4, L1 and L2 for the leader election recipe."""
 
     name = "leader"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Invalid with the first broken rule in words. `data`: how many were elected, resigned,
-        died, or stopped since their session had ended; the writes (accepted, refused by the guard);
-        and `vacant_ns`, the times from the last sign of a leader that did not resign to the next
-        one: how many, their median, the longest. Unknown where nobody was elected or wrote, or
-        where tokens or zxids are missing."""
+        """Check the history.
+
+        `data` counts the leaders that were elected, resigned, died or stopped after losing their
+        session, and the accepted and fenced writes. `vacant_ns` has the count, median and maximum
+        of `_leaderless_durations`. The verdict is unknown if no leader was elected or wrote, or if
+        tokens or zxids are missing.
+        """
         elected = lock.parse_tenures(history, LEADER_VOCABULARY)
         gaps = sorted(
             gap for terms in lock.group_by_lock(elected) for gap in _leaderless_durations(terms)
@@ -89,13 +91,18 @@ class LeaderElectionChecker:
 
 
 def _find_older_leaders(terms: TenureSequence) -> Iterator[Violation]:
-    """L1. Of two in one state the newer counts as the earlier, as only the older can be right."""
+    """Yield leaders that were elected after one with a higher token (L1).
+
+    At equal zxids, the newer leader is ordered first so that the pair is reported: only the older
+    one can have been first in line.
+    """
     with_zxid = [term for term in terms if term.acquire.position is not None]
     with_zxid.sort(key=lambda term: (call_zxid(term.acquire), -term.token))
     for new, old in find_regressions(with_zxid, lambda term: term.token):
         a, b, high, low = new.acquire, old.acquire, format_zxid(new.token), format_zxid(old.token)
         message = (
-            f"{format_process(b)} with token {low} was the first in line {format_at_zxid(b)}, and so in line all "
+            f"{format_process(b)} with token {low} was the first in line {format_at_zxid(b)}, and "
+            "so in line all "
             f"along, though {format_process(a)} with the newer token {high} had led since zxid "
             f"{format_zxid(a.position)}"
         )
@@ -104,16 +111,16 @@ def _find_older_leaders(terms: TenureSequence) -> Iterator[Violation]:
 
 
 def _find_writes_after_expiry(terms: TenureSequence) -> Iterator[Violation]:
-    """L2: writes of a leader whose session had ended."""
+    """Yield the accepted writes that a leader made after its session had ended (L2)."""
     for term in terms:
         owner, token = term.acquire.last_op.session, format_zxid(term.token)
         for call in term.writes:
             if not call.is_ok or owner in (UNSET, None) or call.last_op.session in (UNSET, owner):
                 continue
             message = (
-                f"{formatting.describe_call(call)} was accepted in session {call.last_op.session}, but what it "
-                f"leads by, token {token}, is of session {owner}: that one was over, and its "
-                "client knew"
+                f"{formatting.describe_call(call)} was accepted in session "
+                f"{call.last_op.session}, but its token {token} belongs to session {owner}, which "
+                "the client knew had ended"
             )
             edges = (
                 make_edge(term.acquire, call, "rt", f"token {token}"),
@@ -123,13 +130,15 @@ def _find_writes_after_expiry(terms: TenureSequence) -> Iterator[Violation]:
 
 
 def _failed_as_non_leader(call: Call) -> bool:
-    """Whether a leader was told to write and did not lead any more."""
+    """Return whether a write failed because the client knew that it no longer led."""
     return call.is_failed and not lock.is_fenced(call)
 
 
 def _leaderless_durations(terms: TenureSequence) -> Iterator[Nanos]:
-    """For each leader that did not resign, from its last sign to the next election. A sign is its
-    election, a write that was done, or its death."""
+    """Yield the time from each leader's last activity to the next election, unless it resigned.
+
+    Its election, its successful writes and its crash count as activity.
+    """
     for term, following in pairwise(terms):
         if term.release_zxid is None:
             alive_times = [call.end_time for call in (term.acquire, *term.writes) if call.is_ok]

@@ -1,21 +1,23 @@
-"""Checkers of locks: nobody writes under a lock that another client holds by now.
+"""Check lock recipes: no client's write is accepted while another client holds the lock.
 
-A lock's token is the czxid of its znode, which only grows. A client that was paused past the end
-of its session still believes that it holds the lock. Nothing can keep it from asking, so the judge
-looks at what was *accepted*. A history is valid if and only if, for each lock,
+A lock's fencing token is the czxid of its znode, which only increases. A client that is paused
+beyond the end of its session still believes that it holds the lock. Nothing can stop it from
+sending writes, so the checker considers only those that were *accepted*. A history is valid if and
+only if, for each lock:
 
-- T1 no token was given twice;
-- T2 a client that asked after another had been given a token got a higher one;
-- T3 no two held it at one zxid: nobody was the holder in a state before the one in which an earlier
-  holder itself gave it up;
-- T4 at a guarded register: every accepted write has a lower zxid than those with higher tokens;
-- T5 at one without a guard, also: none came after a holder with a higher token was there.
+- T1: No token is issued twice.
+- T2: An acquire that is invoked after another has completed gets a higher token.
+- T3: No two clients hold the lock at the same zxid: none acquires it at a zxid before the one at
+  which an earlier holder released it.
+- T4: Every accepted write has a lower zxid than all writes with higher tokens.
+- T5: At a register without fencing, no write is accepted after a client with a higher token has
+  acquired the lock.
 
-A write by a holder that has lost the lock but comes before any write of the next is T4's *allowed*
-case: no order of events at the register can tell it from one that was in time.
+T4 *allows* a write from a client that has lost the lock if it precedes all writes of the next
+holder, because the register cannot distinguish it from a timely one.
 
-Other checkers of locks ask whether work was left half done (`LockAtomicityChecker`), and whether a free lock
-goes to somebody who waits (`LockProgressChecker`). What a lock costs is counted in herd.py.
+`LockAtomicityChecker` checks for partial updates, and `LockProgressChecker` checks that a waiter
+gets a free lock. `herd_effect` checks the message cost.
 """
 
 from __future__ import annotations
@@ -79,8 +81,7 @@ TOKEN_NOT_INCREASING = ConsistencyRule(
 
 
 class RecipeVocabulary(Struct, frozen=True):
-    """What only one may have at a time: the operations that take it and give it back, and the words
-    for it."""
+    """The operation names, rules and message phrases of a lock or of leader election."""
 
     acquire_op: str = "acquire"
     acquire_noun: str = "an acquire"
@@ -95,12 +96,12 @@ class RecipeVocabulary(Struct, frozen=True):
     )
     held_phrase: str = "held the lock"
     held_short_phrase: str = "held it"
-    released_phrase: str = "gave it up"
+    released_phrase: str = "released it"
     lost_phrase: str = "had lost the lock and did not know"
-    never_requested: str = "no lock was asked for"
+    never_requested: str = "no client tried to acquire a lock"
     never_acquired: str = "no lock was acquired"
-    no_progress: str = "nobody got the lock"
-    waited_phrase: str = "waited for a lock that nobody held"
+    no_progress: str = "no client got the lock"
+    waited_phrase: str = "waited for a free lock"
 
 
 LOCK_VOCABULARY = RecipeVocabulary()
@@ -119,20 +120,22 @@ LEADER_VOCABULARY = RecipeVocabulary(
     held_phrase="led",
     held_short_phrase="led",
     released_phrase="resigned",
-    lost_phrase="went on though its session had ended",
-    never_requested="nobody wanted to lead",
-    never_acquired="nobody was elected",
-    no_progress="nobody was elected",
-    waited_phrase="wanted to lead, and nobody led,",
+    lost_phrase="kept writing though its session had ended",
+    never_requested="no client tried to become leader",
+    never_acquired="no leader was elected",
+    no_progress="no leader was elected",
+    waited_phrase="waited to be elected while there was no leader",
 )
 
 
 class LockTenure(Struct):
-    """From an acquire that came out ok to the release, if there was one.
+    """The period during which one client held a lock, starting with a successful acquire.
 
-    The acquire's zxid is one at which it held the lock. `writes` are all of them, whatever came of
-    each. `end_time` is when the holder was done: its release came back, or what it did had no answer.
-    It is None if it held the lock to the end of the history.
+    Attributes:
+        acquire: The acquire. The client held the lock at its zxid.
+        writes: All writes under the lock, whatever their outcome.
+        end_time: When the release returned, or an operation became indeterminate. None if the
+            client held the lock until the end of the history.
     """
 
     vocab: RecipeVocabulary
@@ -141,25 +144,28 @@ class LockTenure(Struct):
     reads: list[Call] = []
     release: Call | None = None
     end_time: Nanos | None = None
-    # its process has retired: the lock is freed by the end of its session
+    # If so, the lock is freed only when the holder's session ends.
     holder_crashed: bool = False
 
     @property
     def token(self) -> int:
-        """The czxid of the lock's znode; 0 where the acquire did not say."""
+        """The czxid of the lock's znode, or 0 if the acquire did not record it."""
         return _fencing_token(self.acquire)
 
     @property
     def release_zxid(self) -> int | None:
-        """The zxid at which the holder itself deleted its znode, where that is known."""
+        """The zxid at which the holder deleted its znode, or None if that is unknown."""
         return self.release.position if self.release and self.release.is_ok else None
 
 
-TenureSequence = Sequence[LockTenure]  # of one lock, in the order in which their holders were told
+TenureSequence = Sequence[LockTenure]  # The tenures of one lock, by completion of the acquire.
 
 
 def parse_tenures(history: History, vocab: RecipeVocabulary = LOCK_VOCABULARY) -> list[LockTenure]:
-    """In the order in which they were acquired. A process holds a lock (by key) once at a time."""
+    """Return the tenures of all locks, in the order in which their acquires completed.
+
+    Each key is a separate lock. Locks are not reentrant.
+    """
     acquired: list[LockTenure] = []
     holding: dict[tuple[Any, Any], LockTenure] = {}
     for call in sorted(history.calls, key=invocation_order):
@@ -184,12 +190,12 @@ def parse_tenures(history: History, vocab: RecipeVocabulary = LOCK_VOCABULARY) -
 
 
 def group_by_lock(tenures: Sequence[LockTenure]) -> list[TenureSequence]:
-    """The sections of each lock."""
+    """Group tenures by the key of their lock."""
     return list(group_by(tenures, lambda tenure: value_key(tenure.acquire.invoke.key)).values())
 
 
 def is_fenced(call: Call) -> bool:
-    """Whether the guard turned a write away."""
+    """Return whether the register rejected a write because its fencing token was stale."""
     return call.is_failed and call.last_op.code == "refused"
 
 
@@ -198,8 +204,11 @@ def _fencing_token(acquire: Call) -> int:
 
 
 class LockRecipeChecker:
-    """The checker `lock`. `guarded`: the register compares tokens, so only T4 is asked of writes;
-    without a guard T5 too."""
+    """Checks rules T1 to T5 for a lock recipe.
+
+    Args:
+        fenced: Whether the register compares fencing tokens. If so, T5 does not apply.
+    """
 
     name = "lock"
 
@@ -212,9 +221,11 @@ class LockRecipeChecker:
         )
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Invalid with the first broken rule in words; `data` counts sections, writes (accepted,
-        refused by the guard), critical sections that overlap in time, and each broken rule.
-        Unknown where nothing was acquired, or where tokens or zxids are missing."""
+        """Check the history. The verdict is unknown without acquires, writes, tokens or zxids.
+
+        `data` counts tenures, accepted and fenced writes, tenures that overlap in real time, and
+        the violations of each rule.
+        """
         tenures = parse_tenures(history)
         overlaps = sum(map(_count_overlaps, group_by_lock(tenures)))
         data = {"acquired": len(tenures), **count_writes(tenures), "overlapping": overlaps}
@@ -222,14 +233,13 @@ class LockRecipeChecker:
 
 
 def count_writes(tenures: Sequence[LockTenure]) -> dict[str, int]:
-    """How many writes were accepted, and how many the guard refused."""
+    """Count the accepted writes, and those that fencing rejected."""
     writes = [call for tenure in tenures for call in tenure.writes]
     return {"written": sum(call.is_ok for call in writes), "refused": sum(map(is_fenced, writes))}
 
 
 def _count_overlaps(tenures: TenureSequence) -> int:
-    """How many sections began, by the clock, while another's holder still believed that it held the
-    lock: the release was not called yet."""
+    """Count the tenures that began, in real time, before an earlier holder invoked its release."""
     count, latest_end = 0, -1
     for tenure in tenures:
         count += tenure.acquire.end_time < latest_end
@@ -245,7 +255,7 @@ def check_tenures(
     rules: Sequence[Callable[[TenureSequence], Iterator[Violation]]],
     data: dict[str, Any],
 ) -> CheckResult:
-    """The verdict of these rules on each lock; unknown where there is too little to judge by."""
+    """Apply `rules` to the tenures of each lock. Return unknown if the history lacks the data."""
     writes = [call for tenure in tenures for call in tenure.writes if call.is_ok]
     if not tenures:
         finding = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
@@ -253,7 +263,7 @@ def check_tenures(
         )
         return CheckResult.unknown(finding, data)
     if any(result_int_field(tenure.acquire, "token") is None for tenure in tenures):
-        reason = f"{vocab.acquire_noun} says no token, so the order of the holders is not known"
+        reason = f"{vocab.acquire_noun} has no token, so the order of the holders is not known"
         return CheckResult.unknown(FindingCode.MISSING_FIELD.finding(reason, field="token"), data)
     if not writes:
         message = "nothing was written by a holder"
@@ -261,7 +271,7 @@ def check_tenures(
             FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message, operation="write"), data
         )
     if any(call.position is None for call in writes):
-        reason = "a write says no zxid, so the order of the writes is not known"
+        reason = "a write has no zxid, so the order of the writes is not known"
         return CheckResult.unknown(
             FindingCode.MISSING_FIELD.finding(reason, field="position"), data
         )
@@ -275,31 +285,39 @@ def check_tenures(
 
 
 def find_reused_tokens(tenures: TenureSequence) -> Iterator[Violation]:
-    """T1: a token that was given before."""
+    """Yield a violation for each token that had already been issued (T1)."""
     first: dict[int, Call] = {}
     for tenure in tenures:
         b, token = tenure.acquire, format_zxid(tenure.token)
         if (a := first.setdefault(tenure.token, b)) is not b:
-            message = f"{format_process(a)} and {format_process(b)} were both given {token}, which is one znode's"
+            message = (
+                f"{format_process(a)} and {format_process(b)} were both given {token}, which "
+                "belongs to a single znode"
+            )
             edges = (make_edge(a, b, "zxid", token), make_edge(b, a, "zxid", token))
             yield Violation(TOKEN_REUSED, message, b, (a,), edges)
 
 
 def find_token_regressions(tenures: TenureSequence) -> Iterator[Violation]:
-    """T2: a token below one that had been given before it was asked for."""
+    """Yield acquires whose token is lower than one issued before they were invoked (T2)."""
     acquires = [tenure.acquire for tenure in tenures]
     highest_before = index_max_before(acquires, _fencing_token)
     for b in acquires:
         if (a := highest_before(b)) and _fencing_token(a) > _fencing_token(b):
             old, new = format_zxid(_fencing_token(b)), format_zxid(_fencing_token(a))
-            message = f"{format_process(b)} was given {old}, though {format_process(a)} had been given {new} before it asked"
+            message = (
+                f"{format_process(b)} was given {old}, though {format_process(a)} had been given "
+                f"{new} before that call began"
+            )
             edges = (make_edge(a, b, "rt"), make_edge(b, a, "token", f"{old} is below {new}"))
             yield Violation(TOKEN_NOT_INCREASING, message, b, (a,), edges)
 
 
 def find_concurrent_holders(tenures: TenureSequence) -> Iterator[Violation]:
-    """T3: who held it in a state before the one in which an earlier one itself gave it up. Of two
-    in one state, the one that gave it up last counts as the earlier."""
+    """Yield acquires at a zxid before an earlier holder's release (T3).
+
+    Of two acquires at the same zxid, the one that was released last counts as the earlier.
+    """
     with_zxid = [tenure for tenure in tenures if tenure.acquire.position is not None]
     with_zxid.sort(key=lambda tenure: (call_zxid(tenure.acquire), -(tenure.release_zxid or 0)))
     last_released = running_max(with_zxid, lambda tenure: tenure.release_zxid or 0)
@@ -312,8 +330,10 @@ def _explain_two_holders(earlier: LockTenure, acquire: Call) -> Violation:
     vocab, first_acquire, release = earlier.vocab, earlier.acquire, earlier.release
     assert release is not None
     message = (
-        f"{format_process(acquire)} {vocab.held_phrase} {format_at_zxid(acquire)}, though {format_process(first_acquire)}, which {vocab.held_short_phrase} from zxid "
-        f"{format_zxid(first_acquire.position)} on, {vocab.released_phrase} only {format_at_zxid(release)}"
+        f"{format_process(acquire)} {vocab.held_phrase} {format_at_zxid(acquire)}, though "
+        f"{format_process(first_acquire)}, which {vocab.held_short_phrase} from zxid "
+        f"{format_zxid(first_acquire.position)} on, {vocab.released_phrase} only "
+        f"{format_at_zxid(release)}"
     )
     required = make_edge(release, acquire, "token", "must be over first")
     edges = (
@@ -325,11 +345,14 @@ def _explain_two_holders(earlier: LockTenure, acquire: Call) -> Violation:
 
 
 def find_stale_writes(tenures: TenureSequence, *, fenced: bool = True) -> Iterator[Violation]:
-    """T4 and T5: writes in zxid order, each against the newest token of a write before it or at its
-    zxid. Where there is no guard, also against that of a holder before it."""
+    """Yield accepted writes whose token is stale (T4 and T5).
+
+    Each write is compared with the highest token among the writes up to its zxid. Without fencing,
+    it is also compared with the tokens of earlier acquires.
+    """
     newest_first = sorted(tenures, key=lambda tenure: -tenure.token)
     events = [(tenure, call) for tenure in newest_first for call in tenure.writes if call.is_ok]
-    if not fenced:  # at one zxid writes come first: they are part of the state that a holder saw
+    if not fenced:  # At equal zxids, writes sort first: the acquire saw a state with them.
         events += [(s, s.acquire) for s in tenures if s.acquire.position is not None]
     events.sort(key=lambda event: call_zxid(event[1]))
     for (new, earlier), (old, write) in find_regressions(events, lambda event: event[0].token):
@@ -340,10 +363,16 @@ def find_stale_writes(tenures: TenureSequence, *, fenced: bool = True) -> Iterat
 def _explain_stale_write(old: LockTenure, write: Call, new: LockTenure, earlier: Call) -> Violation:
     vocab, old_token, new_token = old.vocab, format_zxid(old.token), format_zxid(new.token)
     if earlier is new.acquire:
-        evidence = f"{format_process(earlier)} had {vocab.held_short_phrase} with token {new_token} since zxid {format_zxid(earlier.position)}"
+        evidence = (
+            f"{format_process(earlier)} had {vocab.held_short_phrase} with token {new_token} "
+            f"since zxid {format_zxid(earlier.position)}"
+        )
         edges = [zxid_edge(earlier, write, "zxid")]
     else:
-        evidence = f"{formatting.describe_call(earlier)} with the newer token {new_token} had been {format_at_zxid(earlier)}"
+        evidence = (
+            f"{formatting.describe_call(earlier)} with the newer token {new_token} had been "
+            f"accepted {format_at_zxid(earlier)}"
+        )
         edges = [
             make_edge(new.acquire, earlier, "rt", f"token {new_token}"),
             zxid_edge(earlier, write),
@@ -351,7 +380,8 @@ def _explain_stale_write(old: LockTenure, write: Call, new: LockTenure, earlier:
     edges.insert(0, make_edge(old.acquire, write, "rt", f"token {old_token}"))
     edges.append(make_edge(write, new.acquire, "token", f"{old_token} is below {new_token}"))
     message = (
-        f"{formatting.describe_call(write)} with token {old_token} was accepted {format_at_zxid(write)}, though {evidence}: "
+        f"{formatting.describe_call(write)} with token {old_token} was accepted "
+        f"{format_at_zxid(write)}, though {evidence}: "
         f"{format_process(write)} {vocab.lost_phrase}"
     )
     return Violation(
@@ -360,17 +390,19 @@ def _explain_stale_write(old: LockTenure, write: Call, new: LockTenure, earlier:
 
 
 class LockAtomicityChecker:
-    """The checker `atomicity`: every ok read under the lock found the same value in all parts.
+    """Checks that every successful read under the lock finds the same value in all parts.
 
-    A lock does not promise this: a holder that dies lets go of the lock, with its work as far as it
-    had come. The next holder must look, and put right what it finds.
+    A lock alone does not guarantee this, because a holder that crashes releases the lock with its
+    update half done. The next holder must detect and repair the partial update.
     """
 
     name = "atomicity"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Invalid with the first torn read; `data` counts the reads, those that were torn, and the
-        znodes that repairs put right. Unknown where nothing was read after a write."""
+        """Report the first torn read. The verdict is unknown if no read saw a write.
+
+        `data` counts the reads, the torn reads, and the znodes that were repaired.
+        """
         reads = [
             (s.acquire, call)
             for s in parse_tenures(history)
@@ -386,7 +418,7 @@ class LockAtomicityChecker:
             cause = first.message + total_suffix(len(torn), "in all")
             return result_from_violations(history, [first], data, cause=cause)
         if all(value is None for _, read in reads for value in read.result):
-            message = "nobody read what was written under the lock"
+            message = "no client read what was written under the lock"
             return CheckResult.unknown(
                 FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message, operation="read"), data
             )
@@ -400,8 +432,9 @@ def _explain_partial_update(history: History, acquire: Call, read: Call) -> Viol
     message = f"{format_process(read)}, which held the lock with token {token}, read {list(values)}"
     if interrupted := next((call for call in writers if not call.is_ok), None):
         message += (
-            f": {format_process(interrupted)} ended after it had written {interrupted.invoke.value} to "
-            f"{values.count(interrupted.invoke.value)} of {len(values)} znodes, and nobody put that right"
+            f": {format_process(interrupted)} crashed after it had written "
+            f"{interrupted.invoke.value} to {values.count(interrupted.invoke.value)} of "
+            f"{len(values)} znodes, and no client repaired that"
         )
     edges = [make_edge(acquire, read, "rt", "held the lock")]
     edges += [make_edge(call, read, "wr", str(call.invoke.value)) for call in writers]
@@ -414,13 +447,14 @@ def _explain_partial_update(history: History, acquire: Call, read: Call) -> Viol
 
 
 class LockProgressChecker:
-    """The checker `progress`: invalid where for longer than `limit` somebody waited for a lock that
-    nobody held, while there was no excuse.
+    """Checks that no client waits longer than `limit` for a lock that is free.
 
-    Excuses are faults of the plan, and `after` longer; and a client that ended (an info) in what it
-    did with that lock, and `session` longer, since until then its znodes stand in the way of all
-    others. With `orphans` so does a session that its own client gave up, since it could not tell
-    whether its create was done: a simple lock's client must leave that znode alone.
+    Args:
+        limit: The longest allowed wait, outside the periods from `find_exempt_spans`.
+        session_timeout: How long the znodes of a crashed client may block other clients.
+        grace_period: The time allowed for recovery after a fault or a session expiry.
+        allow_orphans: Also exempt sessions that their client abandoned because it could not tell
+            whether its create succeeded. A client of a simple lock must not delete that znode.
     """
 
     name = "progress"
@@ -440,7 +474,7 @@ class LockProgressChecker:
         )
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """`data`: for each lock the longest such time, in ns, and when it began."""
+        """Check the history. `data["idle"]` has the longest wait for each lock."""
         idle = list(self._longest_idle_spans(history))
         data: dict[str, Any] = {"idle": {}}
         if not idle:
@@ -454,10 +488,14 @@ class LockProgressChecker:
             return CheckResult(Verdict.VALID, None, data)
         message = (
             f"{self._vocab.no_progress}: {format_process(call)} {self._vocab.waited_phrase} "
-            f"for {format_duration(end - start)} from {format_duration(start)} on, while there was no fault; the "
+            f"for {format_duration(end - start)} from {format_duration(start)} on, while there "
+            "was no fault; the "
             f"limit is {format_duration(self._limit)}"
         )
-        headline = f"{self._vocab.no_progress} for {format_duration(end - start)}, though there was no fault"
+        headline = (
+            f"{self._vocab.no_progress} for {format_duration(end - start)}, though there was no "
+            "fault"
+        )
         rule, fields = (
             ConsistencyRule(FindingCode.NO_PROGRESS, "stuck", headline),
             {"duration_ns": end - start},
@@ -467,7 +505,7 @@ class LockProgressChecker:
         )
 
     def _longest_idle_spans(self, history: History) -> Iterator[tuple[Any, Interval, Call]]:
-        """Each lock with its longest such time, and the first of those who waited then."""
+        """Yield each lock's key, its longest wait while free, and the first acquire that waited."""
         history_end = max(history.times, default=0)
         by_key_name = group_by(
             parse_tenures(history, self._vocab), lambda s: value_key(s.acquire.invoke.key)
@@ -509,8 +547,12 @@ def find_exempt_spans(
     *,
     allow_orphans: bool = False,
 ) -> list[Interval]:
-    """When the recipe at a key need not make progress (see Progress). A new leader gives each
-    session its whole timeout again, so a fault prolongs a session that has not yet expired."""
+    """Return the periods in which the recipe at `key` need not make progress.
+
+    These are the faults, and the session timeout around each client crash, both extended by
+    `grace_period`. A new leader restarts every session's timeout, so a fault prolongs a session
+    that has not yet expired. See `LockProgressChecker` for `allow_orphans`.
+    """
     faults = find_fault_intervals(history)
     spans = [(fault.start, fault.end + grace_period) for fault in faults]
     name = value_key(key)

@@ -1,21 +1,20 @@
-"""Queues: nothing lost, nothing taken twice, and items go in the order of their numbers.
+"""Check the queue recipe: every item is taken exactly once, in the order of the numbers.
 
-A put says the number of its item and the zxid of its create, a take that of the item and of its
-delete; a take of unknown outcome says which item it asked to delete. Any number of consumers may
-take at once. A history is valid if and only if, for each queue,
+A put returns its item's number and the zxid of the create. A take returns the item and the zxid of
+the delete. An indeterminate take records which item it tried to delete. Consumers may take
+concurrently. A history is valid if and only if, for each queue:
 
-- Q1 no item, by number or by value, was taken twice;
-- Q2 an item that was taken had been put: its put was called before the take returned, has a lower
-  zxid, did not certainly fail, and was told this number if it was told one;
-- Q3 of two puts, or of two takes, the one with the higher item has the higher zxid; and so has a
-  put or take that was called after another had returned. The same zxid is not higher;
-- Q4 no item was passed over or lost: one that a put had been told of is there until a take of it.
-  So before a higher number was taken, and where a take found the queue empty that was called after
-  the put had returned, a take of this item, ok or of unknown outcome, must have been called; and no
-  take found the queue empty at a zxid between those of the item's put and of its take.
+- Q1: No item, identified by number or by value, is taken twice.
+- Q2: Every taken item was put. The put was invoked before the take returned, has a lower zxid, did
+  not fail, and returned the same number if it returned one.
+- Q3: Of two puts, or of two takes, the one with the higher number has a strictly higher zxid. So
+  does a put or take that was invoked after another had returned.
+- Q4: No acknowledged item is skipped or lost. An ok or indeterminate take of the item must be
+  invoked before a higher number is taken, and before a take that began after the put returned finds
+  the queue empty. No take finds the queue empty at a zxid between the item's put and its take.
 
-Until each queue was found empty after the last put (the drain at the end), a valid history is
-unknown: what is lost might still be there.
+The verdict is unknown unless each queue was found empty after its last put, because a missing item
+might still be in the queue.
 """
 
 from __future__ import annotations
@@ -56,7 +55,7 @@ DUPLICATE_DELIVERY = ConsistencyRule(
 UNEXPECTED_ITEM = ConsistencyRule(
     FindingCode.ELEMENT_UNEXPECTED,
     "item from nowhere",
-    "the queue delivered an item that had not been put in",
+    "the queue delivered an item that had not been enqueued",
 )
 OUT_OF_ORDER = ConsistencyRule(
     FindingCode.OUT_OF_ORDER_DELIVERY, "out of order", "items of the queue are out of order"
@@ -69,14 +68,16 @@ EMPTY_QUEUE_ERROR = "no-node"
 
 
 class QueueRecipeChecker:
-    """The checker `queue`."""
+    """Checks rules Q1 to Q4 for the queue recipe."""
 
     name = "queue"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Invalid with the first broken rule in words; `data` counts puts and takes that came out
-        ok, those of unknown outcome, takes that found nothing, and each broken rule. Unknown where
-        nothing was taken, numbers or zxids are missing, or a queue was not drained."""
+        """Check the history. `data` counts puts and takes by outcome, and the violations.
+
+        The verdict is unknown if nothing was taken, if numbers or zxids are missing, or if a queue
+        was not drained.
+        """
         calls = filter_calls(history.calls, "put", "take")
         violations: list[Violation] = []
         for queue_calls in group_by_key(calls):
@@ -110,10 +111,10 @@ def _find_unknown_reason(calls: Sequence[Call]) -> Finding | None:
         return FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("nothing was taken", operation="take")
     if any(_item_number(call) is None for call in oks):
         return FindingCode.MISSING_FIELD.finding(
-            "an operation does not say its item's number", field="value"
+            "an operation does not record its item's number", field="value"
         )
     if any(call.position is None for call in oks):
-        return FindingCode.MISSING_FIELD.finding("an operation says no zxid", field="position")
+        return FindingCode.MISSING_FIELD.finding("an operation has no zxid", field="position")
     for queue_calls in group_by_key(calls):
         last_put_end = max(
             (call.end_time for call in queue_calls if call.invoke.f == "put"), default=0
@@ -132,7 +133,7 @@ def _is_empty_take(call: Call) -> bool:
 
 
 def _number_and_value(call: Call) -> Sequence[Any]:
-    """The number and the value of the item that a call says it is about."""
+    """Return the `(number, value)` of the item in a call's result, or `(None, None)`."""
     return call.result if is_list(call.result, 2) else (None, None)
 
 
@@ -141,24 +142,27 @@ def _item_number(call: Call) -> int | None:
 
 
 def _item_sort_key(call: Call) -> int:
-    """The number of the item; 0 where the call does not say it."""
+    """Return the item's number, or 0 if the call does not record it."""
     return _item_number(call) or 0
 
 
 def _item_value(call: Call) -> Any:
-    """What was put, or is said to have been taken."""
+    """Return the value that a call put or took."""
     return call.invoke.value if call.invoke.f == "put" else _number_and_value(call)[1]
 
 
 def _ok_calls_by_zxid(queue_calls: Sequence[Call], f: str) -> list[Call]:
-    """The calls of `f` that came out ok and say their item: by zxid, at one the highest first."""
+    """Return the ok calls of `f` that name an item, by zxid and then by descending number."""
     calls = [call for call in ok_calls(queue_calls, f) if _item_number(call) is not None]
     return sorted(calls, key=lambda call: (call_zxid(call), -_item_sort_key(call)))
 
 
 def _format_action(call: Call) -> str:
     verb = "put" if call.invoke.f == "put" else "took"
-    return f"{format_process(call)} {verb} item {_item_number(call)} of queue {call.invoke.key} {format_at_zxid(call)}"
+    return (
+        f"{format_process(call)} {verb} item {_item_number(call)} of queue {call.invoke.key} "
+        f"{format_at_zxid(call)}"
+    )
 
 
 def _format_prior_action(call: Call) -> str:
@@ -166,13 +170,16 @@ def _format_prior_action(call: Call) -> str:
 
 
 def _find_duplicate_takes(takes: Sequence[Call]) -> Iterator[Violation]:
-    """Q1."""
+    """Yield a violation for each item that was taken twice (Q1)."""
     first: dict[str, Call] = {}
     for b in sort_by_completion(takes):
         for label in (f"item {_item_number(b)}", f"value {_item_value(b)}"):
             if (a := first.setdefault(label, b)) is b:
                 continue
-            message = f"{format_process(a)} and {format_process(b)} both took {label} of queue {b.invoke.key}, "
+            message = (
+                f"{format_process(a)} and {format_process(b)} both took {label} of queue "
+                f"{b.invoke.key}, "
+            )
             message += f"{format_at_zxid(a)} and {format_at_zxid(b)}"
             edges = (
                 make_edge(a, b, "order", f"took {label}"),
@@ -185,30 +192,39 @@ def _find_duplicate_takes(takes: Sequence[Call]) -> Iterator[Violation]:
 def _find_unexpected_items(
     takes: Sequence[Call], queue_calls: Sequence[Call]
 ) -> Iterator[Violation]:
-    """Q2."""
+    """Yield a violation for each taken item that no put explains (Q2)."""
     puts = {str(call.invoke.value): call for call in queue_calls if call.invoke.f == "put"}
     highest_before = index_max_before(ok_calls(puts.values(), "put"), _item_sort_key)
     for take in takes:
         put = puts.get(str(_item_value(take)))
         if put is None:
-            reason = "which nobody put"
+            reason = "which no client put"
         elif put.is_failed:
-            reason = f"though {format_process(put)} was told that it was not put"
+            reason = f"though the put by {format_process(put)} had failed"
         elif put.invoke.time > take.end_time:
             reason = f"which {format_process(put)} put only later"
         elif put.is_ok and _item_number(put) != _item_number(take):
             reason = f"though {format_process(put)} had put it as item {_item_number(put)}"
         elif put.is_ok and 0 < call_zxid(take) <= call_zxid(put):
-            reason = f"{format_at_zxid(take)}, though {format_process(put)} put it only {format_at_zxid(put)}"
+            reason = (
+                f"{format_at_zxid(take)}, though {format_process(put)} put it only "
+                f"{format_at_zxid(put)}"
+            )
         elif (
             put.is_indeterminate
             and (highest := highest_before(put))
             and _item_sort_key(highest) > _item_sort_key(take)
         ):
-            reason = f"though item {_item_sort_key(highest)} had been put before {format_process(put)} put it"
+            reason = (
+                f"though item {_item_sort_key(highest)} had been put before {format_process(put)} "
+                "put it"
+            )
         else:
             continue
-        message = f"{format_process(take)} took {_item_value(take)} as item {_item_number(take)} of queue {take.invoke.key}, "
+        message = (
+            f"{format_process(take)} took {_item_value(take)} as item {_item_number(take)} of "
+            f"queue {take.invoke.key}, "
+        )
         related = () if put is None else (put,)
         edges = tuple(
             make_edge(source, take, "taken", str(_item_value(take))) for source in related
@@ -217,9 +233,12 @@ def _find_unexpected_items(
 
 
 def _check_item_order(calls: Sequence[Call]) -> Iterator[Violation]:
-    """Q3 for puts, or takes, by zxid: numbers must grow."""
+    """Yield puts or takes whose item numbers decrease (Q3). `calls` must be sorted by zxid."""
     for highest, call in find_regressions(filter(call_zxid, calls), _item_sort_key):
-        message = f"{_format_action(call)}, though {_format_prior_action(highest)} the higher {_item_number(highest)} {format_at_zxid(highest)}"
+        message = (
+            f"{_format_action(call)}, though {_format_prior_action(highest)} the higher "
+            f"{_item_number(highest)} {format_at_zxid(highest)}"
+        )
         edges = (
             zxid_edge(highest, call),
             make_edge(
@@ -230,22 +249,29 @@ def _check_item_order(calls: Sequence[Call]) -> Iterator[Violation]:
 
 
 def _check_real_time_order(calls: Sequence[Call]) -> Iterator[Violation]:
-    """Q3 for real time: one that was called after another had returned has a higher zxid."""
+    """Yield calls whose zxid is not above that of a call that completed before them (Q3)."""
     highest_before = index_max_before(calls, call_zxid)
     for call in filter(call_zxid, calls):
         if (first := highest_before(call)) and call_zxid(first) >= call_zxid(call):
-            message = f"{_format_action(call)}, though {_format_prior_action(first)} item {_item_number(first)} {format_at_zxid(first)}"
+            message = (
+                f"{_format_action(call)}, though {_format_prior_action(first)} item "
+                f"{_item_number(first)} {format_at_zxid(first)}"
+            )
             edges = (make_edge(first, call, "rt"), zxid_edge(call, first))
-            yield Violation(OUT_OF_ORDER, f"{message} before it asked", call, (first,), edges)
+            yield Violation(
+                OUT_OF_ORDER, f"{message} before that call began", call, (first,), edges
+            )
 
 
 def _find_lost_items(
     puts: Sequence[Call], takes: Sequence[Call], queue_calls: Sequence[Call]
 ) -> Iterator[Violation]:
-    """Q4: items that must have been there when a take went past them. A take may have deleted its
-    item from its call on, and any item if it does not say which."""
+    """Yield a violation for each item that must have been present when a take missed it (Q4).
+
+    A take may have deleted its item at any time after its invocation, or any item if it names none.
+    """
     attempts = [call for call in filter_calls(queue_calls, "take") if not call.is_failed]
-    # the first of each
+    # The earliest invocation for each item number.
     first_attempt = {_item_number(call): call.invoke.time for call in reversed(attempts)}
     taken = {_item_number(call): call for call in takes}
     empties = sort_by_completion(filter(_is_empty_take, queue_calls))
@@ -264,10 +290,12 @@ def _find_lost_items(
 
 
 def _explain_false_empty(put: Call, empty: Call, take: Call) -> Violation:
-    """A take that found nothing at a zxid at which an item was there."""
+    """Build the violation for a take that found the queue empty while an item was present."""
     message = (
-        f"{format_process(empty)} found queue {put.invoke.key} empty {format_at_zxid(empty)}, though item "
-        f"{_item_number(put)} was there from {format_zxid(put.position)}, when {format_process(put)} put it, to "
+        f"{format_process(empty)} found queue {put.invoke.key} empty {format_at_zxid(empty)}, "
+        "though item "
+        f"{_item_number(put)} was there from {format_zxid(put.position)}, when "
+        f"{format_process(put)} put it, to "
         f"{format_zxid(take.position)}, when {format_process(take)} took it"
     )
     required = make_edge(take, empty, "unseen", "must be gone first")
@@ -292,7 +320,8 @@ def _explain_skipped_item(put: Call, take: Call) -> Violation:
             put, take, "order", f"{_item_number(put)}, then {_item_number(take)}"
         )
     message = (
-        f"{_format_prior_action(put)} {_item_value(put)} as item {_item_number(put)} of queue {put.invoke.key} {format_at_zxid(put)}, "
-        f"but {format_process(take)} {action}, and nobody had asked to take {_item_number(put)} by then"
+        f"{_format_prior_action(put)} {_item_value(put)} as item {_item_number(put)} of queue "
+        f"{put.invoke.key} {format_at_zxid(put)}, but {format_process(take)} {action}, and no "
+        f"client had tried to take {_item_number(put)} by then"
     )
     return Violation(ITEM_LOST, message, take, (put,), (order_edge,))

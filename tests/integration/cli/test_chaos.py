@@ -144,7 +144,7 @@ def test_fuzz_exits_2_when_its_only_run_is_unknown(capsys: Output) -> None:
     Path("slow.yaml").write_text(PLAN + "driver_options: {latency: 2s}\n")
     command = ["fuzz", "slow.yaml", "--max-time", "0s", "--seed", "0", "--junit-xml", "c.xml"]
     assert main(command) == 2
-    assert "unknown in 1 run: stats: no operation was answered ok" in capsys.readouterr().out
+    assert "unknown in 1 run: stats: no operation succeeded" in capsys.readouterr().out
     assert xml.parse("c.xml").getroot().get("errors") == "1"
 
 

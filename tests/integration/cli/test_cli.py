@@ -779,8 +779,10 @@ def test_check_verifies_zookeeper_guarantees(capsys: Output) -> None:
     Path("bad.jsonl").write_text(ZNODE_HISTORY % 2)
     assert main(["check", "good.jsonl", "--model", "zookeeper"]) == 0
     out = capsys.readouterr().out
-    assert out.startswith("good.jsonl: all that ZooKeeper promises; whether it is linearizable is ")
-    assert "not checked: Z7, Z8, Z9: no node said at the end what its log is" in out
+    assert out.startswith(
+        "good.jsonl: as consistent as ZooKeeper guarantees; whether it is linearizable is "
+    )
+    assert "not checked: Z7, Z8, Z9: no node reported its log at the end" in out
     assert main(["check", "bad.jsonl", "--model", "zookeeper", "--json"]) == 1
     (result,) = read_json_lines(capsys)
     assert result["cause"].startswith("reply differs from the state: getData /a by process 1 saw 2")

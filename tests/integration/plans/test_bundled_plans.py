@@ -42,7 +42,7 @@ def test_plan_gives_its_expected_verdicts(path: Path, seeds: Seeds) -> None:
         outcome = run_plan(plan, RunOptions(started=STARTED))
         unexpected = {name: result for name, result in outcome.results.items() if result.exit_code}
         if seed != 1:  # under some seeds too little happens for any verdict, or nobody can be hit
-            tolerated_causes = (TOO_LITTLE_OBSERVED, "never took hold")
+            tolerated_causes = (TOO_LITTLE_OBSERVED, "never applied")
             unexpected = {
                 name: result
                 for name, result in unexpected.items()
@@ -83,5 +83,8 @@ def test_fault_scheduled_after_the_end_makes_the_run_unknown(
     plan = load_plan(ROOT / "plans/craq/craq-kill-tail.yaml", ["time_limit=5s"])
     late = ComponentSpec("kill", {"targets": "tail", **schedule})
     outcome = run_plan(replace(plan, nemesis=(late,)), RunOptions(started=STARTED))
-    assert outcome.results["faults-applied"].cause == "no kill was ever asked for"
+    assert outcome.results["faults-applied"].cause == (
+        "the run ended before the first `kill` fault "
+        "(increase --time-limit or schedule the fault earlier)"
+    )
     assert outcome.exit == 2

@@ -154,10 +154,10 @@ def test_all_disks_are_healed_at_end_of_run(fault: str) -> None:
 
 
 @pytest.mark.parametrize(("f", "evidence", "expected_message"), [
-    ("slow-disk", {}, "slow-disk was installed once but slowed no sync"),
+    ("slow-disk", {}, "slow-disk was applied once but slowed no sync"),
     ("lose-unsynced", {"killed": 3, "lost": 0},
-     "lose-unsynced was installed once but lost no record: all was synced at every kill"),
-    ("fill-disk", {}, "fill-disk was installed once but refused no write"),
+     "lose-unsynced was applied once but lost no record: all data was synced before every kill"),
+    ("fill-disk", {}, "fill-disk was applied once but rejected no write"),
     ("slow-disk", {"slowed": 3}, None),
 ])  # fmt: skip
 def test_disk_fault_without_effect_is_reported_as_not_applied(

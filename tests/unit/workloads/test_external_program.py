@@ -122,7 +122,7 @@ def test_correct_store_is_valid_despite_lost_responses(name: str, seeds: Seeds) 
 @pytest.mark.parametrize(
     ("name", "expected_message"),
     [
-        ("queue", "never came out"),
+        ("queue", "was never dequeued"),
         ("counter", "though at least"),
         ("bank", "read a total of"),
         ("lock", "and not released"),
@@ -147,5 +147,5 @@ def test_duplicate_delivery_is_noted_or_forbidden() -> None:
     allowed, forbidden = check_queue(), check_queue(duplicates=False)
     assert allowed.verdict == "valid"
     assert warn_duplicate_deliveries({"queue": allowed})[0].code == NoteCode.DUPLICATE_DELIVERIES
-    assert forbidden.verdict == "invalid" and "had taken already" in str(forbidden.cause)
+    assert forbidden.verdict == "invalid" and "had already dequeued" in str(forbidden.cause)
     assert warn_duplicate_deliveries({"queue": forbidden}) == []

@@ -119,17 +119,17 @@ SEEDED_VIOLATIONS: list[tuple[str, Callable[[list[Json], Json], object]]] = [
      lambda ops, _: ops[0].update(Call=16, Return=17)),
     ("revision: two writes got revision 2",
      lambda ops, _: ops.append(ops[1] | {"Input": put_request("x", "9")})),
-    ('revision: no request can have made revision 3, which was seen to put '
+    ('revision: no request can have created revision 3, which was seen to put '
      '"a" = "2" and put "b" = "2"',
      lambda ops, _: ops.pop(2)),
     ("revision: revision 5 was read while the store was at 4",
      lambda ops, _: ops[6]["Input"]["Range"].update(Revision=5)),
-    ('range: key "a" was read wrongly at revision 2: '
+    ('range: a read of key "a" returned the wrong result at revision 2: '
      'expected "1" (mod revision 2, version 1), got "2" (mod revision 3, version 2)',
      lambda ops, _: output_at(ops, 6)["Range"].update(KVs=output_at(ops, 5)["Range"]["KVs"][:1])),
-    ("range: Count is wrong in an answer at revision 4: expected 3, got 2",
+    ("range: Count is wrong in a response at revision 4: expected 3, got 2",
      lambda ops, _: output_at(ops, 5)["Range"].update(Count=2)),
-    ('range: key "b" was read wrongly at revision 4: '
+    ('range: a read of key "b" returned the wrong result at revision 4: '
      'expected no key, got "2" (mod revision 3, version 1)',
      lambda ops, _: ops[5]["Input"]["Range"].update(End="b")),
     ("transaction: a transaction that was answered at revision 5 took the wrong branch: "
@@ -143,14 +143,14 @@ SEEDED_VIOLATIONS: list[tuple[str, Callable[[list[Json], Json], object]]] = [
      keep_keys_after_revoke),
     ("compaction: an older revision was served or compacted after compaction 3",
      lambda ops, _: ops[8].update(Output=output_at(ops, 6))),
-    ("compaction: a request was refused before anybody had compacted revision 3",
+    ("compaction: a request was rejected as compacted before any client had compacted revision 3",
      lambda ops, _: ops.pop(7)),
     ("compaction: revision 3 was compacted twice", lambda ops, _: ops.append(ops[7])),
-    ("durable: a write was persisted, but no revision can be its own",
+    ("durable: a write was persisted, but it cannot have created any of the revisions",
      lambda ops, _: ops.append(ops[1] | {"Input": put_request("x", "9"), "Output": {"Persisted": True}})),
     ('ordered: put "a" = "1" of revision 2 came after an event of revision 3',
      lambda _, watch: swap_responses(watch)),
-    ('unique: put "a" = "1" of revision 2 came twice',
+    ('unique: put "a" = "1" of revision 2 was delivered twice',
      lambda _, watch: watch["Responses"].append(watch["Responses"][0])),
     ('atomic: put "b" = "2" of revision 3 came in a later response than the rest of that revision',
      lambda _, watch: split_response(watch)),
@@ -172,7 +172,7 @@ SEEDED_VIOLATIONS: list[tuple[str, Callable[[list[Json], Json], object]]] = [
      lambda _, watch: first_event(watch, 1)["PrevValue"]["Value"].update(Value="0")),
     ('is-create: put "a" = "2" of revision 3 has the wrong IsCreate: expected false, got true',
      lambda _, watch: first_event(watch, 1).update(IsCreate=True)),
-    ('filter: put "b" = "2" of revision 3 came to a watch of "a"',
+    ('filter: put "b" = "2" of revision 3 was sent to a watch on "a"',
      lambda _, watch: watch["Request"].update(Key="a")),
 ]  # fmt: skip
 
@@ -245,7 +245,7 @@ def test_one_indeterminate_delete_does_not_fill_two_gaps() -> None:
     ops[2]["Output"] = ops[4]["Output"] = etcd_reports.TIMEOUT_ERROR
     assert check_ops(ops, store.make_watch()).verdict == "valid"
     del ops[4]
-    assert "no request can have made revision 5" in str(check_ops(ops, store.make_watch()).cause)
+    assert "no request can have created revision 5" in str(check_ops(ops, store.make_watch()).cause)
 
 
 def test_watch_of_all_keys_must_not_skip_a_revision() -> None:
@@ -274,7 +274,7 @@ def test_initially_nonempty_store_is_unknown() -> None:
 def test_report_without_responses_is_unknown() -> None:
     ops, _ = run_sequentially()
     ops[0]["Output"] = etcd_reports.TIMEOUT_ERROR
-    assert check_ops(ops).cause == "too little observed: no request was answered"
+    assert check_ops(ops).cause == "too little observed: no request received a response"
 
 
 def test_gap_search_timeout_is_unknown() -> None:
@@ -293,7 +293,9 @@ def test_gap_search_timeout_is_unknown() -> None:
     ops[-1]["Output"]["Range"]["Count"] = 1
     result = check_report(EtcdReport(InMemoryRecords(ops), InMemoryRecords()), ExpiringBudget())
     assert result.verdict == "unknown"
-    assert str(result.cause).startswith("time limit while trying which unanswered requests made")
+    assert str(result.cause).startswith(
+        "time limit while searching for the unanswered request that"
+    )
 
 
 def drop_zero_values(value: Any) -> Any:

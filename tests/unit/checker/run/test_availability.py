@@ -101,7 +101,7 @@ def test_availability_enforces_optional_limit() -> None:
     result = run_checker(AvailabilityChecker(max_outage="500ms"), history)
     assert result.verdict == Verdict.INVALID
     assert result.cause == (
-        "no operation was answered ok for 898 ms from 2 ms on; the limit is 500 ms"
+        "no operation succeeded for 898 ms, starting at 2 ms; the limit is 500 ms"
     )
     assert run_checker(AvailabilityChecker(max_outage=1), history).verdict == Verdict.VALID
 
@@ -114,12 +114,12 @@ def test_system_that_never_recovers_is_invalid() -> None:
     served = [ok_op(at, at + 9, 0, "read", 1) for at in range(0, 1000, 100)]
     failed = [failed_op(at, at + 9, 0, "read", "timeout") for at in range(1000, 9000, 100)]
     for faults, reason in (
-        (partition, "the last fault was over at 2 s"),
+        (partition, "the last fault ended at 2 s"),
         ([], "there was no fault"),
     ):
         result = run_checker(AvailabilityChecker(), build_history(*served, *failed, *faults))
         assert result.verdict == Verdict.INVALID
-        assert result.cause == f"no operation was answered ok after 909 ms, though {reason}"
+        assert result.cause == f"no operation succeeded after 909 ms, though {reason}"
     for later in (
         ok_op(9000, 9001, 0, "read", 1),
         fault_op(9000, "start-partition", fault="partition", state="installed"),

@@ -33,9 +33,9 @@ def dump(digest: str) -> NodeState:
             Verdict.INVALID,
             "nodes hold different states at the end: [n2 n3] | [n1]",
         ),
-        ({"n1": "a"}, Verdict.UNKNOWN, "only n1 said what it holds at the end"),
-        ({}, Verdict.UNKNOWN, "no node said what it holds at the end"),
-        ({"n1": "a", "n3": "a"}, Verdict.UNKNOWN, "n2 did not say what it holds at the end"),
+        ({"n1": "a"}, Verdict.UNKNOWN, "only n1 reported its final state"),
+        ({}, Verdict.UNKNOWN, "no node reported its final state"),
+        ({"n1": "a", "n3": "a"}, Verdict.UNKNOWN, "no final state was reported by n2"),
     ],
 )
 def test_convergence(dumps: dict[str, str], verdict: str, cause: str | None) -> None:

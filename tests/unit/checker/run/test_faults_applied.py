@@ -42,37 +42,41 @@ def test_applied_faults_are_valid_with_metrics() -> None:
 @pytest.mark.parametrize(
     ("rows", "cause"),
     [
-        (partition_events(0, 10), "partition was installed once but dropped no message"),
+        (partition_events(0, 10), "partition was applied once but dropped no message"),
         (
             fault_op(0, "start-partition", fault="partition", state="installed"),
-            "partition was never healed, so nothing proves that it did anything",
+            "partition was never healed, so there is no evidence that it had an effect",
         ),
         (
             fault_op(0, "kill", fault="kill", state="skipped", why="n1 is down"),
-            "kill was asked for once and never took hold (n1 is down)",
+            "kill was attempted once but never applied (n1 is down)",
         ),
-        (fault_op(0, "pause"), "pause was asked for once and never took hold (it says nothing)"),
+        (
+            fault_op(0, "pause"),
+            "pause was attempted once but never applied (it reported no result)",
+        ),
         (
             [(0, "nemesis", "info", "pause", None)],
-            "pause was asked for once and never took hold (it never came back)",
+            "pause was attempted once but never applied (it never completed)",
         ),
         (
             [
                 *fault_op(0, "start-packet", fault="packet", state="installed"),
                 *fault_op(5, "stop-packet", fault="packet", state="healed", proof={"dropped": 3}),
             ],
-            "packet was installed once but delayed, lost, doubled and reordered no message",
+            "packet was applied once but did not delay, drop, duplicate or reorder any message",
         ),
         (
             [
                 *partition_events(0, 10, dropped=3),
                 *fault_op(20, "start", fault="kill", state="skipped", why="nothing to heal"),
             ],
-            "no kill was ever asked for",
+            "the run ended before the first `kill` fault "
+            "(increase --time-limit or schedule the fault earlier)",
         ),
         (
             [*partition_events(0, 10, "a", dropped=3), *partition_events(20, 30, "b")],
-            "partition was installed once but dropped no message",
+            "partition was applied once but dropped no message",
         ),
     ],
 )
@@ -94,7 +98,11 @@ def test_expected_fault_that_was_never_scheduled_is_unknown() -> None:
     result = run_checker(
         FaultsAppliedChecker(["kill"]), build_history(partition_events(0, 10, dropped=1))
     )
-    assert (result.verdict, result.cause) == (Verdict.UNKNOWN, "no kill was ever asked for")
+    assert (result.verdict, result.cause) == (
+        Verdict.UNKNOWN,
+        "the run ended before the first `kill` fault "
+        "(increase --time-limit or schedule the fault earlier)",
+    )
 
 
 def test_fault_intervals_overlap_by_package_and_run_to_the_end() -> None:

@@ -84,7 +84,7 @@ def test_phantom_element_is_reported_alongside_lost_one() -> None:
         check_lost_writes(("add", "ok", 1), ("elements", "ok", [1, 7])).verdict == Verdict.INVALID
     )
     both = check_lost_writes(("add", "ok", 1), ("elements", "ok", [7])).cause
-    assert both and "are lost: 1" in both and both.endswith("that nobody had added: 7")
+    assert both and "are lost: 1" in both and both.endswith("that no client had added: 7")
 
 
 def test_set_to_which_nothing_was_added_is_unknown() -> None:
@@ -105,6 +105,6 @@ def test_duplicate_element_is_invalid_unless_allowed() -> None:
     lines = (("add", "ok", 1), ("elements", "ok", [1, 1]), ("elements", "ok", [1]))
     result = check_lost_writes(*lines)
     assert result.verdict == Verdict.INVALID and result.data["duplicated"] == 1
-    assert result.cause == "1 element is there more than once: 1"
+    assert result.cause == "1 element is present more than once: 1"
     assert result.anomalies[0].violation_label == "1 is there twice"
     assert check_lost_writes(*lines, duplicates=True).verdict == Verdict.VALID

@@ -107,8 +107,8 @@ def test_failed_query_is_ignored_unless_all_queries_failed() -> None:
         == "valid"
     )
     result = check_property(ALWAYS_PROPERTY, *orders, failed_query)
-    assert result.verdict == "unknown" and "could never be asked: connection" in result.cause
-    assert check_property(ALWAYS_PROPERTY, *orders).cause == "nobody asked"
+    assert result.verdict == "unknown" and "every query failed: connection" in result.cause
+    assert check_property(ALWAYS_PROPERTY, *orders).cause == "the query never ran"
 
 
 def test_function_property_checks_the_whole_history() -> None:

@@ -14,7 +14,7 @@ from weaklink.checker.run.recovery import ClientPlacement
 
 NODES = ("n1", "n2", "n3")
 KILL_MS, RESTART_MS, END_MS = 3000, 4000, 15_000  # ms: n2 is killed, is up again, and all is over
-CAUSE_SUFFIX = "though the last fault was over at 4 s"
+CAUSE_SUFFIX = "though the last fault ended at 4 s"
 Responder = Callable[[int, str, str], Any]  # at a time, a node, an f: None for an ok, else an error
 
 
@@ -54,7 +54,7 @@ def test_permanently_failing_writes_are_reported(error: Any) -> None:
     message = availability_cause(
         lambda at, node, f: error if f == "write" and at > KILL_MS else None
     )
-    assert message == f"no write was answered ok after 2.909 s, {CAUSE_SUFFIX}"
+    assert message == f"no write succeeded after 2.909 s, {CAUSE_SUFFIX}"
 
 
 @pytest.mark.parametrize("leader", ["", "n1"])  # to whom each node may send its clients on
@@ -63,7 +63,7 @@ def test_permanently_unresponsive_node_is_reported(leader: str) -> None:
         return "timeout" if node == "n2" and at > KILL_MS else None
 
     message = availability_cause(n2_times_out, leader=leader)
-    assert message == f"clients at n2 got no answer after 2.909 s, {CAUSE_SUFFIX}"
+    assert message == f"clients at n2 got no response after 2.909 s, {CAUSE_SUFFIX}"
 
 
 def test_node_is_not_blamed_for_unsent_requests() -> None:

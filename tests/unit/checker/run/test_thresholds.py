@@ -56,13 +56,13 @@ def test_enough_evidence_is_valid() -> None:
     ("parts", "shortfall"),
     [
         (ok_ops(9, {"n1": 9, "n2": 1}), "9 of 10 ok operations 'write'"),
-        (ok_ops(10, {"n1": 10}), "0 of 1 ok reads answered by n2"),
+        (ok_ops(10, {"n1": 10}), "0 of 1 ok reads served by n2"),
         (
             [*ok_ops(10, {"n1": 9, "n2": 1}), partition_events(50, 60, dropped=1)],
             "0 of 1 ok operations during partition",
         ),
         ([], "0 of 10 ok operations 'read'; 0 of 10 ok operations 'write'; 0 of 1 ok reads "
-             "answered by n1; 0 of 1 ok reads answered by n2"),
+             "served by n1; 0 of 1 ok reads served by n2"),
     ],
 )  # fmt: skip
 def test_too_little_evidence_is_unknown(parts: list[Any], shortfall: str) -> None:

@@ -343,7 +343,7 @@ def test_reports_have_jepsens_fields(tmp_path: Path) -> None:
 
 def test_value_drained_twice_is_reported_as_duplicate(tmp_path: Path) -> None:
     result = check_ops(tmp_path, "unordered-queue", *ENQUEUES, *ok_op(0, "drain", "nil", "[1 1]"))
-    assert result.headline == "the queue delivered 1 more often than it was put in"
+    assert result.headline == "the queue delivered 1 more often than it was enqueued"
 
 
 def test_bank_reports_partially_observed_transfer(tmp_path: Path) -> None:

@@ -130,7 +130,7 @@ def test_complete_logs_check_all_rules_and_most_replies() -> None:
 def test_reports_rules_skipped_without_logs() -> None:
     data = check_history(History(FakeZkEnsemble(7).run(200).ops)).data
     assert set(data["not_judged"]) >= {"Z7", "Z8", "Z9"}
-    assert data["not_judged"]["Z8"] == "no node said at the end what its log is"
+    assert data["not_judged"]["Z8"] == "no node reported its log at the end"
 
 
 # --- one bug each
@@ -168,7 +168,7 @@ ANOMALIES_BY_BUG = {  # what each is called, and the rule that it breaks
     "watch-lost": {"lost watch": "W4"},
     "watch-lost-on-move": {"lost watch": "W4"},
     "watch-for-nothing": {"event without a change": "W5"},
-    "watch-of-others": {"event that nobody asked for": "W5"},
+    "watch-of-others": {"event without a watch": "W5"},
     "events-after-close": {"event after its session's end": "W6"},
 }
 
@@ -371,7 +371,7 @@ def test_z7_reports_how_logs_differ() -> None:
     line = next(line for line in corrupted.node_states["n2"].log if line["type"] == "create")
     line["time"] += 1
     cause = check_history(corrupted).cause or ""
-    assert f"(time {line['time'] - 1}), and n2 the same (time {line['time']}); 1 places" in cause
+    assert f"(time {line['time'] - 1}), and n2 the same (time {line['time']}); 1 entries" in cause
 
 
 def test_z7_detects_decreasing_epoch() -> None:

@@ -52,24 +52,24 @@ def strongest_model(*parts: list[Any]) -> tuple[str, str]:
 def test_statement_names_the_strongest_model_that_held() -> None:
     assert strongest_model(write_op(0, 0, 1), read_op(2, 1, 1)) == (
         "linearizable",
-        "linearizable, which is more than ZooKeeper promises",
+        "linearizable, which is more than ZooKeeper guarantees",
     )
     assert strongest_model(write_op(0, 0, 1), read_op(2, 1, None)) == (
         "zookeeper",
-        "not linearizable, but all that ZooKeeper promises",
+        "not linearizable, but as consistent as ZooKeeper guarantees",
     )
     assert strongest_model(read_op(0, 1, 1), write_op(2, 0, 1)) == (
         "sequential",
-        "less than ZooKeeper promises, but sequentially consistent",
+        "less consistent than ZooKeeper guarantees, but sequentially consistent",
     )
     crossed = [read_op(4, 1, None, "x"), read_op(4, 0, None, "y")]
     assert strongest_model(write_op(0, 0, 1, "x"), write_op(0, 1, 2, "y"), *crossed) == (
         "session guarantees",
-        "not sequentially consistent, but each session's own guarantees hold",
+        "not sequentially consistent, but the session guarantees hold",
     )
     assert strongest_model(write_op(0, 0, 1), read_op(2, 0, None)) == (
         "none",
-        "not even each session's own guarantees hold",
+        "not even the session guarantees hold",
     )
 
 

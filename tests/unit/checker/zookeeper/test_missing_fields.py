@@ -101,14 +101,14 @@ def test_reply_gets_same_verdict_with_and_without_zxid(
 
 
 MALFORMED_OPS = {
-    "unknown operation": (Op(0, 0, 0, "invoke", "fly", 1), "fly is no request"),
+    "unknown operation": (Op(0, 0, 0, "invoke", "fly", 1), "fly is not a ZooKeeper request"),
     "a version too few": (
         Op(0, 0, 0, "invoke", "setData", ["/a", 1]),
         "setData takes [path, data, version], version -1 for any, not [",
     ),
     "a zxid in words": (
         Op(0, 0, 0, "invoke", "exists", "/a", position="0x100000002"),
-        "position is the zxid as a whole number",
+        "position must be the zxid as an integer",
     ),
 }
 
@@ -129,7 +129,9 @@ def test_log_entry_without_term_is_rejected(tmp_path: Path) -> None:
     corrupted = History(
         history.ops, node_states={**history.node_states, "n2": NodeState(log, None, "")}
     )
-    with pytest.raises(HistoryError, match=r"n2/log\.jsonl:5: no term: an entry of the log has "):
+    with pytest.raises(
+        HistoryError, match=r"n2/log\.jsonl:5: missing term: a log entry must have "
+    ):
         validate_history_fields(corrupted, tmp_path / "history.jsonl")
 
 

@@ -262,7 +262,9 @@ def test_malformed_operation_makes_result_unknown() -> None:
         result = check_by_search(
             ZooKeeperHistoryIndex(build_history(ok_op(0, 1, 0, f, value))), UnlimitedBudget()
         )
-        assert result.verdict == "unknown" and f"the history has {f}, " in (result.cause or "")
+        assert result.verdict == "unknown" and f"not ZooKeeper requests: {f}" in (
+            result.cause or ""
+        )
     assert "dequeue" in (
         check_by_search(
             ZooKeeperHistoryIndex(build_history(ok_op(0, 1, 0, "dequeue", 3))), UnlimitedBudget()

@@ -102,7 +102,7 @@ def test_mixed_configuration_report_shows_both_configurations() -> None:
     result = ConfigRecipeChecker().check(history, UnlimitedBudget())
     assert result.cause == (
         "mixed configuration: process 1 read [1, 2, 2] of key 1: of 3 parts 1 of 1 and 2 of 2, so "
-        "process 0 was writing 2 meanwhile, and the reader did not begin again"
+        "process 0 was writing 2 meanwhile, and the reader did not retry"
     )
     [anomaly] = result.anomalies
     assert history.ops[anomaly.violating_op].f == "read"

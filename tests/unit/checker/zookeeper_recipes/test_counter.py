@@ -126,7 +126,7 @@ def test_lost_update_report_shows_both_increments() -> None:
     assert result.cause == (
         "lost update: process 0 and process 1 both made 1 of counter 1, at zxid 1:5 and at "
         "zxid 1:8: the "
-        "second was made of what had been there before the first, which is lost"
+        "second was based on the value before the first, which is lost"
     )
     [anomaly] = result.anomalies
     assert history.ops[anomaly.violating_op].process == 1
@@ -178,4 +178,4 @@ def test_retry_check_is_unknown_if_an_increment_did_not_succeed() -> None:
     result = CounterRetryChecker().check(
         build_history(INCREMENT_1, indeterminate_increment(0, 1, 1)), UnlimitedBudget()
     )
-    assert (result.verdict, result.cause) == ("unknown", "1 of 2 increments came out ok")
+    assert (result.verdict, result.cause) == ("unknown", "1 of 2 increments succeeded")

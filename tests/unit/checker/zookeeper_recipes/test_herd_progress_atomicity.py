@@ -152,7 +152,7 @@ def test_read_of_partial_update_is_invalid_and_names_writer():
         LockAtomicityChecker(), crashed, acquire(10, 11, 1), make_op(12, 13, 1, "read", [7, None])
     )
     assert result.verdict == "invalid"
-    assert "process 0 ended after it had written 7 to 1 of 2 znodes" in str(result.cause)
+    assert "process 0 crashed after it had written 7 to 1 of 2 znodes" in str(result.cause)
     assert result.anomalies[0].violating_op == 6
 
 

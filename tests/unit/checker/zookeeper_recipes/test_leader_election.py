@@ -64,7 +64,7 @@ def test_consecutive_leaders_are_valid():
 def test_stale_leader_write_after_newer_leader_write_is_invalid():
     result = check_leader(lead(0, 1, 0, 5), *SECOND_TERM, write(12, 13, 0, 3, 11))
     assert result.data["broken"] == {LEADER_VOCABULARY.stale_write_rule.name: 1}
-    assert "process 0 went on though its session had ended" in str(result.cause)
+    assert "process 0 kept writing though its session had ended" in str(result.cause)
 
 
 def test_rejected_stale_leader_write_is_valid():

@@ -143,7 +143,7 @@ def test_acquire_before_previous_release_is_invalid():
     )
     result = check_lock(history)
     assert result.data["broken"] == {LOCK_VOCABULARY.two_holders_rule.name: 1}
-    assert "gave it up only at zxid 1:10" in result.cause
+    assert "released it only at zxid 1:10" in result.cause
 
 
 def test_holder_with_ended_session_is_not_a_second_holder():

@@ -161,7 +161,7 @@ def test_lost_item_report_includes_evidence() -> None:
     assert result.cause == (
         "item lost: process 11 had put 101 as item 1 of queue 1 at zxid 1:5, but process 9 "
         "found the "
-        "queue empty, and nobody had asked to take 1 by then"
+        "queue empty, and no client had tried to take 1 by then"
     )
 
 

@@ -122,7 +122,7 @@ HEADLINES = [
     (
         "jepsen:total-queue",
         [ENQUEUE_1, ENQUEUE_2, ("drain", None, [2])],
-        "1 of 2 acknowledged values never came out of the queue",
+        "1 of 2 acknowledged values were never dequeued",
     ),
 ]
 
