@@ -1,4 +1,4 @@
-"""When each fault was in force, as the nemesis's ops of a history tell it."""
+"""Derive the intervals of faults and leadership epochs from a history."""
 
 from __future__ import annotations
 
@@ -15,18 +15,25 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import WATCH, Op
 
 KILL_KIND = "kill"
-EPOCH_KIND = "epoch"  # the kind of an interval that is no fault: who led, or was where in a chain
-LEADING_ROLES = ("leader", "head", "tail")  # roles that are named in it
-# not of managers
+EPOCH_KIND = "epoch"  # Not a fault: an interval with a given leader, or head and tail.
+LEADING_ROLES = ("leader", "head", "tail")  # The roles that an epoch's label names.
+# The roles of replicas. Managers are excluded.
 NODE_ROLES = frozenset({*LEADING_ROLES, "middle", "follower", "candidate", "spare"})
 
 
 class NemesisEvent(Struct, frozen=True):
-    """One nemesis op: when it was asked and done (None: it never came back), and its report.
+    """A nemesis operation, with the report from its completion.
 
-    `state` is installed, skipped, healed or "" where the history does not say; `description` says in
-    words what was done, `target` to whom it was to be done: "tail", and `nodes` who that was.
-    `trigger` is what it has waited for: "n1 creates 7.snap".
+    Attributes:
+        completed_at: None if the operation never completed.
+        state: "installed", "skipped", "healed", or "" if the history does not say.
+        package: The name of the nemesis package that issued the operation.
+        description: What was done, for display.
+        reason: Why the operation was skipped.
+        evidence: Counters that show that the fault had an effect.
+        target: The target as the plan names it, such as "tail".
+        nodes: The nodes that `target` resolved to.
+        trigger: The event that the fault waited for, such as "n1 creates 7.snap".
     """
 
     f: str
@@ -44,13 +51,17 @@ class NemesisEvent(Struct, frozen=True):
 
 
 class FaultInterval(Struct, frozen=True):
-    """A fault from the moment it was done until it was undone; `ended` is False where it
-    lasted to the end of the history. `target` is the word of the plan: "tail"; `nodes` who that
-    was; `f` the op that began it.
+    """The period during which a fault was active, or a leadership epoch.
 
-    `label` is for display only. `detail` is its second part: what a fault hit, or who led. `epoch`
-    is its first part, if the interval is a numbered epoch. `short_labels` are alternatives for
-    narrow spaces, longest first.
+    Attributes:
+        label: The full text for display. Code must not parse it.
+        ended: False if the fault lasted to the end of the history.
+        target: The target as the plan names it, such as "tail".
+        f: The operation that started the fault.
+        nodes: The nodes that `target` resolved to.
+        detail: The second part of `label`: what the fault affected, or which nodes led.
+        epoch: The first part of `label`, if the interval is a numbered epoch.
+        short_labels: Alternatives to `label` for narrow spaces, longest first.
     """
 
     kind: str
@@ -68,13 +79,13 @@ class FaultInterval(Struct, frozen=True):
 
     @property
     def name(self) -> str:
-        """The fault's kind, or the op that began it where a kind has several: "slow-disk"."""
+        """The fault's kind, or its start operation ("slow-disk") if the kind has several."""
         kind = next((kind for kind in FAULT_KINDS if kind.name == self.kind), None)
         return self.f if self.f and kind is not None and len(kind.start_ops) > 1 else self.kind
 
 
 def nemesis_events(history: History) -> list[NemesisEvent]:
-    """The nemesis's operations of a history as events, in order."""
+    """Return the nemesis operations of a history as events, in invocation order."""
     events = []
     for i, op in enumerate(history.ops):
         j = history.partner[i]
@@ -87,10 +98,10 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
     value = completion.value if completion is not None else invocation.value
     report = value if isinstance(value, dict) else {}
     kind = find_fault_kind(invocation.f)
-    targets = report.get("targets")  # until it is done, that is the plan's word for them
+    targets = report.get("targets")  # Before completion, this is the plan's target name.
     nodes = tuple(map(str, targets)) if isinstance(targets, list | tuple) else ()
     description = str(report.get("shape") or "") or " ".join(nodes)
-    if value is not None and value is not report:  # a history that others recorded
+    if value is not None and value is not report:  # A history from another tool.
         description = str(value)
     evidence = report.get("proof")
     return NemesisEvent(
@@ -112,8 +123,10 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
 
 
 def _format_target(value: Any) -> str:
-    """A role, a count or nodes, as the plan names them; "" for a grudge, which has no short name,
-    and in a history that others recorded."""
+    """Format a nemesis invocation's target as the plan names it: a role, count or nodes.
+
+    Returns "" for a grudge, which has no short name, and for histories from other tools.
+    """
     targets = value.get("targets") if isinstance(value, dict) else None
     if isinstance(targets, list | tuple):
         return " ".join(map(str, targets))
@@ -121,10 +134,11 @@ def _format_target(value: Any) -> str:
 
 
 def find_fault_intervals(history: History) -> list[FaultInterval]:
-    """The faults that were in force, by start. Those that were skipped are left out.
+    """Return the intervals of the faults that were applied, sorted by start time.
 
-    An end op ends every open fault of its kind and package; one that names nodes only those that
-    hit one of them. A fault without an end runs to the end of the history.
+    An end operation ends every active fault of its kind and package. If it names nodes, it ends
+    only the faults that affect one of them. A fault that is never ended lasts to the end of the
+    history.
     """
     active: dict[tuple[str, str], list[NemesisEvent]] = {}
     faults: list[FaultInterval] = []
@@ -136,7 +150,7 @@ def find_fault_intervals(history: History) -> list[FaultInterval]:
         if event.f in kind.start_ops:
             active.setdefault(key, []).append(event)
         else:
-            # only the request names every package
+            # The invocation of an end operation may name a package that started no fault.
             if event.completed_at is None and key not in active:
                 key = (kind.name, "")
             end = event.completed_at if event.completed_at is not None else event.invoked_at
@@ -170,8 +184,10 @@ def _make_fault_interval(event: NemesisEvent, end: Nanos, ended: bool) -> FaultI
 
 
 class QuorumLoss(Struct, frozen=True):
-    """A time in which no majority of the nodes was up and connected; `unavailable` says of each node that
-    was not what it was: "down", "paused" or "cut off"."""
+    """A period in which no majority of the nodes was up and connected.
+
+    `unavailable` maps each unavailable node to its status in NODE_STATUS_BY_FAULT.
+    """
 
     start: Nanos
     end: Nanos
@@ -179,7 +195,7 @@ class QuorumLoss(Struct, frozen=True):
 
     @property
     def description(self) -> str:
-        """Who was out: "n1 was down and n3 was cut off"."""
+        """The unavailable nodes as a phrase, such as "n1 was down and n3 was paused"."""
         statuses = reversed(NODE_STATUS_BY_FAULT.values())
         nodes_by_status = {
             status: [n for n in sorted(self.unavailable) if self.unavailable[n] == status]
@@ -192,7 +208,7 @@ class QuorumLoss(Struct, frozen=True):
         )
 
 
-NODE_STATUS_BY_FAULT = {  # what a fault makes of its nodes, by the op that begins it
+NODE_STATUS_BY_FAULT = {  # The status of the affected nodes, by start operation.
     "start-partition": "cut off",
     "pause": "paused",
     "kill": "down",
@@ -203,13 +219,13 @@ NODE_STATUS_BY_FAULT = {  # what a fault makes of its nodes, by the op that begi
 
 
 def find_quorum_losses(faults: Sequence[FaultInterval], nodes: Sequence[str]) -> list[QuorumLoss]:
-    """The times in which faults left no majority of the nodes, in order."""
+    """Return the periods in which faults left no majority of `nodes`, in time order."""
     affected = [
         (fault, unavailable_nodes(fault, nodes))
         for fault in faults
         if fault.f in NODE_STATUS_BY_FAULT
     ]
-    # who is down and cut off is down
+    # Later entries win, so a node that is both down and partitioned counts as down.
     affected.sort(key=lambda fault_nodes: [*NODE_STATUS_BY_FAULT].index(fault_nodes[0].f))
     losses: list[QuorumLoss] = []
     for start, end in pairwise(sorted({time for f, _ in affected for time in (f.start, f.end)})):
@@ -228,8 +244,10 @@ def find_quorum_losses(faults: Sequence[FaultInterval], nodes: Sequence[str]) ->
 
 
 def unavailable_nodes(fault: FaultInterval, nodes: Sequence[str]) -> list[str]:
-    """The replicas that a fault took out; of a partition the smaller side, and nobody where there
-    are no sides."""
+    """Return the members of `nodes` that a fault made unavailable.
+
+    For a partition, these are the nodes of the smaller side, or none if it has no two sides.
+    """
     targets = [node for node in nodes if node in fault.nodes]
     if fault.f != "start-partition":
         return targets
@@ -237,8 +255,11 @@ def unavailable_nodes(fault: FaultInterval, nodes: Sequence[str]) -> list[str]:
 
 
 def find_epoch_intervals(history: History) -> list[FaultInterval]:
-    """An interval for each epoch of each group: who led, or was head and tail of a chain, as nodes
-    reported it. Nodes that tell no epoch get one for each change of who says that it leads."""
+    """Return an interval for each epoch of each replica group, from the nodes' role reports.
+
+    Each is labeled with the leader, or with the chain's head and tail. If the nodes report no epoch
+    numbers, a new interval starts whenever the leader changes.
+    """
     reports = [(op, role) for op in history.ops if (role := parse_role_report(op)) is not None]
     if not any(epoch for _, (_, epoch, _) in reports):
         return _find_role_intervals(history, [(op, name) for op, (name, _, _) in reports])
@@ -246,7 +267,7 @@ def find_epoch_intervals(history: History) -> list[FaultInterval]:
     unit = "group" if any(name == "leader" for _, (name, _, _) in reports) else "chain"
     prefixes = {group: f"{unit} {group}, " if len(groups) > 1 else "" for group in groups}
     epochs: list[FaultInterval] = []
-    current: dict[int, tuple[int, Nanos, dict[str, str]]] = {}  # of a group: epoch, since, roles
+    current: dict[int, tuple[int, Nanos, dict[str, str]]] = {}  # group: (epoch, start, roles)
     for op, (name, epoch, group) in reports:
         previous = current.get(group)
         if previous is None or epoch > previous[0]:
@@ -266,8 +287,11 @@ def find_epoch_intervals(history: History) -> list[FaultInterval]:
 
 
 def _find_role_intervals(history: History, roles: Sequence[tuple[Op, str]]) -> list[FaultInterval]:
-    """Who said that it leads, from when to when. A node that is killed says nothing more: its claim
-    ends there, and goes on after its restart unless it has another role by then."""
+    """Return an interval for each period in which the same nodes claimed to lead.
+
+    A killed node reports nothing, so its claim ends at the kill. The claim resumes after the
+    restart, unless the node has been replaced or has reported another role.
+    """
     if not roles:
         return []
     downtimes = [
@@ -295,7 +319,7 @@ def _find_role_intervals(history: History, roles: Sequence[tuple[Op, str]]) -> l
             if any(
                 latest_role[other] == latest_role[node] for other in latest_role if other != node
             ):
-                del latest_role[node]  # it has been replaced
+                del latest_role[node]  # Another node has taken over the role.
         up_nodes = sorted(node for node in latest_role if node not in down_nodes)
         label = ", ".join(
             f"{role}{'s' * (len(nodes) > 1)} {' and '.join(nodes)}"
@@ -310,8 +334,7 @@ def _find_role_intervals(history: History, roles: Sequence[tuple[Op, str]]) -> l
 
 
 def parse_role_report(op: Op) -> tuple[str, int, int] | None:
-    """The role, epoch and group that a line reports of a node; None for other lines, and for
-    managers."""
+    """Return `(role, epoch, group)` if `op` is a replica's role report, and otherwise None."""
     if op.process != WATCH or op.f != "role" or not isinstance(op.value, list):
         return None
     name, epoch, group = [*op.value, 0][:3] if len(op.value) > 1 else ("", 0, 0)
@@ -324,8 +347,7 @@ def _make_epoch_interval(
 ) -> FaultInterval:
     epoch, since, roles = epoch_state
     holders = (
-        ", ".join(f"{name} {roles[name]}" for name in LEADING_ROLES if name in roles)
-        or "nobody leads"
+        ", ".join(f"{name} {roles[name]}" for name in LEADING_ROLES if name in roles) or "no leader"
     )
     name, number = f"{prefix}epoch {epoch}", f"{prefix}{epoch}"
     short_labels = (f"{number}: {roles.get('leader', holders)}", number)
@@ -334,12 +356,11 @@ def _make_epoch_interval(
 
 
 def find_fault_and_epoch_intervals(history: History) -> list[FaultInterval]:
-    """The intervals to see an anomaly against: faults, and who led."""
+    """Return the fault intervals, followed by the epoch intervals."""
     return [*find_fault_intervals(history), *find_epoch_intervals(history)]
 
 
 def exclude_epochs(intervals: Sequence[FaultInterval]) -> list[FaultInterval]:
-    """The intervals of faults, without those of epochs."""
     return [interval for interval in intervals if interval.kind != EPOCH_KIND]
 
 
@@ -350,10 +371,22 @@ def format_fault_context(
     since: Nanos | None = None,
     node: str | UnsetType = UNSET,
 ) -> str:
-    """The end of a sentence about what was wrong from `start` to `end`, with an operation through
-    `node`: the fault in force then that began last, if possible one that hit this node, the last
-    restart of a node after `since`, which may have lost what it held, and the last epoch that began
-    after `since`; "" for none."""
+    """Format a clause that relates an anomaly to the faults, restarts and epochs before it.
+
+    The clause names up to three events: the latest fault that was active during the anomaly,
+    preferably one that affected `node`; the last restart after `since`, which may have lost data;
+    and the last epoch that began after `since`.
+
+    Args:
+        intervals: The fault and epoch intervals.
+        start: The start of the anomaly.
+        end: The end of the anomaly.
+        since: Earlier restarts and epochs are ignored. Defaults to `start`.
+        node: The node that served the operation.
+
+    Returns:
+        Text such as "; 2 s after kill n1" to append to a sentence, or "".
+    """
     overlapping = [iv for iv in exclude_epochs(intervals) if iv.start <= end and iv.end >= start]
     fault = max(overlapping, key=lambda iv: (node in iv.nodes, iv.start), default=None)
     since = start if since is None else since
@@ -382,8 +415,13 @@ def format_fault_context(
 def format_faults_around_ack(
     intervals: Sequence[FaultInterval], time: Nanos, node: str | UnsetType = UNSET
 ) -> tuple[str, Nanos | None]:
-    """The end of a sentence about something that was acknowledged at this time, and then lost: the
-    fault in force then and the next one, since either may be the cause; and when the next began."""
+    """Format a clause that relates a lost write, acknowledged at `time`, to nearby faults.
+
+    The clause names the fault that was active and the next one, since either may be the cause.
+
+    Returns:
+        The text to append to a sentence (or ""), and the start of the next fault (or None).
+    """
     faults = exclude_epochs(intervals)
     active = [iv for iv in faults if iv.start <= time <= iv.end]
     fault = max(active, key=lambda iv: (node in iv.nodes, iv.start), default=None)

@@ -1,4 +1,4 @@
-"""Outages: stretches of time in which somebody waited and nobody was answered ok."""
+"""Find outages: periods in which clients were waiting and no operation succeeded."""
 
 from __future__ import annotations
 
@@ -13,24 +13,24 @@ from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, Op
 
-IDLE_THRESHOLD: Nanos = SECOND  # of nobody asking anything: it is no part of an outage
-OVERLAP_DIVISOR = 10  # an outage of which less than a tenth is in some time is not of that time
+IDLE_THRESHOLD: Nanos = SECOND  # A longer gap without pending requests ends an outage.
+OVERLAP_DIVISOR = 10  # An outage counts for a period if at least a tenth of it lies within.
 
 
 class Outage(Struct, frozen=True):
-    """A stretch (ns) in which somebody waited and nobody was answered ok."""
+    """A period in which clients were waiting and no operation succeeded."""
 
     start: Nanos
     end: Nanos
 
     @property
     def length(self) -> Nanos:
-        """The outage's length in ns."""
+        """The duration in nanoseconds."""
         return self.end - self.start
 
 
 class _OutageTracker:
-    """Who waits now, and since when without an ok; since when nobody has waited."""
+    """Finds outages incrementally, from client operations in time order."""
 
     __slots__ = ("last_completion", "outages", "waiting_processes", "waiting_since")
 
@@ -41,7 +41,7 @@ class _OutageTracker:
         self.waiting_processes: set[int | str] = set()
 
     def record(self, op: Op) -> None:
-        """The next line of the history, in order of time."""
+        """Process the next invocation or completion."""
         if op.type == INVOKE:
             if (
                 self.waiting_since is not None
@@ -60,7 +60,7 @@ class _OutageTracker:
             self.waiting_since = op.time if self.waiting_processes else None
 
     def finish(self, end: Nanos) -> list[Outage]:
-        """All outages up to `end`; the last may end with the history."""
+        """Return all outages. One that is still open is closed at `end`, the end of the history."""
         if self.waiting_since is None:
             return self.outages
         return [
@@ -70,8 +70,11 @@ class _OutageTracker:
 
 
 def find_outages(history: History) -> list[Outage]:
-    """The stretches between one ok and the next, in order, without the times in which nobody had
-    asked anything. The last may end with the history."""
+    """Return the gaps between successful operations, in time order.
+
+    Periods in which no client had a pending request are excluded. The last outage may last to the
+    end of the history.
+    """
     tracker = _OutageTracker()
     for op in _client_ops_by_time(history):
         tracker.record(op)
@@ -79,7 +82,7 @@ def find_outages(history: History) -> list[Outage]:
 
 
 def find_outages_by_f(history: History) -> dict[str, list[Outage]]:
-    """The outages of the operations of each f, in order of name."""
+    """Return the outages of each operation type `f`, sorted by `f`."""
     trackers: dict[str, _OutageTracker] = {}
     for op in _client_ops_by_time(history):
         trackers.setdefault(op.f, _OutageTracker()).record(op)
@@ -88,8 +91,10 @@ def find_outages_by_f(history: History) -> dict[str, list[Outage]]:
 
 
 def longest_outage(outages: Sequence[Outage], start: Nanos, end: Nanos) -> Outage:
-    """The longest outage of which a good part lay between `start` and `end`; one of length 0 for
-    none. `outages` are in order."""
+    """Return the longest outage that lies at least 10% within `start` to `end`.
+
+    `outages` must be in time order. If none qualifies, the result has length 0.
+    """
     first = bisect_left(outages, start, key=lambda o: o.end)
     stop = bisect_left(outages, end, key=lambda o: o.start)
     overlapping = [
@@ -101,8 +106,11 @@ def longest_outage(outages: Sequence[Outage], start: Nanos, end: Nanos) -> Outag
 
 
 class FaultImpact(Struct, frozen=True):
-    """Of a fault: for each f the longest outage around its start, and around its end (None where
-    it has none). What goes on when the next fault begins or ends counts for that one, too."""
+    """The longest outage of each operation type around the start and the end of a fault.
+
+    `at_end` is None if the fault never ended. An outage that continues past the start or end of the
+    next fault counts for that fault too.
+    """
 
     fault: FaultInterval
     at_start: dict[str, Outage]
@@ -110,7 +118,7 @@ class FaultImpact(Struct, frozen=True):
 
 
 def find_fault_impacts(history: History, faults: Sequence[FaultInterval]) -> list[FaultImpact]:
-    """A Stall for each fault."""
+    """Return the longest outages around the start and the end of each fault."""
     outages_by_f = find_outages_by_f(history)
     boundaries = sorted({time for fault in faults for time in (fault.start, fault.end)})
 
@@ -129,7 +137,8 @@ def find_fault_impacts(history: History, faults: Sequence[FaultInterval]) -> lis
 
 def _client_ops_by_time(history: History) -> list[Op]:
     ops = [op for op in history.ops if type(op.process) is int]
-    if any(later.time < op.time for op, later in pairwise(ops)):  # others may have recorded it so
+    # Other tools may not sort by time.
+    if any(later.time < op.time for op, later in pairwise(ops)):
         ops.sort(key=lambda op: op.time)
     return ops
 

@@ -1,5 +1,7 @@
-"""Situations: what states a system was in, and which faults met them. A quiet night says little
-without them: where a fault never met a state, nobody knows what the system does."""
+"""State coverage: which cluster states a run reached, and which faults were active in them.
+
+A passing test session says nothing about combinations of state and fault that never occurred.
+"""
 
 from __future__ import annotations
 
@@ -11,20 +13,20 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS
 
-NO_ROLES = "nobody"  # has said what it is, or all are dead
-CoveragePoint = tuple[str, str]  # a state, and a fault that was in force; "" for none
+NO_ROLES = "no roles"  # No node has reported a role, or all are down.
+CoveragePoint = tuple[str, str]  # A cluster state, and an active fault or "".
 
 
 def find_coverage_points(history: History) -> frozenset[CoveragePoint]:
-    """Every state of a run by itself and with each fault that was in force.
+    """Return each cluster state of a run, both alone and paired with each active fault.
 
-    A state says how many nodes last reported each role, nodes that were killed left out: "2
-    follower, 1 leader". A fault is its kind and the roles that its targets had when it began:
-    "partition of leader". Names of nodes and epochs do not count, so that runs can be added up.
+    A state counts the live nodes by their last reported role: "2 follower, 1 leader". A fault is
+    described by its kind and the roles of its targets when it began: "partition of leader". Node
+    names and epochs are omitted, so that the points of different runs can be merged.
     """
     roles: dict[NodeId, str] = {}
-    down: dict[str, tuple[NodeId, ...]] = {}  # nodes that a package has killed
-    faults: dict[str, str] = {}  # in force, by package
+    down: dict[str, tuple[NodeId, ...]] = {}  # Killed nodes, by package.
+    faults: dict[str, str] = {}  # Active faults, by package.
     points: set[CoveragePoint] = set()
     for op in history.ops:
         if (role := parse_role_report(op)) is not None:
@@ -47,7 +49,7 @@ def _apply_fault_report(
     faults: dict[str, str],
     down: dict[str, tuple[NodeId, ...]],
 ) -> None:
-    """Take in what a fault reports of itself."""
+    """Update `faults` and `down` in place from the report of a nemesis operation."""
     kind = str(report.get("fault"))
     package = str(report.get("package") or kind)
     if report["state"] == "installed":

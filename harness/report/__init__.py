@@ -1,4 +1,4 @@
-"""What a person looks at after a run: report.html, its pictures, and the page of all runs."""
+"""Reports of runs: report.html, plots, failure reports and the index of all runs."""
 
 from __future__ import annotations
 
@@ -34,14 +34,28 @@ def write_report(
     run_notes: Sequence[RunNote] = (),
     error: ErrorInfo | None = None,
 ) -> list[RunNote]:
-    """Write report.html, timeline.svg, latency.svg, rate.svg and, for what is invalid,
-    anomalies/<key or number>.svg and .html (a page to step through) into the run's folder; the
-    first error's picture also as .png, with messages.svg where the run kept its messages. A run
-    that did not come out as expected, or that ended in an `error`, also gets its brief.
+    """Write a run's HTML report and plots into `run_dir`.
 
-    `duration_s` is in seconds; `command` runs it again; `warning` is said below the verdict, and
-    `run_notes`, what else is to be known of the run, at the end. Returns a note for each picture that
-    could not be drawn: that never raises, and never changes a verdict.
+    The files are report.html, timeline.svg, latency.svg and rate.svg. Each anomaly gets a plot and
+    an interactive page in anomalies/. The first also gets a PNG, and messages.svg if the run logged
+    its messages. A run with an unexpected verdict or an error gets a failure report.
+
+    Args:
+        run_dir: The run directory.
+        plan: The plan that was run.
+        history: The recorded history.
+        results: Each checker's result, by name.
+        system: A description of the system under test.
+        outcomes: Each verdict, compared with the plan's expectation.
+        duration_s: The run's wall-clock duration in seconds.
+        command: The command that reproduces the run.
+        warning: Text to show below the verdict.
+        run_notes: Notes to show at the end of the page.
+        error: The error that ended the run, if any.
+
+    Returns:
+        A note for each file that could not be rendered. Such failures never raise, and never change
+            a verdict.
     """
     from weaklink.harness.report import failure_report
     from weaklink.harness.report.html import anomaly_index, run_page
@@ -119,8 +133,10 @@ def write_report(
 
 
 def write_results_index(results_dir: Path, executable: str = "weaklink") -> Path:
-    """Write results/index.html and runs.html; returns the path of the first. The commands on it
-    begin with `executable`."""
+    """Write index.html and runs.html into `results_dir`, and return the path of index.html.
+
+    The commands that the pages show start with `executable`.
+    """
     from weaklink.harness.report.html import index_page
 
     return index_page.write_index_pages(results_dir, executable)

@@ -1,4 +1,4 @@
-"""An anomaly as plain text: its core as a small timeline, and what forces its order."""
+"""Render an anomaly as plain text: a timeline of its counterexample and its ordering edges."""
 
 from __future__ import annotations
 
@@ -22,20 +22,20 @@ from weaklink.harness.history.op import INFO, OK
 from weaklink.harness.report.plots.dependency_graph import EDGE_STYLES, VALUE_LABELED_KINDS
 from weaklink.harness.report.plots.swimlanes import get_return_time
 
-MAX_TIMELINE_OPS = 20  # operations; of more, those that were called last
-MAX_START_STATES = 6  # states that a core may begin in, which are named
+MAX_TIMELINE_OPS = 20  # Of a larger counterexample, the last operations are shown.
+MAX_START_STATES = 6  # More possible start states than this are not listed.
 
-# of an operation that overlaps the beginning of a core
+# Describes an operation that overlaps the start of a counterexample.
 EARLY_EFFECT_NOTE = "may already have taken effect"
-MAX_REAL_TIME_EDGES = 12  # edges of real time that are listed; the bars show them all
-MAX_VALUE_BYTES = 2_000  # bytes of a value in JSON
-_COLUMNS_PER_EVENT = 4  # columns from one event to the next
-_MAX_BAR_COLUMNS = 64  # columns for all of them
+MAX_REAL_TIME_EDGES = 12  # More are not listed, since the bars show them all.
+MAX_VALUE_BYTES = 2_000  # Of a value encoded as JSON.
+_COLUMNS_PER_EVENT = 4
+_MAX_BAR_COLUMNS = 64
 _ASCII_REPLACEMENTS = (("✓", "ok"), ("→", "->"), ("✗", "refused"), ("…", "..."), ("±", "+-"))
 
 
 class AsciiTimelineRow(Struct, frozen=True):
-    """One operation: its number, who did it, what it was, and its bar."""
+    """The columns of one operation's row in the text timeline."""
 
     number: int
     client: str
@@ -47,9 +47,12 @@ class AsciiTimelineRow(Struct, frozen=True):
 def format_timeline(
     anomaly: Anomaly, calls: Mapping[int, Call], *, timed: bool = True
 ) -> list[str]:
-    """The core as lines of text, in letters that every terminal has: a row an operation, in the
-    order of their calls, with bars that show which had returned before which was called, and below
-    them what forces the contradiction. No lines where none of the core is known."""
+    """Format an anomaly's counterexample as lines of ASCII text.
+
+    Each operation has a row, in invocation order, with a bar that shows its real-time order. The
+    edges that cause the contradiction follow. If `timed` is false, times are omitted. Returns no
+    lines if `calls` has none of the operations.
+    """
     op_indices = [i for i in sorted({*anomaly.counterexample, anomaly.violating_op}) if i in calls][
         -MAX_TIMELINE_OPS:
     ]
@@ -80,21 +83,27 @@ def _format_heading(anomaly: Anomaly, count: int) -> str:
     if anomaly.verified:
         start_text = describe_start_states(anomaly.start_states)
         pronoun = "by itself" if count == 1 and not folded_count else "by themselves"
-        qualifier = "" if anomaly.notes else f" (judged {pronoun})"  # else the notes say how
+        qualifier = "" if anomaly.notes else f" (checked {pronoun})"  # Notes explain the check.
         return f"{subject}{folded_text} that no order allows{start_text}{qualifier}:"
-    return f"{subject}{folded_text} that {'bears' if count == 1 and not omitted else 'bear'} on it:"
+    return f"{subject}{folded_text} involved in the anomaly:"
 
 
 def describe_start_states(start_states: Sequence[str]) -> str:
-    """From where a core has no order, if that is not from the very beginning.
+    """Format a clause that names the states from which a counterexample cannot be linearized.
 
-    >>> describe_start_states(["4", OTHER_VALUE]), describe_start_states(["[1]"]), describe_start_states(["1", "2", "3", "4"])
-    (', whatever there was before', ', beginning with [1]', ', beginning with 1, 2, 3 or 4')
+    Returns "" if the counterexample starts at the beginning of the history.
+
+    >>> describe_start_states(["4", OTHER_VALUE])
+    ', from any starting state'
+    >>> describe_start_states(["[1]"])
+    ', beginning with [1]'
+    >>> describe_start_states(["1", "2", "3", "4"])
+    ', beginning with 1, 2, 3 or 4'
     """
     if not start_states:
         return ""
     if OTHER_VALUE in start_states or len(start_states) > MAX_START_STATES:
-        return ", whatever there was before"
+        return ", from any starting state"
     return f", beginning with {join_with_conjunction(start_states, 'or')}"
 
 
@@ -129,17 +138,20 @@ def _build_rows(
 
 
 def _format_remark(anomaly: Anomaly, index: int, call: Call, timed: bool) -> str:
-    """When an operation was open, and why it is marked."""
+    """Format the last column of a row: the operation's interval, and why it is marked."""
     remarks = [format_call_interval(call)] if timed else []
     if index == anomaly.violating_op:
         remarks.append(sanitize_line(anomaly.violation_label) or "cannot be placed")
     elif index in anomaly.optional_ops:
-        remarks.append(EARLY_EFFECT_NOTE if anomaly.start_states else "its answer does not matter")
+        remarks.append(EARLY_EFFECT_NOTE if anomaly.start_states else "its result does not matter")
     return "; ".join(filter(None, remarks))
 
 
 def describe_edges(anomaly: Anomaly, row_numbers: Mapping[int, int]) -> list[str]:
-    """The edges of the graph, one a line, between operations that have these numbers."""
+    """Return a line for each dependency edge whose two operations are shown.
+
+    `row_numbers` maps history indices to the numbers by which the lines refer to operations.
+    """
     folds = {(fold.source, fold.target): fold for fold in anomaly.folded_chains}
     lines: dict[str, None] = {}
     real_time_count = sum(edge.kind == "rt" for edge in anomaly.edges)
@@ -157,7 +169,9 @@ def describe_edges(anomaly: Anomaly, row_numbers: Mapping[int, int]) -> list[str
             f"{pair} ({kind_name}): {_to_ascii(_describe_cas_chain(fold) if fold else reason)}"
         ] = None
     if real_time_count > MAX_REAL_TIME_EDGES:
-        lines["real time: the bars show which had returned before which was called"] = None
+        lines["real time: the bars show which operations returned before others were invoked"] = (
+            None
+        )
     return list(lines)
 
 
@@ -172,7 +186,7 @@ def _to_ascii(text: str) -> str:
 
 
 def anomaly_to_dict(anomaly: Anomaly, calls: Mapping[int, Call]) -> dict[str, object]:
-    """The anomaly as plain data, its operations in words: what `--json` prints."""
+    """Convert an anomaly to the JSON-compatible data that `--json` prints."""
     op_indices = [i for i in sorted({*anomaly.counterexample, anomaly.violating_op}) if i in calls]
     return {
         "sentence": anomaly.description,
@@ -213,7 +227,7 @@ def _call_to_dict(anomaly: Anomaly, index: int, call: Call) -> dict[str, object]
 
 
 def _to_json_value(value: Any) -> Any:
-    """The value as the history has it, or in words where that is no JSON or too long to be read."""
+    """Return `value` unchanged, or as a truncated string if it is too large or not JSON."""
     try:
         if len(msgspec.json.encode(value)) <= MAX_VALUE_BYTES:
             return value

@@ -48,7 +48,7 @@ _EXHAUSTION_IN_OUTPUT = re.compile(
     r"address already in use|port \d+.* is in use",
     re.IGNORECASE,
 )
-# Faults that many correct systems do not promise to survive.
+# Faults that many correct systems do not claim to tolerate.
 _SEVERE_FAULTS = {
     "bump-clock": "moves clocks",
     "strobe-clock": "moves clocks",
@@ -59,7 +59,10 @@ _SEVERE_FAULTS = {
 
 
 class FailureAttribution(Struct, frozen=True):
-    """`who` is system, plan, harness or machine. It is a judgement by a few rules, not a proof."""
+    """The component that probably caused a failure, and the reason.
+
+    The component is the system, the plan, the harness or the machine. This is a heuristic.
+    """
 
     who: str
     why: str
@@ -85,14 +88,14 @@ def _has_resource_exhaustion(outcome: CheckOutcome) -> bool:
 def attribute_error(error: ErrorInfo) -> FailureAttribution:
     """Attribute an error that prevented a run from finishing."""
     if _is_resource_exhaustion(error.code, error.fields):
-        return FailureAttribution(MACHINE, "The machine ran out of something that the run needs.")
+        return FailureAttribution(MACHINE, "The machine ran out of a resource that the run needs.")
     if error.code == ErrorCode.UNCLASSIFIED:
         return FailureAttribution(
             HARNESS, "An earlier version saved this error without a code. Replay the run."
         )
     if error.code == ErrorCode.USER_CODE_ERROR:
         return FailureAttribution(
-            SYSTEM, "Your own code raised an error. The traceback is in weaklink.log."
+            SYSTEM, "Your code raised an exception. The traceback is in weaklink.log."
         )
     if error.code == ErrorCode.INVALID_RETURN_VALUE:
         return FailureAttribution(
@@ -104,8 +107,8 @@ def attribute_error(error: ErrorInfo) -> FailureAttribution:
         )
     return FailureAttribution(
         PLAN,
-        "The nodes did not start, or did not answer as the plan says they do. Check its commands, "
-        "ports and requests. If they are right, look at the system's logs.",
+        "The nodes did not start, or did not respond as the plan describes. Check the plan's "
+        "commands, ports and requests. If they are right, look at the system's logs.",
     )
 
 
@@ -120,8 +123,8 @@ def attribute_verdict(
     if outcome.verdict == Verdict.VALID:
         return FailureAttribution(
             PLAN,
-            "The plan expects a failure that did not happen. Either the bug is fixed, or this run "
-            "did not provoke it. Try more seeds, or take `expect` out of the plan.",
+            "The plan expects a failure that did not happen. Either the bug is fixed, or this "
+            "run did not trigger it. Try more seeds, or remove `expect` from the plan.",
         )
     if outcome.verdict == Verdict.UNKNOWN:
         return _attribute_unknown(check_name, outcome)
@@ -138,28 +141,35 @@ def attribute_verdict(
         and _has_resource_exhaustion(outcome)
         and "fill-disk" not in applied_faults
     ):
-        return FailureAttribution(MACHINE, "A node lacked something that no fault had taken away.")
+        return FailureAttribution(
+            MACHINE, "A node ran out of a resource, and no injected fault explains that."
+        )
     if check_name in END_OF_RUN_CHECKS and NoteCode.CONTROLLER_STALLED in note_codes:
         return FailureAttribution(
-            MACHINE, "This check depends on timing, and the machine stalled in the run."
+            MACHINE, "This check depends on timing, and the machine stalled during the run."
         )
     misuse_notes = [
         note for note in warn_uniform_failures(history) if note.code != NoteCode.NODE_ALWAYS_FAILED
     ]
     if misuse_notes and check_name not in (INVARIANTS_CHECK, "node-crashes") and not applied_faults:
         return FailureAttribution(
-            PLAN, f"Clients may be asking the wrong way, even without faults: {misuse_notes[0]}"
+            PLAN,
+            "Requests fail even without faults, so clients may be misconfigured: "
+            f"{misuse_notes[0]}",
         )
     reason = _explain_system_failure(check_name, outcome, anomaly)
     if severe_faults := sorted({_SEVERE_FAULTS[f] for f in applied_faults if f in _SEVERE_FAULTS}):
-        reason += f" The plan {' and '.join(severe_faults)}: check that the system promises to survive that."
+        reason += (
+            f" The plan {' and '.join(severe_faults)}: check that the system is designed to "
+            "tolerate that."
+        )
     return FailureAttribution(SYSTEM, reason)
 
 
 def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribution:
     if outcome.has_code(FindingCode.CHECKER_CRASHED):
         return FailureAttribution(
-            HARNESS, "A checker crashed. Please report it, unless it is your own."
+            HARNESS, "A checker crashed. Please report it, unless it is a custom checker."
         )
     peers_down = any(finding.details.get("peers_down") for finding in outcome.findings)
     if _has_resource_exhaustion(outcome) or (check_name == "node-crashes" and not peers_down):
@@ -169,38 +179,41 @@ def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribu
     if outcome.has_code(FindingCode.TIME_LIMIT, FindingCode.MEMORY_LIMIT):
         return FailureAttribution(
             MACHINE,
-            "The check ran out of time or memory. Give `weaklink check` a longer `--timeout`, "
-            "or use fewer clients for each key.",
+            "The check ran out of time or memory. Give `weaklink check` a longer `--timeout`, or "
+            "use fewer clients per key.",
         )
     if check_name == "faults-applied":
         return FailureAttribution(
-            PLAN, "A fault had no effect, so the run did not test what the plan says."
+            PLAN, "A fault had no effect, so the run did not test what the plan describes."
         )
     if check_name == "convergence":
         return FailureAttribution(
-            PLAN, "The nodes may only need more time at the end: raise `recovery_time`."
+            PLAN, "The nodes may just need more time to converge. Increase `recovery_time`."
         )
     return FailureAttribution(
-        PLAN, "The run saw too little for a verdict. Nothing wrong was found."
+        PLAN, "The run recorded too little for a verdict. No violation was found."
     )
 
 
 def _explain_system_failure(check_name: str, outcome: CheckOutcome, anomaly: Anomaly | None) -> str:
     if check_name == INVARIANTS_CHECK:
-        return "This was seen inside the nodes, so it does not depend on what clients saw."
+        return (
+            "The violation is in the nodes' internal state, so it does not depend on what "
+            "clients saw."
+        )
     if check_name == "node-crashes":
-        return "A node failed by itself. No fault accounts for it."
+        return "A node crashed, and no injected fault explains it."
     if check_name == "availability":
-        return "Clients were not served when the plan says that they must be."
+        return "Clients were not served when the plan requires the system to be available."
     if check_name == "convergence":
-        return "The faults were over, and nodes still held different data."
+        return "The nodes still held different data after all faults were healed."
     if outcome.is_property:
-        return "The system's answers break the promise, unless the plan asks the wrong question."
+        return "The system's responses violate the property, unless the plan's query is wrong."
     if anomaly is not None:
-        return "The answers that clients got contradict each other. No fault excuses that."
+        return "The responses that clients received contradict each other. No fault excuses that."
     if check_name in NODE_REPORT_CHECKS:
-        return "The nodes said so themselves."
-    return f'The check "{check_name}" judges what the system itself did.'
+        return "The nodes themselves reported the failure."
+    return f'The check "{check_name}" examines the behavior of the system itself.'
 
 
 def find_ruled_out_causes(
@@ -212,7 +225,7 @@ def find_ruled_out_causes(
     *,
     is_simulated: bool,
 ) -> Iterator[str]:
-    """Other explanations that this run has evidence against, each with that evidence."""
+    """Yield a sentence for each alternative explanation that the run's evidence rules out."""
     verdicts = {name: outcome.verdict for name, outcome in outcomes.items()}
     fault_starts = [
         e
@@ -232,9 +245,9 @@ def find_ruled_out_causes(
     if anomaly is not None and history.is_timed and history.is_time_ordered:
         yield "Clients' clocks: one clock timed all operations, and no fault moves that clock."
     if anomaly is not None and anomaly.verified:
-        yield "A mistake of the search: checked again on their own, these operations still fail."
+        yield "A bug in the checker's search: these operations also fail when checked in isolation."
     if verdicts.get("node-crashes") == Verdict.VALID:
-        yield "A crash: no node ended by itself."
+        yield "A crash: no node exited unexpectedly."
     is_harness_healthy = not any(
         outcome.has_code(FindingCode.CHECKER_CRASHED) for outcome in outcomes.values()
     )
@@ -246,9 +259,9 @@ def find_ruled_out_causes(
     suspicious_codes = (NoteCode.CONTROLLER_STALLED, NoteCode.UNCONFIRMED_VIOLATION)
     if is_harness_healthy and not any(note.code in suspicious_codes for note in notes):
         stall = "time was simulated" if is_simulated else "the controller never stalled"
-        yield f"Trouble in the harness: no checker crashed, and {stall}."
+        yield f"A problem in the harness: no checker crashed, and {stall}."
     if trace is not None:
-        yield "Chance: a second run with the same seed did the same, up to the failure."
+        yield "Nondeterminism: a second run with the same seed was identical up to the failure."
     passed_checks = [
         check_name
         for check_name, verdict in verdicts.items()

@@ -1,7 +1,7 @@
-"""A failure's brief: all that it takes to mend it, in one short file.
+"""The failure report: what a developer needs to fix a failure, in one short file.
 
-One `FailureReport` is written three times: brief.json for programs, brief.md for people, issues and
-language models, and brief.html, which is that Markdown as a page.
+A `FailureReport` is written in three formats: failure.json for programs; failure.md for people,
+issues and language models; and failure.html, which is the rendered Markdown.
 """
 
 from __future__ import annotations
@@ -76,16 +76,16 @@ if TYPE_CHECKING:
     from jinja2 import Template
 
 MARKDOWN_FILE, JSON_FILE, HTML_FILE = FAILURE_REPORT_FILE, "brief.json", "brief.html"
-SHRINK_SUMMARY_FILE = "shrunk.json"  # what `weaklink shrink` did, in both runs' folders
+SHRINK_SUMMARY_FILE = "shrunk.json"  # Saved with both the original and the shrunk run.
 
-MAX_OPERATIONS, MAX_FAULTS, MAX_ERRORS, MAX_NOTES = 12, 8, 6, 8  # at most, of each
-# log lines around the failure, and of one node before it
+MAX_OPERATIONS, MAX_FAULTS, MAX_ERRORS, MAX_NOTES = 12, 8, 6, 8
+# Limits on the log lines around the failure. The per-node limit applies to those before it.
 MAX_LOG_LINES_BEFORE, MAX_LOG_LINES_AFTER, MAX_LOG_LINES_PER_NODE = (18, 6, 8)
-MAX_LINE_CHARS, MAX_DETAILS_CHARS = 240, 3_000  # characters of a log line or value, and of a cause
+MAX_LINE_CHARS, MAX_DETAILS_CHARS = 240, 3_000
 
 
 class ReportedNodeState(Struct, frozen=True):
-    """What a node last said it is ("" and None if nothing), and the faults that hit it."""
+    """A node's last reported role and term ("" and None if unknown), and its active faults."""
 
     node: str
     role: str
@@ -94,7 +94,7 @@ class ReportedNodeState(Struct, frozen=True):
 
 
 class ReportedClusterState(Struct, frozen=True):
-    """All nodes at a time (ns), and the faults in force then."""
+    """The state of all nodes at `time`, and the faults that were active."""
 
     time: Nanos
     nodes: tuple[ReportedNodeState, ...]
@@ -102,9 +102,11 @@ class ReportedClusterState(Struct, frozen=True):
 
 
 class ReportedOperation(Struct, frozen=True):
-    """One of the contradicting operations. `index` is its place in history.jsonl, `position` where
-    the system put it in its own order. `wrong` says what is wrong with it, of the one that cannot
-    be placed. `moment` is that of its answer."""
+    """One operation of a counterexample.
+
+    `index` is its index in history.jsonl, and `position` is its position in the system's own order.
+    docs/reference describes the other fields.
+    """
 
     index: int
     process: int | str
@@ -119,7 +121,7 @@ class ReportedOperation(Struct, frozen=True):
 
 
 class ReportedFault(Struct, frozen=True):
-    """A fault from `start` to `end` (ns; None if it lasted), with what the driver counted."""
+    """A fault, with the driver's evidence of its effect. `end` is None if it was never healed."""
 
     what: str
     start: Nanos
@@ -128,8 +130,14 @@ class ReportedFault(Struct, frozen=True):
 
 
 class ShrinkSummary(Struct, frozen=True):
-    """How a run's plan was made smaller: the `gain` in a sentence, what was `removed`, and the
-    names of the `first` run's folder and of the `smallest` plan's, which lie side by side."""
+    """The result of shrinking a run's plan.
+
+    Attributes:
+        gain: A sentence that says how much smaller the plan became.
+        removed: What was removed from the plan.
+        first: The name of the original run's directory.
+        smallest: The name of the shrunk run's directory, which has the same parent.
+    """
 
     gain: str
     removed: tuple[str, ...]
@@ -138,7 +146,7 @@ class ShrinkSummary(Struct, frozen=True):
 
 
 class FailureReport(Struct, frozen=True):
-    """What failed and why. docs/reference/brief.md describes the fields."""
+    """What failed and why. The reference documentation describes the fields."""
 
     headline: str
     check: str
@@ -178,8 +186,10 @@ def write_failure_report(
     warning: str = "",
     error: ErrorInfo | None = None,
 ) -> None:
-    """Write the brief of a run that did not come out as expected, or that ended in an
-    `error`; remove an old one otherwise. `plot_path` is the SVG of its first error."""
+    """Write the failure report of a run that had an unexpected verdict or an `error`.
+
+    For any other run, delete an existing report. `plot_path` is the SVG of the first anomaly.
+    """
     failures = {} if error else primary_failures(outcomes)
     if not failures and not error:
         for name in (MARKDOWN_FILE, JSON_FILE, HTML_FILE):
@@ -248,15 +258,23 @@ def write_failure_report(
 
 
 def save_shrink_summary(run_dir: Path, shrink_summary: ShrinkSummary) -> None:
-    """Keep what shrinking did in a run's folder, and add it to the brief there, if there is one.
-    Raises UserError and OSError."""
+    """Save a shrink summary in a run directory, and add it to any failure report there.
+
+    Raises:
+        UserError: If the existing report cannot be read.
+        OSError: If a file cannot be written.
+    """
     write_json(run_dir / SHRINK_SUMMARY_FILE, shrink_summary)
     if (run_dir / JSON_FILE).exists():
         _save_report(run_dir, safe_read_json(run_dir / JSON_FILE, FailureReport))
 
 
 def render_standalone_markdown(run_dir: Path) -> str:
-    """A run's brief as Markdown that links to no file, as an issue needs it. Raises UserError."""
+    """Render a run's failure report as Markdown without links to files, for use in an issue.
+
+    Raises:
+        UserError: If the report cannot be read.
+    """
     return _render_markdown(
         run_dir, replace(safe_read_json(run_dir / JSON_FILE, FailureReport), picture=""), ""
     )
@@ -280,7 +298,7 @@ def _save_report(run_dir: Path, report: FailureReport) -> None:
     write_atomic(run_dir / HTML_FILE, text)
 
 
-# What is in it
+# Collecting the contents
 
 
 def _find_failure_time(
@@ -299,7 +317,7 @@ def _find_failure_time(
 
 
 def _describe_other_failures(check: str, failures: Mapping[str, CheckOutcome]) -> tuple[str, ...]:
-    """What else went wrong."""
+    """Return a line for each other failed check, and one for further anomalies of `check`."""
     lines = [
         f"{name}: {sanitize_line(outcome.cause or outcome.verdict)[: 2 * MAX_LINE_CHARS]}"
         for name, outcome in failures.items()
@@ -345,7 +363,7 @@ def _format_position(position: Any) -> str:
 
 
 def _describe_call_in_full(call: Call) -> str:
-    """An operation with room for its values; with its whole error, too, if its label is cut."""
+    """Describe an operation with long values, and append its error if the label truncates it."""
     description = format_call_label(call, MAX_LINE_CHARS // 2, MAX_OPERATIONS)
     needs_error = call.last_op.error is not UNSET and (
         description != format_call_label(call) or description.endswith("...")
@@ -360,8 +378,11 @@ def _describe_call_in_full(call: Call) -> str:
 def _describe_conflict(
     anomaly: Anomaly, calls: Mapping[int, Call], history: History
 ) -> tuple[str, ...]:
-    """Why the operations have no order, by their numbers in the brief, and what else bears on
-    it."""
+    """Return lines that explain why the counterexample's operations cannot be ordered.
+
+    The lines refer to operations by their numbers in the report. Related observations and the
+    anomaly's notes follow.
+    """
     op_indices = select_counterexample_ops(anomaly, calls, MAX_OPERATIONS)
     lines = [
         line.strip()
@@ -387,8 +408,10 @@ def _describe_conflict(
 def _build_cluster_state(
     history: History, faults: Sequence[FaultInterval], start: Nanos, end: Nanos
 ) -> ReportedClusterState:
-    """The nodes at `end`, with the faults that were in force since `start`. A node that is down has
-    no role."""
+    """Return each node's role at `end`, and the faults that were active from `start` to `end`.
+
+    A node that is down has no role.
+    """
     roles: dict[str, Sequence[Any]] = {}
     nodes = {node for fault in faults for node in fault.nodes}
     for op in history.ops:
@@ -430,7 +453,7 @@ def _build_cluster_state(
 def _is_pause_ended_by_kill(
     pause: FaultInterval, faults: Sequence[FaultInterval], time: Nanos
 ) -> bool:
-    """Whether this is a pause whose nodes have all been killed since, which ends it."""
+    """Return whether `pause` is a pause fault whose nodes were all killed by `time`."""
     kills = (
         f
         for f in faults
@@ -441,7 +464,7 @@ def _is_pause_ended_by_kill(
 
 
 def _summarize_errors(history: History) -> tuple[str, ...]:
-    """The commonest ways in which operations failed or stayed unknown, each with when."""
+    """Return a line for each of the most common operation errors, with count and time range."""
     times: dict[str, list[Nanos]] = {}
     for call in history.calls:
         completion = call.completion
@@ -462,7 +485,7 @@ def _summarize_errors(history: History) -> tuple[str, ...]:
 
 
 def _describe_fault(fault: FaultInterval, fault_events: Sequence[NemesisEvent]) -> ReportedFault:
-    """A fault with what was counted when it began and when it ended."""
+    """Describe a fault, with the evidence recorded by its start and end operations."""
     evidence: dict[str, Any] = {}
     label = fault.label
     for event in fault_events:
@@ -481,8 +504,10 @@ def _describe_fault(fault: FaultInterval, fault_events: Sequence[NemesisEvent]) 
 
 
 def _select_log_lines(lines: Sequence[LogLine], failure_time: Nanos) -> tuple[LogLine, ...]:
-    """The last lines before the failure and the first ones after it. No node's chatter crowds out
-    the others."""
+    """Select the last log lines before the failure and the first ones after it.
+
+    A per-node limit keeps one verbose node from displacing the others.
+    """
     counts: dict[str, int] = {}
     before: list[LogLine] = []
     for line in reversed(lines):
@@ -500,12 +525,14 @@ def _select_log_lines(lines: Sequence[LogLine], failure_time: Nanos) -> tuple[Lo
     )
 
 
-# As Markdown
+# Rendering as Markdown
 
 
 def _render_markdown(run_dir: Path, report: FailureReport, link_filename: str) -> str:
-    """The brief as Markdown, whose links to other briefs lead to files of this name; without a
-    name it has no links."""
+    """Render a failure report as Markdown.
+
+    `link_filename` is the file that links to other runs' reports point to. "" omits all links.
+    """
     shrink_summary, shrunk_command, other_link = report.shrinking, "", ""
     if shrink_summary is not None:
         is_original_run = shrink_summary.first == run_dir.resolve().name
@@ -541,7 +568,7 @@ def _load_markdown_template() -> Template:
 
 
 def _format_cluster_state(state: ReportedClusterState) -> str:
-    """A moment in words: "n1 leader, term 2, cut off; n2, n3 follower, term 3"."""
+    """Format a cluster state, as in "n1: leader, term 2; n2 n3: follower, term 3"."""
     nodes_by_status: dict[str, list[str]] = {}
     for node_state in state.nodes:
         term = f"term {node_state.term}" if node_state.term else ""
@@ -552,6 +579,6 @@ def _format_cluster_state(state: ReportedClusterState) -> str:
         f"{' '.join(nodes)}: {status}" for status, nodes in nodes_by_status.items() if status
     )
     fault_text = (
-        f"In force: {'; '.join(state.faults)}." if state.faults else "No fault is in force."
+        f"Active faults: {'; '.join(state.faults)}." if state.faults else "No fault is active."
     )
     return f"{node_text}. {fault_text}" if node_text else fault_text

@@ -1,4 +1,4 @@
-"""The causes of a night in GitHub's forms: a job's summary, annotations, and the texts of issues.
+"""Format triage results for GitHub: job summaries, annotations and issues.
 
 Source: docs.github.com, "Workflow commands for GitHub Actions".
 """
@@ -27,18 +27,20 @@ from weaklink.harness.store.triage import (
     format_day_and_time,
 )
 
-ACTIVE_STATES = (NEW, REGRESSED, ONGOING)  # in the last night
-# at most: a summary of more than 1 MB is not shown
+ACTIVE_STATES = (NEW, REGRESSED, ONGOING)  # Seen in the latest session.
+# GitHub does not show a summary larger than 1 MB.
 MAX_DETAILED_GROUPS, MAX_LISTED_GROUPS, MAX_SESSIONS = (10, 30, 7)
-MAX_TITLE_CHARS, MAX_BODY_CHARS = 200, 60_000  # characters of an issue; GitHub takes 256 and 65,536
+MAX_TITLE_CHARS, MAX_BODY_CHARS = 200, 60_000  # GitHub's limits for issues are 256 and 65,536.
 
 _MARKER_PATTERN = re.compile(r"<!-- weaklink [0-9a-f]{16} -->")
 _URL_PATTERN = re.compile(r"https?://[^\s<>()]+")
 
 
 class GitHubLinks(Struct, frozen=True):
-    """Addresses on GitHub, or "": of the `repository_url`, of this `run_url` of the workflow, and of the
-    `image_urls` by the names of their causes."""
+    """The URLs that reports link to, or "" where unknown.
+
+    `run_url` is the current workflow run. `image_urls` maps failure signatures to uploaded plots.
+    """
 
     repository_url: str = ""
     run_url: str = ""
@@ -46,19 +48,22 @@ class GitHubLinks(Struct, frozen=True):
 
 
 class IssueDraft(Struct, frozen=True):
-    """An issue that can be filed as it is."""
+    """The title and Markdown body of an issue that is ready to file."""
 
     title: str
     body: str
 
 
 def select_active_groups(triage: TriageReport) -> list[FailureGroup]:
-    """The causes that the last night saw, new ones first."""
+    """Return the failure groups that occurred in the latest session, new ones first."""
     return [group for group in triage.groups if group.state in ACTIVE_STATES]
 
 
 def format_job_summary(triage: TriageReport, links: GitHubLinks, notes: list[str]) -> str:
-    """The job's summary in Markdown: the causes, then the nights. There must be a night."""
+    """Format the job summary as Markdown: the failure groups, then a table of recent sessions.
+
+    `triage` must have at least one session.
+    """
     parts = [f"## {format_triage_title(triage)}", *(f"> {escape_markdown(note)}" for note in notes)]
     detailed = select_active_groups(triage)[:MAX_DETAILED_GROUPS]
     for group in detailed:
@@ -66,24 +71,25 @@ def format_job_summary(triage: TriageReport, links: GitHubLinks, notes: list[str
     if others := triage.groups[len(detailed) :]:
         lines = [
             f"- **{group.state.capitalize()}:** {escape_markdown(group.headline)}. {escape_markdown(group.explanation)}"
-            + _format_issue_link(group, " [Its issue]({})")
+            + _format_issue_link(group, " [Issue]({})")
             for group in others[:MAX_LISTED_GROUPS]
         ]
         more = [f"- {len(others) - MAX_LISTED_GROUPS:,} more"] * (len(others) > MAX_LISTED_GROUPS)
-        parts += ["### Other causes" if detailed else "### Earlier causes", "\n".join(lines + more)]
+        heading = "### Other failures" if detailed else "### Earlier failures"
+        parts += [heading, "\n".join(lines + more)]
     rows = [
         f"| {format_day_and_time(session.start_time)} | {session.runs:,} | {session.passed:,} | {session.failed:,} "
         f"| {session.unknown:,} | {session.errored:,} |"
         for session in triage.sessions[::-1][:MAX_SESSIONS]
     ]
     header = [
-        "| night | runs | passed | failed | unknown | not finished |",
+        "| session | runs | passed | failed | unknown | error |",
         "|:--" + "|--:" * 5 + "|",
     ]
-    parts += ["### The last nights", "\n".join(header + rows)]
+    parts += ["### Recent sessions", "\n".join(header + rows)]
     if links.run_url:
         parts.append(
-            f"For all of it, [download the results]({links.run_url}#artifacts) and open `index.html`."
+            f"For details, [download the results]({links.run_url}#artifacts) and open `index.html`."
         )
     return "\n\n".join(parts) + "\n"
 
@@ -91,7 +97,7 @@ def format_job_summary(triage: TriageReport, links: GitHubLinks, notes: list[str
 def _format_group_details(group: FailureGroup, links: GitHubLinks) -> list[str]:
     parts = [
         f"### {group.state.capitalize()}: {escape_markdown(group.headline)}",
-        escape_markdown(group.explanation) + _format_issue_link(group, " [Its issue]({})"),
+        escape_markdown(group.explanation) + _format_issue_link(group, " [Issue]({})"),
         *_format_image(group, links),
         *([format_code_block(group.command, "sh")] if group.command else []),
     ]
@@ -102,7 +108,7 @@ def _format_group_details(group: FailureGroup, links: GitHubLinks) -> list[str]:
             new_issue_url = f"{links.repository_url}/issues/new?{urlencode({'title': draft.title}, quote_via=quote)}"
             instruction = f"[Open an issue]({new_issue_url}) and paste this text"
         parts += [
-            "<details><summary>The text of an issue</summary>",
+            "<details><summary>Issue text</summary>",
             f"{instruction}:",
             format_code_block(draft.body, "markdown"),
             "</details>",
@@ -116,11 +122,14 @@ def _format_issue_link(group: FailureGroup, template: str) -> str:
 
 def _format_image(group: FailureGroup, links: GitHubLinks) -> list[str]:
     url = links.image_urls.get(group.signature)
-    return [f"![A picture of the failure]({url})"] if url else []
+    return [f"![A plot of the failure]({url})"] if url else []
 
 
 def format_annotation(group: FailureGroup) -> str:
-    """The line that has a runner show a cause: an error, or a warning where there is no verdict."""
+    """Format the workflow command that makes GitHub Actions annotate a failure group.
+
+    The annotation is an error, or a warning if the runs reached no verdict.
+    """
     level = "error" if group.exit_code == EXIT_FAILED else "warning"
     title = _percent_encode(
         f"{group.state.capitalize()}: {group.headline}"[:MAX_TITLE_CHARS], "%\r\n:,"
@@ -135,11 +144,11 @@ def _percent_encode(text: str, special_chars: str) -> str:
 
 
 def draft_issue(group: FailureGroup, links: GitHubLinks) -> IssueDraft:
-    """The issue of a cause: how often it was seen, its picture, and its brief."""
+    """Draft the issue for a failure group, with its frequency, plot and failure report."""
     details = format_code_block(group.command, "sh")
     if group.run_dir is not None:
-        with suppress(UserError, OverflowError):  # it may be damaged
-            # without its title
+        with suppress(UserError, OverflowError):  # The saved report may be corrupt.
+            # Drop the report's title.
             details = failure_report.render_standalone_markdown(group.run_dir).partition("\n\n")[2]
     reporter = f"[A nightly run of Weaklink]({links.run_url})" if links.run_url else "Weaklink"
     artifact_note = " Its artifact has the files that are named below." if links.run_url else ""
@@ -157,5 +166,5 @@ def format_issue_marker(signature: str) -> str:
 
 
 def find_issue_markers(body: str) -> list[str]:
-    """The marks of causes in the text of an issue."""
+    """Return the hidden signature markers in the body of an issue."""
     return _MARKER_PATTERN.findall(body)

@@ -1,4 +1,4 @@
-"""JUnit XML: a test suite for each plan, a test case for each run, for CI to show."""
+"""JUnit XML output for CI, with a test suite per plan and a test case per run."""
 
 from __future__ import annotations
 
@@ -14,18 +14,20 @@ from weaklink.harness.report.warnings import explain_outcome, order_invariants_f
 from weaklink.harness.store.ownership import JUNIT_REPORT, check_replaceable
 from weaklink.harness.store.run_result import RunResult
 
-# What XML 1.0 cannot hold, even escaped.
+# Characters that XML 1.0 cannot represent, even when escaped.
 _INVALID_XML_CHARS = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 
 def write_junit_xml(
     path: Path, results: Sequence[RunResult], skipped_exit_codes: Collection[int] = ()
 ) -> None:
-    """Write the file. A run that did not come out as expected is a failure; an unknown verdict and
-    a broken harness are errors of two types, so that the three are never confused. Those of
-    `skipped_exit_codes` exit codes were skipped.
+    """Write the results of runs as a JUnit XML file.
 
-    Raises UserError where the file cannot be written, or exists and is not Weaklink's report.
+    An unexpected verdict is a failure. An unknown verdict and an error in the harness are errors of
+    different types. Runs whose exit code is in `skipped_exit_codes` are marked as skipped.
+
+    Raises:
+        UserError: If the file cannot be written, or exists and was not written by Weaklink.
     """
     check_replaceable(path, JUNIT_REPORT)
     root = xml.Element("testsuites", _count_results(results, skipped_exit_codes), name="weaklink")

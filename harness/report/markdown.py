@@ -1,4 +1,4 @@
-"""Values in Markdown. They may be a stranger's, so nothing in them is taken for markup."""
+"""Escape untrusted values for Markdown, so that they are never interpreted as markup."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _MARKUP_PATTERN = re.compile(
 
 
 def escape_markdown(value: Any) -> str:
-    """Text on one line, in which nothing is markup but `code`.
+    """Return a value as one line of Markdown, with all markup except `code` spans escaped.
 
     >>> print(escape_markdown("read_all <b> [1, 2] [a](b) *x*"))
     read_all \\<b> [1, 2] [a]\\(b) \\*x\\*
@@ -21,15 +21,15 @@ def escape_markdown(value: Any) -> str:
     text = _MARKUP_PATTERN.sub(
         lambda match: match["code"] or f"\\{match[0]}", sanitize_line(str(value))
     )
-    return re.sub(r"(?<!\w)@(?=\w)", "@\N{ZERO WIDTH SPACE}", text)  # or GitHub would call them
+    return re.sub(r"(?<!\w)@(?=\w)", "@\N{ZERO WIDTH SPACE}", text)  # Avoid GitHub @mentions.
 
 
 def format_inline_code(value: Any) -> str:
-    """Text on one line, as code."""
+    """Format a value as a Markdown code span on one line."""
     return f"`{sanitize_line(str(value)).replace('`', chr(39))}`"
 
 
 def format_code_block(text: str, language: str = "") -> str:
-    """Lines as code, in a fence that none of them can close."""
+    """Format text as a Markdown code block, with a fence that the text cannot close."""
     fence = "`" * max([3, *(len(run) + 1 for run in re.findall("`+", text))])
     return f"{fence}{language}\n{strip_control_chars(text).rstrip()}\n{fence}"

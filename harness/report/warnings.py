@@ -1,4 +1,4 @@
-"""What to know beside the verdicts: planted bugs, a run that was stopped, missing pictures."""
+"""Notes that accompany the verdicts: seeded bugs, suspicious runs and rendering failures."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.run_result import CheckOutcome
 
 INVARIANTS_CHECK = "invariants"
-NODE_REPORT_CHECKS = ("single-leader", "logs", "assertions")  # the checkers of what nodes say
-MIN_SAMPLE_SIZE = 10  # operations of a kind, that all of them have come out alike
-MIN_QUORUM_LOSS = SECOND // 2  # a time in which nobody misses anything
+NODE_REPORT_CHECKS = ("single-leader", "logs", "assertions")  # Checks of what the nodes report.
+MIN_SAMPLE_SIZE = 10  # Fewer operations with the same outcome are not suspicious.
+MIN_QUORUM_LOSS = SECOND // 2  # A shorter loss of quorum is not reported.
 
 
 def describe_seeded_bugs(
@@ -30,26 +30,32 @@ def describe_seeded_bugs(
     system: SystemInfo,
     outcomes: Mapping[str, CheckOutcome],
 ) -> tuple[str, ...]:
-    """A line for each variant of the run, and one more for a bug that no checker has accused: how
-    to hunt it. Nothing is said to be unseen where nothing was judged."""
+    """Return a line for each seeded bug that is enabled in a run.
+
+    If the checkers ran and did not detect a bug, another line gives the command to search for it.
+    """
     lines = []
     for name, variant in system.seeded_bugs.items():
         if variant.kind == CORRECT:
-            lines.append(f"planted: {name} (harmless, no bug: {variant.description})")
+            lines.append(f"seeded variant: {name} (harmless, no bug: {variant.description})")
             continue
-        lines.append(f"planted: {name} ({variant.description})")
+        lines.append(f"seeded bug: {name} ({variant.description})")
         if outcomes and not _is_detected(variant, outcomes):
             search_command = f"python -m bench.bugs {plan.system.name} {name}"
-            liveness_note = "; it only slows" if variant.kind == LIVENESS else ""
+            liveness_note = "; it only affects liveness" if variant.kind == LIVENESS else ""
             lines.append(
-                f"not seen with seed {plan.seed}{liveness_note}; hunt it with: {search_command}"
+                f"not detected with seed {plan.seed}{liveness_note}; "
+                f"search for it with: {search_command}"
             )
     return tuple(lines)
 
 
 def _is_detected(variant: SeededVariant, outcomes: Mapping[str, CheckOutcome]) -> bool:
-    """Whether a checker has found something that the plan does not expect, or the checker that is
-    to catch the bug (any, where none is named) has found something at all."""
+    """Return whether a check found a violation that counts as detecting the seeded bug.
+
+    An unexpected violation always counts. An expected one counts if it comes from the variant's
+    `detected_by` check, or if the variant names none.
+    """
     return any(
         outcome.verdict == Verdict.INVALID
         and (outcome.expected != Verdict.INVALID or variant.detected_by in ("", name))
@@ -58,28 +64,28 @@ def _is_detected(variant: SeededVariant, outcomes: Mapping[str, CheckOutcome]) -
 
 
 def has_invariant_violation(outcomes: Mapping[str, CheckOutcome]) -> bool:
-    """Whether an invariant was broken, which ends a simulated run at once: other verdicts cover
-    only the time until then."""
+    """Return whether an invariant was violated.
+
+    A violation stops a simulated run at once, so the other verdicts cover only the time before it.
+    """
     outcome = outcomes.get(INVARIANTS_CHECK)
     return outcome is not None and outcome.verdict == Verdict.INVALID
 
 
 def order_invariants_first(outcomes: Mapping[str, CheckOutcome]) -> dict[str, CheckOutcome]:
-    """The results, with a broken invariant before all others."""
+    """Return a copy of `outcomes` in which a violated invariant comes first."""
     if not has_invariant_violation(outcomes):
         return dict(outcomes)
     return {INVARIANTS_CHECK: outcomes[INVARIANTS_CHECK], **outcomes}
 
 
 def is_unknown_from_early_stop(outcome: CheckOutcome, outcomes: Mapping[str, CheckOutcome]) -> bool:
-    """Whether a verdict is unknown only because the run was stopped: what is missing may have been
-    still to come."""
+    """Return whether a verdict is unknown in a run that an invariant violation stopped early."""
     return outcome.verdict == Verdict.UNKNOWN and has_invariant_violation(outcomes)
 
 
 def explain_outcome(outcome: CheckOutcome, outcomes: Mapping[str, CheckOutcome]) -> str:
-    """The cause of a verdict, with the words that the run was stopped where it may be due to
-    that."""
+    """Return a verdict's message, with a prefix if the run's early stop may explain it."""
     message = outcome.cause or ""
     return (
         f"the run was stopped early: {message}"
@@ -89,8 +95,11 @@ def explain_outcome(outcome: CheckOutcome, outcomes: Mapping[str, CheckOutcome])
 
 
 def warn_uniform_failures(history: History) -> list[RunNote]:
-    """What looks like a mistake in how clients ask, not like one of the system: all operations of a
-    kind or through a node failed, or no read found what was written."""
+    """Return notes on patterns that suggest misconfigured clients rather than a system bug.
+
+    The patterns are: all operations of one type failed, all operations through one node failed, or
+    every read was empty although writes succeeded.
+    """
     by_f: dict[str, list[Op]] = defaultdict(list)
     by_node: dict[str, list[Op]] = defaultdict(list)
     for call in history.calls:
@@ -117,16 +126,19 @@ def warn_uniform_failures(history: History) -> list[RunNote]:
     reads, writes = ([op for op in by_f[f] if op.type == OK] for f in ("read", "write"))
     if min(len(reads), len(writes)) >= MIN_SAMPLE_SIZE and all(op.value is None for op in reads):
         message = (
-            f"all {len(reads)} reads found nothing, though {len(writes)} writes were acknowledged: "
-            "do clients read where they write?"
+            f"all {len(reads)} reads found nothing, though {len(writes)} writes were "
+            "acknowledged: check that clients read and write the same location"
         )
         notes.append(RunNote(NoteCode.READS_ALWAYS_EMPTY, message))
     return notes
 
 
 def warn_unchecked_reads(history: History) -> list[RunNote]:
-    """How many reads were answered, but not with a value: no checker has seen what they found, and
-    it may be a file whose contents were lost. Where no read succeeded, `warn_uniform_failures` says so."""
+    """Return a note if some reads got a malformed response, which no checker could examine.
+
+    Such a response may hide data loss, such as a file that lost its contents. If no read succeeded,
+    `warn_uniform_failures` reports that instead.
+    """
     malformed = [op for op in history.ops if op.type == FAIL and op.code == "odd-answer"]
     succeeded_fs = {op.f for op in history.ops if op.type == OK}
     malformed = [op for op in malformed if op.f in succeeded_fs]
@@ -137,12 +149,15 @@ def warn_unchecked_reads(history: History) -> list[RunNote]:
     first_error = truncate_middle(
         _format_error(error[1:] if isinstance(error, (list, tuple)) else error)
     )
-    message = f"{subject} NOT JUDGED, since the answer had no value that clients understand: {first_error}"
+    message = (
+        f"{subject} NOT CHECKED, because the client could not parse a value from the response: "
+        f"{first_error}"
+    )
     return [RunNote(NoteCode.READS_NOT_CHECKED, message)]
 
 
 def warn_duplicate_deliveries(results: Mapping[str, CheckResult]) -> list[RunNote]:
-    """How many values a queue handed out again, where its check allows that."""
+    """Return a note if a queue delivered values more than once and its check allows that."""
     queue = results.get("queue")
     if queue is None or queue.verdict == Verdict.INVALID:
         return []
@@ -152,14 +167,14 @@ def warn_duplicate_deliveries(results: Mapping[str, CheckResult]) -> list[RunNot
         return []
     subject = "1 value was" if duplicates == 1 else f"{duplicates:,} values were"
     message = (
-        f"{subject} taken from a queue again. If that is wrong, say "
-        "`workload: {name: queue, duplicates: false}`"
+        f"{subject} dequeued more than once. To treat that as a violation, set `workload: "
+        f"{{name: queue, duplicates: false}}`"
     )
     return [RunNote(NoteCode.DUPLICATE_DELIVERIES, message)]
 
 
 def warn_lost_majority(history: History, nodes: Sequence[NodeId]) -> list[RunNote]:
-    """When nobody could be served, since faults had left no majority of the nodes."""
+    """Return a note if faults left no majority of the nodes and no operation succeeded then."""
     ok_times = sorted(op.time for op in history.ops if op.type == OK)
     outages = [
         outage
@@ -173,13 +188,13 @@ def warn_lost_majority(history: History, nodes: Sequence[NodeId]) -> list[RunNot
     more = len(outages) - 1
     repeats = f" (and {'once more' if more == 1 else f'{more} more times'})" if more else ""
     message = (
-        f"no majority was up {period}, so nobody was served: {outages[0].description}{repeats}"
+        f"no majority was up {period}, so no client was served: {outages[0].description}{repeats}"
     )
     return [RunNote(NoteCode.NO_MAJORITY, message)]
 
 
 def _describe_if_all_failed(ops: Sequence[Op]) -> str:
-    """With which errors these operations failed; "" where some did not, or they are few."""
+    """Return the two most common errors of `ops`, or "" if any succeeded or there are too few."""
     if len(ops) < MIN_SAMPLE_SIZE or any(op.type == OK for op in ops):
         return ""
     errors = Counter(_format_error(op.error) for op in ops).most_common(2)
@@ -192,18 +207,20 @@ def _format_error(error: Any) -> str:
 
 
 class RenderErrorLog:
-    """Collects a line for each picture that failed."""
+    """Collects a message for each plot or page that could not be rendered."""
 
     def __init__(self) -> None:
         self.messages: list[str] = []
 
     def try_render(self, name: str, render: Callable[[], object]) -> bool:
-        """Whether `render` succeeded; if not, a line says why. Never raises an Exception: a picture
-        must not end a run whose history is already judged."""
+        """Call `render` and return whether it succeeded, recording any exception as a message.
+
+        A rendering failure must not abort a run that already has its verdicts.
+        """
         try:
             render()
         except Exception as error:
             prefix = "" if isinstance(error, WeaklinkError) else f"{type(error).__name__}: "
-            self.messages.append(f"{name} could not be drawn: {prefix}{error}")
+            self.messages.append(f"{name} could not be rendered: {prefix}{error}")
             return False
         return True

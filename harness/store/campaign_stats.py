@@ -1,7 +1,8 @@
-"""What has run in a folder of results, night by night.
+"""Statistics of the runs in a results directory, grouped into test sessions.
 
-A run is counted by its folder. Campaigns drop most folders, so each leaves a tally in
-results/nights/ instead. No two write the same file: the results of shards can be copied together.
+A single run is counted from its directory. A campaign deletes most of its run directories, so it
+saves a tally in results/sessions/ instead. Each campaign writes a separate file, so the results of
+shards can be merged by copying.
 """
 
 from __future__ import annotations
@@ -32,23 +33,23 @@ from weaklink.harness.store.run_directory import (
 )
 from weaklink.harness.store.run_result import CheckOutcome, RunResult, format_headline
 
-TALLIES_DIRECTORY = "nights"  # the folder of tallies
-UNFINISHED = -1  # in place of an exit code
+TALLIES_DIRECTORY = "nights"
+UNFINISHED = -1  # The exit code of a run that has no results.
 
-SESSION_GAP = timedelta(hours=8)  # in which nothing runs, between two nights
-MAX_SESSION_LENGTH = timedelta(hours=20)  # of a night, unless one campaign takes longer
-# see _is_before
+SESSION_GAP = timedelta(hours=8)  # An idle period this long separates two sessions.
+MAX_SESSION_LENGTH = timedelta(hours=20)  # A single campaign may exceed this.
+# See _is_in_earlier_session.
 MIN_LOOPED_CAMPAIGN_LENGTH, MAX_LOOP_GAP = (timedelta(minutes=10), timedelta(minutes=1))
 
 AwareDatetime = Annotated[datetime, Meta(tz=True)]
 RunCount = Annotated[int, Meta(ge=0, le=1 << 53)]
 
 _OVERRIDE_FLAGS = re.compile(r" --(?:set|time-limit|hosts) (?:'[^']*'|[^\s'])+")
-_RUN_DIRECTORY_PATTERN = re.compile(r"\d{8}T\d{6}\.\d{3}")  # a folder's name, in a command
+_RUN_DIRECTORY_PATTERN = re.compile(r"\d{8}T\d{6}\.\d{3}")  # Matches within a command.
 
 
 class _SavedCheck(Struct):
-    """A `CheckOutcome` without its figures, which take longest to read."""
+    """A `CheckOutcome` without its metrics, which are slow to decode."""
 
     verdict: Verdict
     expected: Verdict = Verdict.VALID
@@ -56,8 +57,11 @@ class _SavedCheck(Struct):
 
 
 class SavedRunSummary(Struct):
-    """A run that has a folder: what its results.json says, or the `read_error` with that file.
-    `folder` is its way from the results, and `start_time` its start."""
+    """The main fields of a saved run's results.json.
+
+    The last three fields are set on loading: the run's directory relative to the results directory,
+    its start time, and the error if results.json could not be read.
+    """
 
     plan: str = ""
     title: str = ""
@@ -79,9 +83,12 @@ class SavedRunSummary(Struct):
 
 
 class FailureStats(Struct, omit_defaults=True):
-    """A failure in a campaign or a night: in how many `runs`, how many of them had which setting,
-    and when the first and the last began. The rest is of the run that shows it best; `folder` is
-    its way from the results, or empty."""
+    """The occurrences of one failure in a campaign or session.
+
+    `runs` is the total, and `settings` counts runs by configuration (see `describe_configuration`).
+    `first` and `last` are the start times of the first and last run. The other fields describe the
+    best example. Its directory is relative to the results directory, or "" if it was deleted.
+    """
 
     runs: RunCount
     settings: dict[str, RunCount]
@@ -94,11 +101,17 @@ class FailureStats(Struct, omit_defaults=True):
 
 
 class RunTally(Struct, omit_defaults=True):
-    """What came of a campaign, of one run, or of a night. `exits` counts runs by exit code, and
-    `passed` those that passed by their setting. `retried` has the exit codes of the runs of
-    examples, by the failure that they showed before. `campaigns` is the command with its shard,
-    "chaos 2/4", and `folders` are the runs that it left. `reached` says how far any run got with
-    each of the nodes' assertions."""
+    """The results of a campaign, a single run or a session.
+
+    Attributes:
+        exits: The number of runs with each exit code.
+        passed: The number of passing runs of each configuration.
+        seen: The occurrences of each failure signature.
+        retried: The exit codes of reruns of saved examples, by their original signature.
+        campaigns: Each campaign's command and shard, such as "chaos 2/4".
+        folders: The run directories that the campaign kept.
+        reached: The combined coverage of each of the nodes' assertions.
+    """
 
     began: AwareDatetime
     ended: AwareDatetime
@@ -113,8 +126,8 @@ class RunTally(Struct, omit_defaults=True):
     def add_run(
         self, run: RunResult | SavedRunSummary, start_time: datetime, directory: str, signature: str
     ) -> None:
-        """Count a run, which shows this `signature`, or none."""
-        self.began = min(self.began, start_time)  # the clocks of a cluster differ
+        """Count a run. `signature` identifies its failure, and is "" if it had none."""
+        self.began = min(self.began, start_time)  # The clocks of Dask workers may differ.
         self.exits[run.exit] = self.exits.get(run.exit, 0) + 1
         merge_coverage(self.reached, run.reached)
         configurations = {} if is_replay_command(run.command) else {describe_configuration(run): 1}
@@ -158,15 +171,19 @@ class RunTally(Struct, omit_defaults=True):
 
 
 def describe_configuration(run: RunResult | SavedRunSummary) -> str:
-    """What a run put to the test: its plan, its driver, and what its command changed in the plan.
-    Runs of one setting differ only in their seeds, and in the code that is tested."""
+    """Return a string that identifies a run's plan, driver and command-line overrides.
+
+    Runs with the same configuration differ only in their seeds and in the code under test.
+    """
     mode = DriverMode.SIM if run.driver == DriverKind.PROCESS_SIM else run.driver
     return f"{run.plan} --driver {mode}{''.join(_OVERRIDE_FLAGS.findall(run.command))}"
 
 
 def is_replay_command(command: str) -> bool:
-    """Whether this command runs what is in the folder of a run: a replay, or a smaller plan. Such a
-    run says nothing of how often a plan fails."""
+    """Return whether a command reruns a saved run or its shrunk plan.
+
+    Such runs are excluded from a plan's failure rate.
+    """
     return bool(_RUN_DIRECTORY_PATTERN.search(command))
 
 
@@ -180,7 +197,7 @@ def list_run_directories(results_dir: Path) -> list[Path]:
 
 
 def load_run_summaries(results_dir: Path) -> list[SavedRunSummary]:
-    """The runs in results/<plan>/<start time>/, oldest first. Links are left out."""
+    """Load a summary of each run in a results directory, oldest first, skipping symbolic links."""
     runs = [
         run
         for directory in list_run_directories(results_dir)
@@ -190,7 +207,7 @@ def load_run_summaries(results_dir: Path) -> list[SavedRunSummary]:
 
 
 def load_tallies(results_dir: Path) -> dict[Path, RunTally]:
-    """The tallies of campaigns, by their files. Those that cannot be read are left out."""
+    """Load the saved campaign tallies by file path, skipping unreadable files."""
     found = {}
     for path in sorted((results_dir / TALLIES_DIRECTORY).glob("*.json")):
         with suppress(UserError):
@@ -201,11 +218,11 @@ def load_tallies(results_dir: Path) -> dict[Path, RunTally]:
 def group_into_sessions(
     campaigns: Iterable[RunTally], runs: Iterable[SavedRunSummary]
 ) -> list[RunTally]:
-    """The tally of each night, oldest first.
+    """Group campaigns and single runs into sessions, and return a tally for each, oldest first.
 
-    A night is all that ran together, whatever the date: it goes back from its last run to a PAUSE,
-    or to where the same campaign ran before. It is counted backwards so that the last night is
-    whole, whatever ran in the afternoon before it.
+    A session consists of runs that are close in time, regardless of the date. It extends back from
+    its last run to a gap of SESSION_GAP, or to an earlier execution of the same campaign. Grouping
+    backwards keeps the latest session whole, whatever ran in the hours before it.
     """
     tallies = [*campaigns]
     counted = {directory for tally in tallies for directory in tally.folders}
@@ -231,9 +248,12 @@ def group_into_sessions(
 def _is_in_earlier_session(
     tally: RunTally, session: Sequence[RunTally], *, is_repeat: bool
 ) -> bool:
-    """Whether a part belongs to an earlier night than these, of which the latest is first. Whoever
-    `is_repeat` a campaign wants to know what has changed, but for a script that runs long ones in a
-    loop, or several at the same time."""
+    """Return whether `tally` belongs to an earlier session than `session` (latest tally first).
+
+    `is_repeat` means that the session repeats the tally's campaign. That starts a new session,
+    because the user wants to see what has changed. Campaigns that overlap, and long campaigns that
+    a script runs in a loop, are exceptions.
+    """
     gap = session[-1].began - tally.ended
     if gap < timedelta(0):
         return False
@@ -272,8 +292,11 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
 
 
 def _merge_failure_stats(earlier: FailureStats, later: FailureStats) -> FailureStats:
-    """Two counts of a failure as one. It is shown by a run that has a folder, by a smaller plan if
-    there is one, and else by the first: that is the one which a campaign draws."""
+    """Merge two sets of statistics for the same failure.
+
+    The example is preferably a run that has a directory, then a run of a shrunk plan, and then the
+    earlier run, which is the one that a campaign plots.
+    """
     best = max(
         earlier, later, key=lambda stats: (bool(stats.folder), is_replay_command(stats.command))
     )
@@ -287,7 +310,7 @@ def _merge_failure_stats(earlier: FailureStats, later: FailureStats) -> FailureS
 
 
 def _list_subdirectories(directory: Path) -> list[Path]:
-    """The folders in a folder; none where we may not look into it."""
+    """Return the subdirectories of a directory, or [] if it cannot be read."""
     try:
         with os.scandir(directory) as entries:
             return [
@@ -298,7 +321,7 @@ def _list_subdirectories(directory: Path) -> list[Path]:
 
 
 def _load_run_summary(directory: Path, relative_path: str) -> SavedRunSummary | None:
-    """What a folder says of its run; None where it is no run's."""
+    """Load the summary of a run, or return None if `directory` is not a run directory."""
     try:
         run = safe_read_json(directory / RESULTS_FILE, SavedRunSummary)
         run.read_error = ""
@@ -317,7 +340,7 @@ def _load_run_summary(directory: Path, relative_path: str) -> SavedRunSummary | 
         or parse_datetime(directory.name)
         or _modification_time(directory)
     )
-    if run.exit > 0 and not run.headline:  # of an earlier Weaklink
+    if run.exit > 0 and not run.headline:  # Saved by an earlier version.
         outcomes = {name: CheckOutcome(*astuple(check)) for name, check in run.results.items()}
         run.headline = (
             format_headline(outcomes) or "".join(map(str, run.notes[:1])).partition("\n")[0]
@@ -326,7 +349,7 @@ def _load_run_summary(directory: Path, relative_path: str) -> SavedRunSummary | 
 
 
 def parse_datetime(text: str) -> datetime | None:
-    """The time that a text names, or None. It is local time where the text names no zone."""
+    """Parse an ISO 8601 time, or return None. A time without a zone is taken as local time."""
     with suppress(ValueError):
         if 1970 < (parsed := datetime.fromisoformat(text)).year < 9000:
             return parsed if parsed.tzinfo else parsed.astimezone()

@@ -1,13 +1,13 @@
-"""A trail: the steps of a simulated run that led to its failure. `trail.json` keeps it.
+"""The causal trace of a simulated run: the steps that led to its failure.
 
-A step is one call of a core: a message, a timer, a start or an operation, and what came of it.
-A run has thousands. A trail has the few that are worth reading:
+A step is one call of a state machine, with its input (a message, timer, start or operation) and its
+effects. A run has thousands of steps. The trace, saved as trace.json, has the most relevant:
 
-- the step that broke the invariant, or those that answered the contradicting operations;
+- the step that violated an invariant, or the steps that completed the conflicting operations;
 - the chain of messages that led to each of these;
-- the steps in which a node reached a number that the invariant names, such as an entry or a term;
-- restarts, each with the last thing that the node wrote before;
-- the latest steps that ran code which seldom runs.
+- the steps in which a field reached a number that the violation names, such as an index or term;
+- restarts, each with the node's last disk write before it;
+- the latest steps that ran rarely executed code.
 """
 
 from __future__ import annotations
@@ -39,29 +39,36 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.store.run_directory import safe_read_json
 
 TRACE_FILE = "trail.json"
-MESSAGE, TIMER, START, INVOKE = "message", "timer", "start", "invoke"  # what a core is given
+MESSAGE, TIMER, START, INVOKE = "message", "timer", "start", "invoke"  # The kinds of input.
 
-MAX_STEPS = 20  # steps of a trail
-MAX_CHAIN_LENGTH = 6  # steps back from message to message
-MAX_STEPS_PER_HEURISTIC = 6  # steps that are chosen by a guess of one kind
-MAX_TRACED_OPS = 4  # whose messages are followed
-RARE_FRACTION = 0.03  # code runs seldom in less than this share of the steps
-COMMON_FRACTION = 0.3  # code that runs in more than this share is not named
-# that are shown of one step, or of one list
+MAX_STEPS = 20  # Per trace.
+MAX_CHAIN_LENGTH = 6  # How many messages are followed backwards from a step.
+MAX_STEPS_PER_HEURISTIC = 6
+MAX_TRACED_OPS = 4  # Operations whose messages are followed.
+RARE_FRACTION = 0.03  # A function is rare if it runs in at most this fraction of the steps.
+COMMON_FRACTION = 0.3  # A function that runs in a larger fraction of the steps is not listed.
+# Display limits for one step, and for one collection.
 MAX_EFFECTS, MAX_CHANGES, MAX_FUNCTIONS, MAX_ITEMS = (5, 8, 14, 3)
-MAX_VALUE_WIDTH = 260  # characters of a message or record
-_SUBSCRIPT = re.compile(r"\[.*?\]")  # the key in a field's name
+MAX_VALUE_WIDTH = 260  # In characters.
+_SUBSCRIPT = re.compile(r"\[.*?\]")  # The key in a field's name.
 
 
 class CollectionSize(int):
-    """How many items a collection in a core has."""
+    """The length of a collection in a state machine, recorded in place of its contents."""
 
 
 class RecordedStep(Struct):
-    """A step as it was seen. `input` is the message, the timer's name, the stored records or the
-    operation. `cause` is the number of the step that sent the message. `changes` has the old and
-    the new value of each field of the core that changed. `delivered_effects` has those of the `effects`, by
-    their place, whose message arrived; a step that `is_near_end` was too near the end to tell."""
+    """One call of a state machine, as the simulator recorded it.
+
+    Attributes:
+        input: The message, the timer's name, the stored records or the operation.
+        source: The sender of the message.
+        cause: The index of the step that sent the message.
+        changes: The old and new value of each field that changed.
+        functions: The state machine's functions that ran.
+        delivered_effects: The indices in `effects` of the messages that were delivered.
+        is_near_end: True if the run ended too soon to tell whether its messages were delivered.
+    """
 
     time: Nanos
     node: NodeId
@@ -77,10 +84,17 @@ class RecordedStep(Struct):
 
 
 class TraceStep(Struct, frozen=True):
-    """A step in words: what the node `got`, what it `did` in this order, what `changed` in it, and
-    which of its functions `ran`. A message came from `source`, which `sent` it at that time, in the
-    step with the number `cause` if the trail has it. `why` says why the step is shown; the one of
-    `rank` 1 matters most. `logged` are its log entries."""
+    """A step of a causal trace, as text: its input, its effects in order, and its state changes.
+
+    Attributes:
+        ran: The less common functions that ran.
+        rank: The step's importance. 1 is the most important.
+        why: Why the step is shown, or "".
+        source: The sender of the input message.
+        sent: When that message was sent.
+        cause: The number of the step that sent it, if that step is in the trace.
+        logged: The step's log entries.
+    """
 
     number: int
     time: Nanos
@@ -98,13 +112,17 @@ class TraceStep(Struct, frozen=True):
 
 
 class CausalTrace(Struct, frozen=True):
-    """The steps that were chosen. A second run showed them, which did the same as the first."""
+    """The selected steps, which were recorded in an identical second run with the same seed."""
 
     steps: tuple[TraceStep, ...]
 
 
 def load_causal_trace(run_dir: Path) -> CausalTrace | None:
-    """A run's trail; None where it has none. Raises UserError."""
+    """Load a run's causal trace, or return None if it has none.
+
+    Raises:
+        UserError: If the file cannot be read.
+    """
     return (
         safe_read_json(run_dir / TRACE_FILE, CausalTrace)
         if (run_dir / TRACE_FILE).exists()
@@ -115,8 +133,16 @@ def load_causal_trace(run_dir: Path) -> CausalTrace | None:
 def select_invariant_steps(
     steps: Sequence[RecordedStep], last: int, message: str
 ) -> dict[int, str]:
-    """The steps that led to a broken invariant, each with why it is shown. It held before the
-    `last` one, and `message` says what is wrong."""
+    """Select the steps that led to an invariant violation.
+
+    Args:
+        steps: All steps of the run.
+        last: The index of the step that violated the invariant.
+        message: The description of the violation.
+
+    Returns:
+        A map from step index to the reason for showing it (or ""), most important first.
+    """
     tokens = re.findall(r"[\w-]+", message)
     nodes = {steps[last].node} | {step.node for step in steps}.intersection(tokens)
     selected = {last: f"after this step: {message}"}
@@ -132,15 +158,20 @@ def select_invariant_steps(
 def select_operation_steps(
     steps: Sequence[RecordedStep], calls: Sequence[Call], observations: Sequence[Op]
 ) -> dict[int, str]:
-    """The steps that led to these operations' answers and to what clients have `observations`, each with
-    why it is shown. The first operation is the one that cannot be placed."""
+    """Select the steps that led to the results of `calls` and to `observations`.
+
+    The first call must be the violating operation.
+
+    Returns:
+        A map from step index to the reason for showing it (or ""), most important first.
+    """
     selected: dict[int, str] = {}
     for i, step in enumerate(steps):
         if any(_observes_event(step, op) for op in observations):
             _extend_selection(
                 selected,
                 [
-                    (i, "the check points at what is seen here"),
+                    (i, "the checker reports this observation"),
                     *islice(_follow_causes(steps, i), 1),
                 ],
             )
@@ -149,7 +180,7 @@ def select_operation_steps(
         if last is None:
             continue
         is_first = call is calls[0]
-        _extend_selection(selected, [(last, "the check points at this answer" if is_first else "")])
+        _extend_selection(selected, [(last, "the checker reports this result" if is_first else "")])
         _extend_selection(selected, islice(_follow_causes(steps, last), 4 if is_first else 1))
         _extend_selection(
             selected, islice(_find_request_steps(steps, call, last), 4 if is_first else 2)
@@ -175,7 +206,10 @@ def select_operation_steps(
 def describe_steps(
     steps: Sequence[RecordedStep], selected: Mapping[int, str]
 ) -> tuple[TraceStep, ...]:
-    """The chosen steps in order, numbered from 1. What seldom changes is said first."""
+    """Describe the selected steps in chronological order, numbered from 1.
+
+    Within a step, the fields that change least often are listed first.
+    """
     numbers = {i: number for number, i in enumerate(sorted(selected), 1)}
     call_counts = _count_function_calls(steps)
     change_counts = Counter(_SUBSCRIPT.sub("", name) for step in steps for name in step.changes)
@@ -213,7 +247,7 @@ def describe_steps(
     return tuple(described)
 
 
-# Which steps
+# Selecting steps
 
 
 def _extend_selection(selected: dict[int, str], candidates: Iterable[tuple[int, str]]) -> None:
@@ -224,7 +258,7 @@ def _extend_selection(selected: dict[int, str], candidates: Iterable[tuple[int, 
 
 
 def _follow_causes(steps: Sequence[RecordedStep], last: int) -> Iterator[tuple[int, str]]:
-    """The step that sent a step's message, the step that sent that one's, and so on."""
+    """Yield the steps in the chain of messages that led to step `last`, latest first."""
     for _ in range(MAX_CHAIN_LENGTH):
         cause = steps[last].cause
         if cause is None:
@@ -245,8 +279,10 @@ def _observes_event(step: RecordedStep, event: Op) -> bool:
 def _find_request_steps(
     steps: Sequence[RecordedStep], call: Call, last: int
 ) -> Iterator[tuple[int, str]]:
-    """The steps in which a node got a message of an operation's client, each with the step that
-    sent it; the latest first."""
+    """Yield the steps that received a message from the call's client, latest first.
+
+    Each is followed by the step that sent the message. `last` is the step that completed the call.
+    """
     for i in range(last, -1, -1):
         if steps[i].time < call.invoke.time:
             return
@@ -259,18 +295,18 @@ def _find_request_steps(
 def _find_key_changes(
     steps: Sequence[RecordedStep], call: Call, node: NodeId
 ) -> Iterator[tuple[int, str]]:
-    """The steps in which a node changed what it has under an operation's key, the latest first."""
+    """Yield the steps in which `node` changed its state for the call's key, latest first."""
     subscript = f"[{call.invoke.key}]"
     for i in reversed(range(len(steps))):
         if steps[i].node == node and any(subscript in name for name in steps[i].changes):
-            yield i, ""  # no claim: the number may be a version's
+            yield i, ""  # Give no reason: the subscript could also be a version number.
 
 
 def _find_restarts(steps: Sequence[RecordedStep], nodes: set[NodeId]) -> Iterator[tuple[int, str]]:
-    """The last restart of each of these nodes, and the last step before it that wrote to disk."""
+    """Yield the last restart of each of `nodes`, and the node's last disk write before it."""
     starts = {s.node: i for i, s in enumerate(steps) if s.kind == START and s.node in nodes}
     for node, start in starts.items():
-        if steps[start].changes:  # from what it was before
+        if steps[start].changes:  # Only a restart changes an earlier state.
             yield start, "a restart"
             writes = (i for i in range(start - 1, -1, -1) if _writes_to_disk(steps[i], node))
             yield from ((i, "its last write before the restart") for i in islice(writes, 1))
@@ -284,9 +320,12 @@ def _writes_to_disk(step: RecordedStep, node: NodeId) -> bool:
 def _find_value_crossings(
     steps: Sequence[RecordedStep], tokens: set[str], nodes: set[NodeId]
 ) -> Iterator[tuple[int, str]]:
-    """The steps in which a field reached or fell below a number among these words, unless it does
-    so often: first the steps of these nodes, then the others, the latest first. A small number
-    counts only for a field that is named among the words, too."""
+    """Yield the steps in which a field reached or fell below a number in `tokens`.
+
+    Fields that cross the number more than three times are ignored. A single-digit number counts
+    only if `tokens` also names the field. Steps of `nodes` come first, and then the others, each
+    latest first.
+    """
     numbers = {int(token) for token in tokens if token.isdecimal() and len(token) < 20}
     crossings: dict[tuple[NodeId, str, int], list[int]] = {}
     for i, step in enumerate(steps):
@@ -308,8 +347,10 @@ def _find_value_crossings(
 def _find_rare_steps(
     steps: Sequence[RecordedStep], nodes: set[NodeId], selected: Iterable[int]
 ) -> Iterator[tuple[int, str]]:
-    """Steps that ran code which seldom runs, and which no step that is shown has run. The latest
-    come first; those of other nodes than these count as five times as old."""
+    """Yield steps that ran a rarely executed function which no selected step ran, latest first.
+
+    Steps of nodes outside `nodes` count as five times as old.
+    """
     call_counts = _count_function_calls(steps)
     uncovered = {
         f for f, count in call_counts.items() if count <= max(RARE_FRACTION * len(steps), 2)
@@ -323,7 +364,7 @@ def _find_rare_steps(
 
 
 def _changes_state(step: RecordedStep) -> bool:
-    """Whether a step changed a node. Restarts are chosen by themselves."""
+    """Return whether a step changed a node's state. Starts are excluded; see `_find_restarts`."""
     return step.kind != START and bool(step.changes)
 
 
@@ -331,7 +372,7 @@ def _count_function_calls(steps: Sequence[RecordedStep]) -> Counter[str]:
     return Counter(function for step in steps for function in step.functions)
 
 
-# In words
+# Describing steps
 
 
 def _is_detail(field: str) -> bool:
@@ -353,8 +394,10 @@ def _describe_input(step: RecordedStep) -> str:
 
 
 def _describe_effects(step: RecordedStep, invocations: Mapping[int, Op]) -> list[str]:
-    """A step's effects, but for timers and log entries. A message that goes to several nodes is
-    said once."""
+    """Describe a step's effects, except for timers and log entries.
+
+    Consecutive sends of the same message are merged into one description.
+    """
     descriptions: list[str] = []
     previous_prefix = ""
     for i, effect in enumerate(step.effects):
@@ -396,7 +439,7 @@ def _truncate_list(texts: Sequence[str], limit: int) -> tuple[str, ...]:
 
 
 def format_value(value: Any, max_width: int = MAX_VALUE_WIDTH) -> str:
-    """A message, record or field in one line. Fields that have their default are left out.
+    """Format a message, record or field on one line, omitting fields with default values.
 
     >>> format_value(Send("n2", (1, 2, 3, 4, 5))), format_value({"b", "a"}), format_value(CollectionSize(2))
     ('Send(to=n2, message=[1, … 3 more, 5])', '{a, b}', '2 items')

@@ -66,7 +66,7 @@ def _service_name(node: str) -> str:
 
 
 def summarize_errors(errors: Sequence[ErrorInfo]) -> str:
-    """Describe several errors in one text, without repeating an error or a line of a log."""
+    """Describe several errors in one string, without repeating an error or a log line."""
     counts = Counter(error.message for error in errors)
     parts: dict[str, str] = {}
     shown_lines: set[str] = set()

@@ -48,8 +48,8 @@ def _load_run(run_dir: Path) -> History:
     )
 
     if not (run_dir / HISTORY_FILE).is_file():
-        raise UserError(f"{run_dir}: no {HISTORY_FILE} in this folder")
-    node_states = load_node_states(run_dir) or {  # others may have left nothing but the logs
+        raise UserError(f"{run_dir}: no {HISTORY_FILE} in this directory")
+    node_states = load_node_states(run_dir) or {  # Other tools may have saved only the logs.
         path.parent.name: NodeState(load_log(path), None, "")
         for path in sorted(run_dir.glob("*/log.jsonl"))
     }

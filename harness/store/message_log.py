@@ -1,7 +1,7 @@
-"""A run's messages: who sent what to whom, and when it arrived, if ever.
+"""The log of the messages that a run's nodes and clients exchanged.
 
-`messages.jsonl.gz` has a line for each: {"sent": ns since the run's start, "received" or "lost":
-ns, "by": who sent it, "message": what was sent}.
+messages.jsonl.gz has one line per message, with the fields "sent", "received" or "lost", "by" (the
+sender) and "message". Times are nanoseconds since the start of the run.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from weaklink.harness.history.op import JSON_DECODE_ERRORS
 from weaklink.harness.store.run_directory import safe_read_bytes
 
 MESSAGES_FILE = "messages.jsonl.gz"
-MAX_LINE_BYTES = 1 << 24  # bytes of a line that is read: the file may be a stranger's
-MAX_TOTAL_BYTES = 1 << 28  # bytes of messages that are read
-BUFFER_BYTES = 1 << 16  # bytes that are compressed together
+MAX_LINE_BYTES = 1 << 24  # The file is untrusted, so reading is limited.
+MAX_TOTAL_BYTES = 1 << 28  # After decompression.
+BUFFER_BYTES = 1 << 16  # Compressed in one call.
 
 
 class LoggedMessage(Struct, frozen=True):
-    """A message, `received` or `lost`. `by` sent it, perhaps in the name of `message.src`."""
+    """A message that was `received` or `lost`. The actual sender `by` may not be `message.src`."""
 
     sent: Nanos
     by: NodeId
@@ -41,12 +41,12 @@ class LoggedMessage(Struct, frozen=True):
 
     @property
     def end_time(self) -> Nanos:
-        """When it was received or lost."""
+        """The time at which the message was received or lost."""
         return self.received or self.lost or self.sent
 
 
 class MessageLogWriter:
-    """Writes the file. Whoever makes one must `close` it."""
+    """Writes a run's message log. The caller must call `close`."""
 
     def __init__(self, run_dir: Path) -> None:
         file = gzip.open(run_dir / MESSAGES_FILE, "wb", compresslevel=1)
@@ -55,7 +55,7 @@ class MessageLogWriter:
     def write(
         self, send_time: Nanos, end_time: Nanos, sender: NodeId, line: bytes, *, is_lost: bool
     ) -> None:
-        """Add a message, as its sender wrote it."""
+        """Append a message. `line` is its JSON, exactly as the sender wrote it."""
         end_key = b"lost" if is_lost else b"received"
         head = b'{"sent":%d,"%s":%d,"by":"%s","message":' % (
             send_time,
@@ -66,13 +66,18 @@ class MessageLogWriter:
         self._file.write(head + line + b"}\n")
 
     def close(self) -> None:
-        """Write what is left."""
+        """Flush and close the log."""
         self._file.close()
 
 
 def read_messages(run_dir: Path) -> Iterator[LoggedMessage]:
-    """A run's messages by their arrival; none where it kept none. A file that was cut short ends
-    where it can no longer be read. Raises UserError for one that would take minutes."""
+    """Yield a run's logged messages in arrival order, or nothing if it has no message log.
+
+    A truncated or corrupt log is read up to the first error.
+
+    Raises:
+        UserError: If the log is larger than MAX_TOTAL_BYTES.
+    """
     path = run_dir / MESSAGES_FILE
     if not path.exists():
         return

@@ -1,7 +1,7 @@
-"""The nodes' logs in a run's folder, line by line, in the run's time.
+"""Read the nodes' logs in a run directory, with each line's time on the run's clock.
 
-Programs write times of their own, or none. So a run notes how long each log is, again and again
-(`LogGrowthTracker`), and a line's time is when it was first seen: it was written just before.
+Programs use their own timestamps, or none. `LogGrowthTracker` therefore samples the size of each
+log during the run, and a line gets the time of the first sample that includes it.
 """
 
 from __future__ import annotations
@@ -27,17 +27,16 @@ from weaklink.harness.store.run_directory import (
     write_atomic,
 )
 
-NODE_LOG_FILE = "node.log"  # in a node's folder
-LOG_TIMES_FILE = "log-times.json"  # beside it
+NODE_LOG_FILE = "node.log"  # In each node's directory.
+LOG_TIMES_FILE = "log-times.json"  # In the same directory.
 
-_SizeSamples = list[tuple[int, Nanos]]  # how long a log was, and when
-_TIMESTAMP_PREFIX = re.compile(r" +(\d{1,7}\.\d{6}) ")  # as bundled nodes begin their lines
+_SizeSamples = list[tuple[int, Nanos]]  # (size of the log, time)
+_TIMESTAMP_PREFIX = re.compile(r" +(\d{1,7}\.\d{6}) ")  # Written by the bundled systems.
 _ANSI_COLOR = re.compile(r"\x1b\[[0-9;]*m")
 
 
 class LogLine(Struct, frozen=True, gc=False):
-    """A line of a node's log; `number` counts from 1. What was written while the nodes started has
-    the time 0."""
+    """A line of a node's log. `number` counts from 1. Lines written during startup have time 0."""
 
     node: NodeId
     time: Nanos
@@ -46,8 +45,10 @@ class LogLine(Struct, frozen=True, gc=False):
 
 
 def read_all_logs(run_dir: Path) -> list[LogLine]:
-    """The lines of all nodes' logs in a run's folder, by time. A log that cannot be read is left
-    out. The text may be a stranger's: escape it."""
+    """Return the lines of all nodes' logs in time order, skipping unreadable logs.
+
+    The text is untrusted, and must be escaped for display.
+    """
     lines: list[LogLine] = []
     for node in list_nodes_with_logs(run_dir):
         with suppress(UserError):
@@ -56,12 +57,16 @@ def read_all_logs(run_dir: Path) -> list[LogLine]:
 
 
 def list_nodes_with_logs(run_dir: Path) -> list[NodeId]:
-    """The nodes that have a log in a run's folder."""
+    """Return the names of the nodes that have a log in a run directory, sorted."""
     return sorted(path.parent.name for path in run_dir.glob(f"*/{NODE_LOG_FILE}"))
 
 
 def read_node_log(run_dir: Path, node: NodeId) -> list[LogLine]:
-    """The lines of one node's log, in order. Raises UserError."""
+    """Return the lines of one node's log.
+
+    Raises:
+        UserError: If the log cannot be read, or is a link that leads out of `run_dir`.
+    """
     log_path, times_path = run_dir / node / NODE_LOG_FILE, run_dir / node / LOG_TIMES_FILE
     ensure_inside(run_dir, log_path, times_path)
     text = _ANSI_COLOR.sub("", safe_read_bytes(log_path).decode(errors="replace"))
@@ -80,7 +85,7 @@ def _timestamp_from_samples(
 
 
 def _timestamp_from_prefixes(texts: Sequence[str]) -> Iterator[tuple[Nanos, str]]:
-    """A line without a time has that of the line before it."""
+    """Yield `(time, text)` from each line's timestamp prefix, or else from the previous line's."""
     time = 0
     for text in texts:
         if match := _TIMESTAMP_PREFIX.match(text):
@@ -89,8 +94,10 @@ def _timestamp_from_prefixes(texts: Sequence[str]) -> Iterator[tuple[Nanos, str]
 
 
 class LogGrowthTracker:
-    """Notes when the logs of these nodes grow, while a run goes on. `truncated_nodes` are the nodes whose
-    log has lost lines: `echo > /dev/stderr` is enough for that."""
+    """Samples the sizes of the nodes' logs during a run.
+
+    `truncated_nodes` are the nodes whose logs have shrunk. `echo > /dev/stderr` can cause that.
+    """
 
     def __init__(self, run_dir: Path, nodes: Iterable[NodeId]) -> None:
         self.truncated_nodes: set[NodeId] = set()
@@ -98,7 +105,7 @@ class LogGrowthTracker:
         self._samples: dict[NodeId, _SizeSamples] = {node: [(0, 0)] for node in self._log_paths}
 
     def poll(self, now: Nanos) -> None:
-        """Note how many bytes each log has now."""
+        """Record the current size of each log that has grown."""
         for node, samples in self._samples.items():
             with suppress(OSError):
                 if (size := os.stat(self._log_paths[node]).st_size) < samples[-1][0]:
@@ -108,9 +115,11 @@ class LogGrowthTracker:
                     samples.append((size, now))
 
     def save(self) -> dict[NodeId, int | None]:
-        """Keep it beside each log, counted in lines: these stay where they are when a secret is
-        taken out. Returns how many lines each log had at the last look, None where it cannot be
-        read. What cannot be written costs only the times."""
+        """Save the samples next to each log, and return each log's line count at the last poll.
+
+        Sizes are saved as line counts, which redacting secrets does not change. The count is None
+        for an unreadable log. Write errors are ignored, since only the timestamps are lost.
+        """
         counts: dict[NodeId, int | None] = dict.fromkeys(self._samples)
         for node, samples in self._samples.items():
             with suppress(OSError, UserError):

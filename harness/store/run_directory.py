@@ -1,4 +1,4 @@
-"""A run's folder under results/: saved in three phases, so that a crash loses nothing recorded."""
+"""Write and read run directories. Saving has three phases, so a crash loses no recorded data."""
 
 from __future__ import annotations
 
@@ -45,21 +45,21 @@ T = TypeVar("T")
 HISTORY_FILE = "history.jsonl"
 RESULTS_FILE = "results.json"
 PLAN_FILE = "plan.yaml"
-SHRUNK_PLAN_FILE = "shrunk.yaml"  # the smallest plan, in the folder of the run that it comes from
-FAILURE_REPORT_FILE = "brief.md"  # of a failure; also .json and .html
-CHOICES_FILE = "choices.json"  # of a simulated world's schedule
+SHRUNK_PLAN_FILE = "shrunk.yaml"  # The shrunk plan, in the original run's directory.
+FAILURE_REPORT_FILE = "brief.md"  # There are also .json and .html versions.
+CHOICES_FILE = "choices.json"  # The simulator's scheduling choices.
 
 # The first key of results.json. Files without it have signatures that were derived from messages.
 SIGNATURE_VERSION_KEY, SIGNATURE_VERSION = "signature_version", 2
 
-# Bytes of a run's file that are read at most: decoded, they may take twenty times as much memory.
+# Size limits for reading a run's files. Decoding may take twenty times as much memory.
 MAX_BYTES_BY_FILE = {RESULTS_FILE: 1 << 26, HISTORY_FILE: 1 << 31}
-DEFAULT_MAX_BYTES = 1 << 28  # of all others
+DEFAULT_MAX_BYTES = 1 << 28  # For all other files.
 _FIRST_READ_BYTES = 1 << 16
 
 
 class StoredRun(NamedTuple):
-    """A run as it was kept. `results` is empty where the run was never judged."""
+    """A run that was loaded from its directory. `results` is empty if it was never checked."""
 
     plan: Plan
     history: History
@@ -67,7 +67,7 @@ class StoredRun(NamedTuple):
 
 
 class _ResultsSchema(Struct):
-    """What results.json has to have, for those who read it."""
+    """The fields of results.json that are validated on loading."""
 
     results: dict[str, CheckOutcome] = {}
     duration_s: float = 0.0
@@ -85,11 +85,13 @@ class _SavedNodeState(Struct):
 
 
 class RunDirectory:
-    """One run's folder while the run is written. Use the three phases in order: `create_run_directory` makes
-    it, `save_history` ends the second, `save_results` the third.
+    """The directory of a run in progress.
 
-    What cannot be written, as on a full disk, is in `write_errors`, with the reason, and the run goes on:
-    it is judged by what is in memory."""
+    It is written in three phases: `create_run_directory`, `save_history` and `save_results`.
+
+    Write errors, such as a full disk, do not stop the run, which is checked from memory.
+    `write_errors` maps the name of each affected file to the reason.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -98,9 +100,11 @@ class RunDirectory:
         self._history_fd = os.open(path / HISTORY_FILE, flags, 0o644)
 
     def record(self, op: Op) -> None:
-        """Append one line to history.jsonl, handed to the kernel before this returns: `kill -9` of
-        the controller loses nothing that a client was told."""
-        if HISTORY_FILE in self.write_errors:  # no line is to be missing between others
+        """Append an operation to history.jsonl.
+
+        The write is unbuffered, so the operation survives even if the controller gets SIGKILL.
+        """
+        if HISTORY_FILE in self.write_errors:  # Do not leave a gap in the history.
             return
         line, written = encode_jsonl_line(op), 0
         with self._recording_write_errors(HISTORY_FILE):
@@ -112,7 +116,7 @@ class RunDirectory:
                 raise
 
     def log(self, text: str, now: Nanos | None = None) -> None:
-        """Append a line to weaklink.log, with the time since the run's start where it is known."""
+        """Append a line to weaklink.log, prefixed by the run time `now` if given."""
         prefix = f"{format_duration(now):>10}  " if now is not None else ""
         with (
             self._recording_write_errors(RUN_LOG_FILE),
@@ -121,7 +125,7 @@ class RunDirectory:
             file.write(f"{prefix}{text}\n")
 
     def save_history(self, history: History, node_states: Mapping[NodeId, NodeState]) -> None:
-        """Phase two: history.edn, and each node's log.jsonl and state.json."""
+        """Write history.edn, and each node's log.jsonl and state.json (phase two)."""
         from weaklink.harness.history.formats.edn import dump_edn
 
         self._close()
@@ -149,7 +153,7 @@ class RunDirectory:
             write(self.path / name)
 
     def save_results(self, result: RunResult) -> None:
-        """Phase three: results.json, whole or not at all, and the `latest` links."""
+        """Write results.json atomically, and update the `latest` links (phase three)."""
         self._close()
         with self._recording_write_errors(RESULTS_FILE):
             write_json(self.path / RESULTS_FILE, serialize_result(result))
@@ -165,14 +169,14 @@ class RunDirectory:
             update_symlink(results_dir / "latest", f"{self.path.parent.name}/{self.path.name}")
 
     def iter_node_written_files(self) -> Iterator[Path]:
-        """The files that may hold what nodes wrote or were given."""
+        """Yield the files that may contain the nodes' input or output: all but history and plan."""
         for directory, _, names in os.walk(self.path):
             for path in (Path(directory, name) for name in names):
                 if path not in (self.path / HISTORY_FILE, self.path / PLAN_FILE):
                     yield path
 
     def delete_node_data(self) -> None:
-        """Take away what programs had on their disks: hundreds of megabytes with some databases."""
+        """Delete the nodes' data directories, which can take hundreds of megabytes."""
         import shutil
 
         for name in DISK_DIRECTORIES:
@@ -193,7 +197,7 @@ class RunDirectory:
 
 
 def _encode_fallback(value: Any) -> Any:
-    """What JSON does not know is kept as its text: a figure must not cost a run its results."""
+    """Convert a value that JSON does not support, so that no metric prevents saving results."""
     return value.item() if hasattr(value, "item") else str(value)
 
 
@@ -203,10 +207,12 @@ _ENCODER = msgspec.json.Encoder(enc_hook=_encode_fallback)
 def create_run_directory(
     results_dir: Path, plan: Plan, started: datetime, command: str
 ) -> RunDirectory:
-    """Phase one: the run's folder with plan.yaml (as run; `command` runs it again), and `current`.
+    """Create a run directory with its plan.yaml, and point `current` at it (phase one).
 
-    `started` needs a time zone. Raises UserError where the folder cannot be written, or lies behind
-    a link that leads out of `results_dir`.
+    `started` must have a time zone. `command` is the command that reproduces the run.
+
+    Raises:
+        UserError: If the directory cannot be written, or a link leads out of `results_dir`.
     """
     ensure_inside(results_dir, results_dir / plan.name)
     check_results_directory(results_dir)
@@ -221,44 +227,50 @@ def create_run_directory(
     except OSError as error:
         message = error.strerror or str(error)
         raise UserError(
-            f"{error.filename or results_dir}: results cannot be kept: {message}",
+            f"{error.filename or results_dir}: cannot save results: {message}",
             code=ErrorCode.RESULTS_UNWRITABLE,
         ) from None
     return run_dir
 
 
 def save_provisional_results(run_dir: Path, result: RunResult) -> None:
-    """results.json of a run that is not brought to its end, or may not be, where it has none; the
-    `latest` links stay. What cannot be written is let be: the caller says what broke."""
+    """Write results.json for a run that may not finish, unless the file exists.
+
+    The `latest` links are not updated. Write errors are ignored, because the caller reports the
+    original failure.
+    """
     if not (run_dir / RESULTS_FILE).exists():
         with suppress(OSError):
             write_json(run_dir / RESULTS_FILE, serialize_result(result))
 
 
 def serialize_result(result: RunResult) -> dict[str, Any]:
-    """results.json: the outcome without what is only known while it runs."""
+    """Return the contents of results.json, which omit the fields that exist only in memory."""
     fields: dict[str, Any] = msgspec.to_builtins(result, enc_hook=_encode_fallback, str_keys=True)
     del fields["folder"], fields["situations"]
     return {SIGNATURE_VERSION_KEY: SIGNATURE_VERSION, **fields}
 
 
 def load_run(run_dir: Path) -> StoredRun:
-    """What a run's folder holds, also one that was cut short. Names in its plan are not looked up,
-    so a run of a system that is gone can still be judged and drawn; nor are variables, so that a
-    stranger's plan cannot have ours shown.
+    """Load a saved run, even an incomplete one.
 
-    Raises UserError where this is no run's folder or keeps no history.
+    The plan's components are not resolved, so a run of a system that is no longer available can
+    still be checked and plotted. Variables are not expanded, so an untrusted plan cannot reveal the
+    user's environment.
+
+    Raises:
+        UserError: If `run_dir` is not a run directory, or has no history.
     """
     if not (run_dir / PLAN_FILE).is_file():
         hint = (
-            "no such folder"
+            "no such directory"
             if not run_dir.exists()
-            else f"not a run's folder: no {PLAN_FILE} in it"
+            else f"not a run directory: it has no {PLAN_FILE}"
         )
         raise UserError(f"{run_dir}: {hint}", code=ErrorCode.RESULTS_UNREADABLE)
     if not (run_dir / HISTORY_FILE).is_file():
         raise UserError(
-            f"{run_dir}: the run keeps no {HISTORY_FILE}; replay it to have one",
+            f"{run_dir}: the run has no {HISTORY_FILE}; replay it to create one",
             code=ErrorCode.RESULTS_UNREADABLE,
         )
     plan = read_plan(run_dir / PLAN_FILE, environ=UnexpandedEnviron())
@@ -266,22 +278,27 @@ def load_run(run_dir: Path) -> StoredRun:
 
 
 def load_history(run_dir: Path, node_states: Mapping[NodeId, NodeState]) -> History:
-    """history.jsonl. Raises UserError."""
+    """Load a run's history.jsonl. Raise UserError if it cannot be read."""
     path = run_dir / HISTORY_FILE
     return load_jsonl(path, node_states=node_states, data=safe_read_bytes(path))
 
 
 def safe_read_bytes(path: Path) -> bytes:
-    """What is in a file of a run's folder, through which all such files are read: it may be a
-    stranger's, who must neither have us wait, as a pipe does, nor fill the memory. Raises
-    UserError."""
+    """Read a file from a run directory, which may be untrusted.
+
+    All files of a run are read through this function, so that a pipe cannot block the process and a
+    huge file cannot exhaust its memory.
+
+    Raises:
+        UserError: If the path is not a readable regular file, or exceeds its size limit.
+    """
     max_bytes = MAX_BYTES_BY_FILE.get(path.name, DEFAULT_MAX_BYTES)
     try:
         if not path.is_file():
-            path.stat()  # which says it where nothing is there
+            path.stat()  # Raises if the path does not exist.
             raise UserError(f"{path}: not a file", code=ErrorCode.RESULTS_UNREADABLE)
         with path.open("rb") as file:
-            data = file.read(_FIRST_READ_BYTES)  # a read sets aside all the memory that it may need
+            data = file.read(_FIRST_READ_BYTES)  # A read allocates its full size up front.
             if len(data) == _FIRST_READ_BYTES:
                 file.seek(0)
                 data = file.read(max_bytes + 1)
@@ -291,14 +308,14 @@ def safe_read_bytes(path: Path) -> bytes:
         ) from None
     if len(data) > max_bytes:
         raise UserError(
-            f"{path}: too large: no more than {max_bytes >> 20:,} MB are read",
+            f"{path}: too large: the limit is {max_bytes >> 20:,} MB",
             code=ErrorCode.RESULTS_UNREADABLE,
         )
     return data
 
 
 def safe_read_json(path: Path, type: type[T]) -> T:
-    """The value of this type in a file of JSON, read by `safe_read_bytes`. Raises UserError."""
+    """Read an untrusted JSON file as the given type. Raise UserError if that fails."""
     try:
         return msgspec.json.decode(safe_read_bytes(path), type=type)
     except RecursionError:
@@ -308,7 +325,7 @@ def safe_read_json(path: Path, type: type[T]) -> T:
 
 
 def load_results(run_dir: Path) -> dict[str, Any]:
-    """results.json; empty where the run was never judged."""
+    """Load and validate a run's results.json, or return {} if the run was never checked."""
     path = run_dir / RESULTS_FILE
     if not path.exists():
         return {}
@@ -328,8 +345,11 @@ def load_results(run_dir: Path) -> dict[str, Any]:
 def recover_run_result(
     results_dir: Path, plan_name: str, command: str, since: datetime
 ) -> RunResult | None:
-    """What came of a run of this plan that was lost once it was judged, as while it was drawn; None
-    where it was not judged."""
+    """Load the result of a run whose worker died after checking, such as while plotting.
+
+    Looks for a run of `plan_name` with this `command` that started at or after `since`. Returns
+    None if no such run has saved its results.
+    """
     for run_dir in (results_dir / plan_name).glob("2*"):
         if run_dir.name >= format_directory_name(since):
             with suppress(UserError, msgspec.MsgspecError):
@@ -341,13 +361,13 @@ def recover_run_result(
 
 
 def find_first_plot(run_dir: Path) -> Path | None:
-    """The SVG of a run's first error, or None where none was drawn."""
+    """Return the SVG of a run's first anomaly, or None if there is none."""
     plots = sorted(path.with_suffix(".svg") for path in run_dir.glob("anomalies/*.png"))
     return plots[0] if plots else None
 
 
 def load_node_states(run_dir: Path) -> dict[NodeId, NodeState]:
-    """What each node held at the end, by its folder; empty where the run was cut short."""
+    """Load each node's final state, by node name. An incomplete run may have none."""
     node_states = {}
     for path in sorted(run_dir.glob("*/state.json")):
         saved = safe_read_json(path, _SavedNodeState)
@@ -357,7 +377,7 @@ def load_node_states(run_dir: Path) -> dict[NodeId, NodeState]:
 
 
 def load_log(path: Path) -> list[Any]:
-    """A node's log.jsonl. Raises HistoryError with the line that is wrong."""
+    """Load a node's log.jsonl. Raise HistoryError, with the line number, if it is malformed."""
     data = safe_read_bytes(path)
     with suppress(*JSON_DECODE_ERRORS):
         return msgspec.json.Decoder().decode_lines(data)
@@ -366,24 +386,24 @@ def load_log(path: Path) -> list[Any]:
             msgspec.json.decode(line)
         except JSON_DECODE_ERRORS as error:
             raise json_decode_error(error, line, SourceLocation(str(path), number)) from None
-    raise HistoryError(f"{path}: not lines of JSON", path=str(path))
+    raise HistoryError(f"{path}: not valid JSON Lines", path=str(path))
 
 
 def discard_run(run_dir: RunDirectory) -> None:
-    """Take the run's folder away, with the links to it."""
+    """Close and delete the directory of a run in progress, and remove the links to it."""
     run_dir._close()
     delete_run_directory(run_dir.path)
 
 
 def delete_run_directory(path: Path) -> None:
-    """Take away the folder of a run that is over, with the links to it."""
+    """Delete the directory of a finished run, and remove the links to it."""
     import shutil
 
     shutil.rmtree(path)
     for link in (path.parent / "latest", *(path.parent.parent / n for n in ("latest", "current"))):
         if link.is_symlink() and not link.exists() and _is_run_link(link):
             link.unlink(missing_ok=True)
-    with suppress(OSError):  # others are in it
+    with suppress(OSError):  # The plan has other runs.
         path.parent.rmdir()
 
 
@@ -396,18 +416,22 @@ def _is_run_link(link: Path) -> bool:
 
 
 def ensure_inside(directory: Path, *paths: Path) -> None:
-    """Raises UserError where one of these paths is, or lies behind, a link that leads out of the
-    folder, or is a pipe or device: who made the folder must not choose which of our files is
-    written, nor make us wait."""
+    """Check that writing to each of `paths` stays within `directory` and cannot block.
+
+    An untrusted directory must not be able to redirect writes to the user's other files.
+
+    Raises:
+        UserError: If a path resolves to a location outside `directory`, or is a pipe or device.
+    """
     root = os.path.realpath(directory)
     for path in paths:
         real = os.path.realpath(path)
         if os.path.commonpath([root, real]) != root:
-            message = f"a link leads out of {directory}, to {real}: nothing is written there"
+            message = f"a link leads out of {directory}, to {real}; refusing to write there"
             raise UserError(f"{path}: {message}", code=ErrorCode.RESULTS_UNREADABLE)
         if os.path.exists(real) and not (os.path.isfile(real) or os.path.isdir(real)):
             raise UserError(
-                f"{path}: neither a file nor a folder: nothing is written there",
+                f"{path}: neither a file nor a directory; refusing to write there",
                 code=ErrorCode.RESULTS_UNWRITABLE,
             )
 
@@ -424,8 +448,11 @@ def exclusive_lock(directory: Path) -> Iterator[None]:
 
 
 def update_symlink(link: Path, target: str) -> None:
-    """Make or move a symlink in one step; `target` is relative to the link's folder. Raises
-    ForeignFileError if anything but a link to a run is in its place."""
+    """Create or replace a symbolic link atomically. `target` is relative to the link's directory.
+
+    Raises:
+        ForeignFileError: If `link` exists and is not a link to a run.
+    """
     check_run_link(link)
     temp_path = link.with_name(f".{link.name}.{os.getpid()}")
     temp_path.unlink(missing_ok=True)
@@ -434,18 +461,18 @@ def update_symlink(link: Path, target: str) -> None:
 
 
 def format_directory_name(started: datetime) -> str:
-    """A run's folder by its start: `20240229T180000.250+0100`."""
+    """Return the directory name for a run's start time, such as `20240229T180000.250+0100`."""
     millis = f"{started:%Y%m%dT%H%M%S}.{started.microsecond // 1000:03d}"
     return f"{millis}{started:%z}"
 
 
 def create_unique_directory(parent: Path, started: datetime) -> Path:
-    """A folder nobody has: a run that starts in the same ms as another has the next one's name."""
+    """Create a directory named after `started`, adding milliseconds until the name is unused."""
     parent.mkdir(parents=True, exist_ok=True)
     while True:
         path = parent / format_directory_name(started)
         try:
-            path.mkdir(parents=True)  # somebody may just have taken the parent away
+            path.mkdir(parents=True)  # Another process may have just removed the parent.
         except FileExistsError:
             started += timedelta(milliseconds=1)
         else:
@@ -453,19 +480,21 @@ def create_unique_directory(parent: Path, started: datetime) -> Path:
 
 
 def write_json(path: Path, value: Any) -> None:
-    """Pretty JSON, as `write_atomic`."""
+    """Write a value atomically as indented JSON."""
     write_atomic(path, msgspec.json.format(_ENCODER.encode(value), indent=2) + b"\n")
 
 
 def write_atomic(path: Path, content: bytes | str) -> None:
-    """Write a file, whole or not at all. It is a new one, in place of the old: nothing is written
-    through a link, nor into what has another name elsewhere."""
+    """Write a file atomically, by renaming a new file over `path`.
+
+    An existing symbolic link or hard link is replaced, and never written through.
+    """
     if isinstance(content, str):
         content = content.encode("utf-8", "replace")
     temp_path = path.with_name(f".{path.name}.{os.getpid()}")
     temp_path.unlink(missing_ok=True)
     try:
-        with temp_path.open("xb") as file:  # through no link that somebody makes at this moment
+        with temp_path.open("xb") as file:  # Exclusive creation never follows a link.
             file.write(content)
         os.replace(temp_path, path)
     finally:
@@ -473,5 +502,5 @@ def write_atomic(path: Path, content: bytes | str) -> None:
 
 
 def sanitize_file_name(text: str) -> str:
-    """The text as a file's name: letters, digits, dots, dashes and underscores only; maybe ""."""
+    """Reduce text to at most 60 letters, digits, dots, dashes and underscores (possibly none)."""
     return re.sub(r"[^A-Za-z0-9._-]+", "_", text).strip("._-")[:60]

@@ -1,4 +1,4 @@
-"""What came of a run: each verdict beside what its plan expects, and what a failure is called."""
+"""The result of a run: each verdict compared with the plan's expectation, and its summary."""
 
 from __future__ import annotations
 
@@ -29,23 +29,26 @@ from weaklink.harness.store.signature import MAX_SCANNED, FailureSignature, norm
 if TYPE_CHECKING:
     from weaklink.harness.plan.schema import Plan
 
-# checkers whose expectation no plan can change
+# Checks for which a plan cannot expect a failure.
 ALWAYS_EXPECTED_VALID = frozenset({"faults-applied"})
-# checkers of runs that went on to theirs
+# Checks that are meaningful only if the run reached its end.
 END_OF_RUN_CHECKS = frozenset({"convergence", "availability"})
 
-_MAX_HEADLINE_LENGTH = 160  # characters of a headline
+_MAX_HEADLINE_LENGTH = 160  # In characters.
 
 
 class CheckOutcome(Struct, frozen=True):
-    """A checker's verdict beside what the plan expects of it. `attempts` says of each anomaly how
-    far orders get. `headline` is the checker's own, where it has one."""
+    """A checker's verdict and findings, together with the verdict that the plan expects.
+
+    There is one tuple of partial linearizations per anomaly, or none at all. The one-line summary
+    is "" unless the checker supplied one.
+    """
 
     verdict: Verdict
     expected: Verdict
     cause: str | None = None
     data: Mapping[str, Any] = {}
-    anomalies: tuple[str, ...] = ()  # each in one sentence
+    anomalies: tuple[str, ...] = ()  # One sentence for each.
     attempts: tuple[tuple[PartialLinearization, ...], ...] = ()
     headline: str = ""
     quotes: tuple[LogExcerpt, ...] = ()
@@ -58,20 +61,36 @@ class CheckOutcome(Struct, frozen=True):
 
     @property
     def exit_code(self) -> int:
-        """0 as expected, 1 not, 2 unknown (whatever was expected)."""
+        """0 if the verdict is as expected, 1 if it is not, and 2 if it is unknown."""
         if self.verdict == Verdict.UNKNOWN:
             return EXIT_UNKNOWN
         return EXIT_OK if self.verdict == self.expected else EXIT_FAILED
 
 
 class RunResult(Struct, frozen=True):
-    """What came of one run. `folder` is None where nothing was kept; `notes` are things the user
-    should know (a picture that could not be drawn, a node that ended by itself). `stopped` says why
-    the run was ended before its time, None where it was not. `situations` are those it was in.
-    `error` is what prevented the run from finishing, if anything did.
-    `failure` is what went wrong, called alike over plans, seeds and nights; "" where nothing did.
-    `headline` says it of this run, in one sentence. `reached` says of each of the nodes' assertions
-    how far the run got with it (checker.run.said.reached).
+    """The result of one run.
+
+    Attributes:
+        plan: The name of the plan.
+        title: The title of the plan.
+        seed: The random seed.
+        driver: The driver that executed the run.
+        started: The start time, in ISO 8601 format.
+        folder: The run directory, or None if the run was not saved.
+        results: The outcome of each check, by name.
+        exit: 0 if all verdicts were as expected, 1 if one was not, 2 if one was unknown, and 255
+            after an error.
+        duration_s: The wall-clock duration, in seconds.
+        ops: The number of client operations.
+        command: The command that reproduces the run.
+        failure: The signature that identifies the failure across plans and seeds, or "".
+        headline: A one-sentence description of the failure, or "".
+        figures: Metrics of the run, by name.
+        notes: Warnings, such as about a plot that could not be rendered.
+        error: The error that prevented the run from finishing, if any.
+        stopped: Why the run was stopped early, or None.
+        situations: The combinations of cluster state and fault that the run reached.
+        reached: The coverage of each of the nodes' assertions.
     """
 
     plan: str
@@ -96,7 +115,7 @@ class RunResult(Struct, frozen=True):
 
 
 def get_expected_verdict(name: str, expect: Mapping[str, str]) -> Verdict:
-    """What a plan that expects this expects of a checker."""
+    """Return the verdict that a plan's `expect` mapping requires of the check `name`."""
     return (
         Verdict.VALID if name in ALWAYS_EXPECTED_VALID else Verdict(expect.get(name, Verdict.VALID))
     )
@@ -161,19 +180,19 @@ def failure_signatures(outcomes: Mapping[str, CheckOutcome]) -> tuple[FailureSig
 
 
 def format_headline(outcomes: Mapping[str, CheckOutcome]) -> str:
-    """What came out otherwise than expected, in one sentence; "" where nothing did."""
+    """Describe the most important unexpected verdict in one sentence, or return "" if none."""
     for name, outcome in primary_failures(outcomes).items():
         return capitalize_sentence(describe_outcome(name, outcome))
     return ""
 
 
 def format_error_headline(error: ErrorInfo) -> str:
-    """The headline of a run that ended in an error."""
+    """Return the one-sentence summary of a run that ended in an error."""
     return f"The run could not be finished: {first_clause(error.message)}"
 
 
 def describe_outcome(name: str, outcome: CheckOutcome) -> str:
-    """What one checker found, in one short sentence.
+    """Describe a check's outcome in one short sentence.
 
     >>> describe_outcome("node-crashes", CheckOutcome(Verdict.INVALID, Verdict.VALID, "n2 ended with code 1; ..."))
     'n2 ended with code 1'
@@ -193,16 +212,16 @@ def describe_outcome(name: str, outcome: CheckOutcome) -> str:
 
 def describe_check(name: str, *, is_property: bool) -> str:
     """Return the phrase that refers to a check in a sentence."""
-    return f'the {"promise" if is_property else "check"} "{name}"'
+    return f'the {"property" if is_property else "check"} "{name}"'
 
 
 def first_clause(message: str) -> str:
-    """The beginning of a cause, without the details that follow it."""
+    """Return a message up to its first semicolon or line break, truncated to headline length."""
     return _truncate_headline(message.strip().partition("\n")[0].partition("; ")[0].rstrip(" :"))
 
 
 def _truncate_headline(text: str) -> str:
-    """The text on one line, cut between two words where it is too long for a headline."""
+    """Collapse whitespace, and truncate the text between words if it is too long for a headline."""
     line = " ".join(text[:MAX_SCANNED].split())
     return (
         line
@@ -212,7 +231,7 @@ def _truncate_headline(text: str) -> str:
 
 
 def capitalize_sentence(sentence: str) -> str:
-    """The sentence with a capital letter, unless it begins with a name.
+    """Capitalize a sentence, unless it starts with an identifier.
 
     >>> capitalize_sentence("a read was stale"), capitalize_sentence("n2 crashed"), capitalize_sentence("getData failed")
     ('A read was stale', 'n2 crashed', 'getData failed')
@@ -221,11 +240,14 @@ def capitalize_sentence(sentence: str) -> str:
 
 
 def primary_failures(outcomes: Mapping[str, CheckOutcome]) -> dict[str, CheckOutcome]:
-    """What came out otherwise than expected, by name, without what says no more: a broken invariant
-    ended the run, and beside what is wrong it does not matter what nobody knows."""
+    """Return the unexpected outcomes that are worth reporting, most important first.
+
+    A violated invariant ends the run, so it is returned alone. Unknown verdicts are included only
+    if no other verdict is unexpected.
+    """
 
     def priority(name: str) -> tuple[bool, bool, bool, str]:
-        outcome = outcomes[name]  # whose anomalies, if any, say what happened to the data
+        outcome = outcomes[name]  # Checks with anomalies say most about the data.
         return (
             outcome.verdict != Verdict.INVALID,
             name in END_OF_RUN_CHECKS,

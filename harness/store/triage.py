@@ -1,4 +1,4 @@
-"""What went wrong in a folder of results, cause by cause: what is new, still there, or gone."""
+"""Group the failures in a results directory by signature, and track them across sessions."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ from weaklink.harness.store.run_directory import (
 
 FAILURES_FILE = "failures.json"
 
-NEW, REGRESSED, ONGOING = "new", "back", "still there"  # the last night saw it
+NEW, REGRESSED, ONGOING = "new", "back", "still there"  # Seen in the latest session.
 NOT_SEEN, NOT_RUN, RESOLVED = "not seen", "not tried", "gone"
 TRIAGE_STATES = (NEW, REGRESSED, ONGOING, NOT_SEEN, NOT_RUN, RESOLVED)
 
-# times that a cause should have shown since it was last seen, for it to be gone
+# A failure is resolved once it would have been expected this many times without occurring.
 MIN_EXPECTED_OCCURRENCES = 3
-RESOLVED_DISPLAY_SESSIONS = 7  # nights for which a cause that is gone is mentioned
-RETENTION_PERIOD = timedelta(days=90)  # after it was last seen
+RESOLVED_DISPLAY_SESSIONS = 7  # For how many sessions a resolved failure is still listed.
+RETENTION_PERIOD = timedelta(days=90)  # Counted from the last occurrence.
 
 _WEAKLINK_COMMAND = re.compile(
     r"((?:\w+=\.\.\. )*)\S*weaklink( (?:run|fuzz|explore|replay|maelstrom) .*)"
@@ -42,17 +42,25 @@ _WEAKLINK_COMMAND = re.compile(
 
 
 class FailureExample(Struct):
-    """A plan that showed a failure (from the folder of results), and whether it `is_smallest`."""
+    """A plan that triggered a failure. `plan` is a path relative to the results directory."""
 
     plan: str
     is_smallest: bool = False
 
 
 class FailureRecord(Struct):
-    """What failures.json knows of a failure: when campaigns first and last saw it, how often, its
-    system, a `link` that somebody may add, such as to an issue, and `examples`, the smaller
-    first: bugs may look alike, so that of one that was mended is kept beside that of the next.
-    `former_signatures` are the signatures that earlier releases gave this failure."""
+    """The entry for one failure signature in failures.json.
+
+    Attributes:
+        first: When a campaign first saw the failure.
+        last: When a campaign last saw it.
+        count: The number of occurrences.
+        system: The system under test.
+        link: A URL that the user may add, such as that of an issue.
+        examples: Plans that triggered it, smallest first. Different bugs can share a signature, so
+            the example of a fixed bug is kept along with newer ones.
+        former_signatures: The signatures that earlier releases gave this failure.
+    """
 
     first: str = ""
     last: str = ""
@@ -64,7 +72,7 @@ class FailureRecord(Struct):
 
 
 class SessionSummary(Struct, frozen=True):
-    """The runs of a night, and what came of them. `errored` ones did not get to a verdict."""
+    """The number of runs in a session, by result. `errored` runs ended before any verdict."""
 
     start_time: datetime
     end_time: datetime
@@ -76,21 +84,30 @@ class SessionSummary(Struct, frozen=True):
 
 
 class SessionStatus(Struct, frozen=True):
-    """A cause after one night: its state, which is "" until it is first seen, and how many `runs`
-    of that night showed it."""
+    """A failure group's state after one session, and how many of the session's runs showed it.
+
+    `state` is "" before the first occurrence.
+    """
 
     state: str
     runs: int
 
 
 class FailureGroup(Struct, frozen=True):
-    """All failures of one `signature`. `state` is one of STATES, and `explanation` says in a few sentences how
-    often it was seen, since when, and why it has that state. `exit_code` is that of its runs: 1, or 2 or
-    255 where they got no verdict. `runs` counts them over all nights, and `statuses` night by night.
+    """All failures with one signature.
 
-    `headline`, `command` and the paths are of one run: that of its smallest plan, if it has one.
-    The paths begin with the folder of results, and are None where there is no such file. `plot`
-    is a PNG. `link` is the address that failures.json has for it, or ""."""
+    The summary, command and paths describe one example run, preferably that of the shrunk plan.
+    Paths start with the results directory, and are None if the file does not exist.
+
+    Attributes:
+        state: One of TRIAGE_STATES.
+        explanation: A few sentences on how often the failure occurred, and why it has this state.
+        exit_code: 1 for an unexpected verdict, or 2 or 255 for runs without a verdict.
+        runs: The number of failing runs in all sessions.
+        statuses: The status after each session, oldest first.
+        plot: A PNG file.
+        link: The URL from failures.json, or "".
+    """
 
     signature: str
     state: str
@@ -111,9 +128,15 @@ class FailureGroup(Struct, frozen=True):
 
 
 class TriageReport(Struct, frozen=True):
-    """The `groups` in the order of STATES, the frequent first; the `sessions`, oldest first; and the
-    `runs` that have a folder, oldest first. `uncovered_assertions` are the nodes' assertions that the last night
-    never saw true, or never reached."""
+    """The failure groups, sessions and runs of a results directory.
+
+    Attributes:
+        groups: In the order of TRIAGE_STATES, and then the most frequent first.
+        sessions: Oldest first.
+        runs: The runs that have a directory, oldest first.
+        uncovered_assertions: The nodes' assertions that were never reached, or never true, in the
+            latest session.
+    """
 
     groups: tuple[FailureGroup, ...]
     sessions: tuple[SessionSummary, ...]
@@ -124,8 +147,11 @@ class TriageReport(Struct, frozen=True):
 def load_triage(
     results_dir: Path, executable: str = "weaklink", unsaved: RunTally | None = None
 ) -> TriageReport:
-    """What is to be said of a folder of results. It only reads, and passes over what cannot be
-    read. Commands begin with `executable`. An `unsaved` tally is counted with those in the folder."""
+    """Build the triage report of a results directory, skipping unreadable files.
+
+    Nothing is written. Commands in the report start with `executable`. An `unsaved` tally is
+    counted along with the saved ones.
+    """
     with gc_paused():
         runs = nights.load_run_summaries(results_dir)
     campaigns = [*nights.load_tallies(results_dir).values(), *([unsaved] if unsaved else [])]
@@ -164,7 +190,7 @@ def load_triage(
 
 
 def format_day_and_time(time: datetime) -> str:
-    """A moment as the page and the terminal say it.
+    """Format a time for pages and terminal output.
 
     >>> format_day_and_time(datetime(2027, 1, 5, 2, 30))
     '5 Jan, 02:30'
@@ -173,21 +199,22 @@ def format_day_and_time(time: datetime) -> str:
 
 
 class _FailureTracker:
-    """A cause from night to night, and the evidence for its state.
+    """Tracks the state of one failure group from session to session.
 
-    Only a run that passes says that a cause is not there: another failure may hide it."""
+    Only passing runs are evidence that a failure is absent, because another failure may mask it.
+    """
 
     def __init__(self, signature: str, *, is_known: bool) -> None:
         self.signature, self.state = signature, ONGOING if is_known else ""
-        self.failed: Counter[str] = Counter()  # runs, by setting
-        self.passed: Counter[str] = Counter()  # until it was last seen
-        self.passed_since: Counter[str] = Counter()  # runs that passed after that
+        self.failed: Counter[str] = Counter()  # Failing runs, by configuration.
+        self.passed: Counter[str] = Counter()  # Passing runs up to the last occurrence.
+        self.passed_since: Counter[str] = Counter()  # Passing runs after it.
 
     def add_session(self, session: RunTally) -> SessionStatus:
-        """Take in a night. The first is one that saw it."""
+        """Update the state with the next session. The first session must contain the failure."""
         retried = session.retried.get(self.signature, [])
         if stats := session.seen.get(self.signature):
-            if self.state != RESOLVED:  # what passed while it was mended does not make it rare
+            if self.state != RESOLVED:  # Passes while it was fixed must not lower its rate.
                 self.passed += self.passed_since
             self.passed_since.clear()
             self.failed.update(stats.settings)
@@ -205,7 +232,7 @@ class _FailureTracker:
         return SessionStatus(self.state, 0)
 
     def expected_occurrences(self) -> float:
-        """How often it would have shown since it was last seen, if it were as frequent as ever."""
+        """Estimate the occurrences since the last one, had the failure rate stayed the same."""
         return sum(
             _expected_failures(n, self.passed[config], self.passed_since[config])
             for config, n in self.failed.items()
@@ -226,7 +253,7 @@ def _build_failure_group(
     statuses = [SessionStatus("", 0)] * start + [
         tracker.add_session(session) for session in tallies[start:]
     ]
-    runs = max(record.count, sum(stats.runs for stats in sightings))  # old tallies are deleted
+    runs = max(record.count, sum(stats.runs for stats in sightings))  # Old tallies get deleted.
     example = next((stats for stats in sightings[::-1] if stats.folder in run_dirs), sightings[-1])
     run_dir = run_dirs.get(example.folder)
     plot = find_first_plot(run_dir) if run_dir else None
@@ -253,7 +280,7 @@ def _build_failure_group(
 def _explain_state(
     tracker: _FailureTracker, tallies: Sequence[RunTally], first_seen: datetime, runs: int
 ) -> list[str]:
-    """The sentences that say why a cause has its state."""
+    """Return sentences that explain a failure group's state."""
     sightings = [
         session.seen[tracker.signature] for session in tallies if tracker.signature in session.seen
     ]
@@ -265,7 +292,7 @@ def _explain_state(
             f"Seen in {pluralize(stats.runs, 'run')}, first on {format_day_and_time(first_seen)}."
         ]
         if tracker.state != NEW:
-            last = f"{pluralize(stats.runs, 'run')} in the last night"
+            last = f"{pluralize(stats.runs, 'run')} in the latest session"
             sentences = [
                 f"Seen in {last}, and in {runs:,} since {format_day_and_time(first_seen)}."
             ]
@@ -294,8 +321,8 @@ def _explain_state(
         ]
     failed, passed = tracker.failed.total(), tracker.passed_since.total()
     if passed:
-        before = pluralize(failed + tracker.passed.total(), "fresh run")
-        sentences.append(f"It used to show in {failed:,} of {before} of its plans.")
+        before = pluralize(failed + tracker.passed.total(), "run")
+        sentences.append(f"It used to occur in {failed:,} of {before} of its plans.")
         sentences.append(f"Since then {passed:,} passed.")
     if is_fixed:
         sentences.append("The plan that showed it passes now.")
@@ -307,15 +334,18 @@ def _explain_state(
             f"but {sum(map(bool, retried)):,} failed in another way or got no verdict."
         )
     if tracker.state == NOT_SEEN and tracker.expected_occurrences() < MIN_EXPECTED_OCCURRENCES:
-        sentences.append("Too few runs have passed to call it gone.")
+        sentences.append("Too few runs have passed to consider it resolved.")
     return sentences
 
 
 def _format_newly_failing_plans(
     sightings: Sequence[FailureStats], tallies: Sequence[RunTally]
 ) -> str:
-    """The plans that show a cause for the first time, though they have passed so often that it was
-    DUE. Two bugs can have one symptom."""
+    """List the plans that show a failure for the first time, after passing many times.
+
+    A plan is listed if its earlier runs would have shown the failure at the current rate. This
+    suggests a second bug with the same signature.
+    """
     *before, stats = sightings
     *earlier, last = tallies
     return ", ".join(
@@ -330,14 +360,16 @@ def _format_newly_failing_plans(
 
 
 def _expected_failures(failed: int, passed: int, runs: int) -> float:
-    """In how many of these `runs` a cause would show, at the rate of those that failed and
-    passed."""
+    """Return the expected number of failures in `runs` runs, at the observed failure rate."""
     return runs * failed / max(1, failed + passed)
 
 
 def _safe_repro_command(saved_command: str, run_dir: Path | None, executable: str) -> str:
-    """A command that shows a run again. The one that is `saved_command` may be a stranger's, so it is only
-    passed on if it calls Weaklink and does nothing else."""
+    """Return a command that reproduces a run, or "" if there is none.
+
+    `saved_command` is untrusted, so it is used only if it is a plain Weaklink invocation. Otherwise
+    the result replays `run_dir`.
+    """
     with suppress(ValueError):
         if (match := _WEAKLINK_COMMAND.fullmatch(saved_command)) and shlex.join(
             shlex.split(saved_command)

@@ -1,4 +1,4 @@
-"""A run's anomalies, each with a picture and a page, in the checkers' order: earliest first."""
+"""Write a plot and a page for each anomaly of a run, and an index of these pages."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ from weaklink.harness.store.message_log import MESSAGES_FILE as MESSAGES
 from weaklink.harness.store.run_directory import sanitize_file_name
 from weaklink.harness.store.run_result import capitalize_sentence
 
-ANOMALIES_DIR = "anomalies"  # the folder
-OUTPUT_SUFFIXES = (".svg", ".png", ".html")  # what a report writes
-MAX_PLOTS = 12  # the sentences of all anomalies are on the page
+ANOMALIES_DIR = "anomalies"
+OUTPUT_SUFFIXES = (".svg", ".png", ".html")
+MAX_PLOTS = 12  # Further anomalies are only listed, with their descriptions.
 
 
 def write_anomalies(
@@ -43,10 +43,11 @@ def write_anomalies(
     faults: Sequence[FaultInterval],
     render_errors: RenderErrorLog,
 ) -> list[RenderedAnomaly]:
-    """Write anomalies/<key or number>.svg and .html, the picture and the page, for what is invalid,
-    and say what to show. The first error has a .png beside it, the run's thumbnail, and where the
-    run kept its messages, those around it in messages.svg. More than one page have an index.html.
-    A broken invariant comes first, as anomalies/invariants.svg.
+    """Write a plot and an interactive page for each anomaly, and return them for the run's page.
+
+    The files are anomalies/<key or number>.svg and .html. The first anomaly also gets a PNG, which
+    is the run's thumbnail, and messages.svg if the run logged its messages. Several pages get an
+    index.html. An invariant violation comes first, as anomalies/invariants.svg.
     """
     anomalies = [
         (name, anomaly)
@@ -127,7 +128,7 @@ def _plot_invariant_violation(
     faults: Sequence[FaultInterval],
     render_errors: RenderErrorLog,
 ) -> list[RenderedAnomaly]:
-    """The picture of a broken invariant, where the run has a trail."""
+    """Plot the causal trace of an invariant violation. Return [] if the run has no trace."""
     path = run_dir / ANOMALIES_DIR / f"{INVARIANTS_CHECK}.svg"
     title, sentence = "An invariant is broken", sanitize_line(result.cause or "")
 
@@ -146,7 +147,7 @@ def _describe_call(call: Call, timed: bool) -> str:
 
 
 def _remove_old_output(directory: Path) -> None:
-    """Remove the pictures of an earlier report on this run."""
+    """Delete the plots and pages of an earlier report from `directory`."""
     for path in sorted(directory.glob("*")):
         if path.suffix in OUTPUT_SUFFIXES:
             path.unlink()
@@ -161,7 +162,7 @@ def _format_title(check_name: str, anomaly: Anomaly) -> str:
 
 
 def _choose_file_stems(anomalies: Sequence[Anomaly]) -> list[str]:
-    """The files' names: the key, made safe, or the number where there is none or it is taken."""
+    """Return a unique file stem for each anomaly: its sanitized key, or else its number."""
     used: list[str] = []
     for number, anomaly in enumerate(anomalies, 1):
         stem = "" if anomaly.key is None else sanitize_file_name(str(anomaly.key))

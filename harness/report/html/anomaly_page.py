@@ -1,5 +1,4 @@
-"""An anomaly's page: one HTML file to hover over, pin, zoom and step through, without anything
-beside it, from disk, without a network."""
+"""The interactive page of an anomaly, as one self-contained HTML file that works offline."""
 
 from __future__ import annotations
 
@@ -48,19 +47,20 @@ from weaklink.harness.store.run_directory import write_atomic
 if TYPE_CHECKING:
     from markupsafe import Markup
 
-MAX_OPS = 800  # on a page
+MAX_OPS = 800  # Per page.
 MAX_LANES = 64
 MAX_FAULT_BANDS = 200
 MAX_SCALE_KNOTS = 60
 MAX_CYCLE_STEPS = 12
-MIN_VISIBLE_FRACTION = 0.002  # of the width: the core is seen to scale where all of it is wider
-HISTOGRAM_BINS = 240  # of the strip that shows the whole history
+# Of the width. If any gap is narrower, the time scale starts out compressed.
+MIN_VISIBLE_FRACTION = 0.002
+HISTOGRAM_BINS = 240  # In the overview strip, which shows the whole history.
 
 _ENCODER = msgspec.json.Encoder(enc_hook=str)
 
 
 class AnomalyPageInfo(Struct, frozen=True):
-    """A page among others: its title, its file, and the pages beside it (title, file)."""
+    """The title and path of an anomaly page, and its `(text, href)` links to other pages."""
 
     title: str
     path: Path
@@ -68,7 +68,7 @@ class AnomalyPageInfo(Struct, frozen=True):
 
 
 class AnomalyPageContext(Struct, frozen=True):
-    """What all pages of a history are made from; calls by the index of their invocation."""
+    """The data that all anomaly pages of a history share. `calls` is keyed by invocation index."""
 
     calls: Mapping[int, Call]
     faults: Sequence[FaultInterval]
@@ -79,7 +79,7 @@ class AnomalyPageContext(Struct, frozen=True):
 def build_page_context(
     history: History, calls: Mapping[int, Call], faults: Sequence[FaultInterval]
 ) -> AnomalyPageContext:
-    """What the pages of a history have in common."""
+    """Compute the data that all anomaly pages of a history share."""
     return AnomalyPageContext(
         calls, faults, build_histogram(calls.values(), history.end_time), history.is_timed
     )
@@ -88,14 +88,13 @@ def build_page_context(
 def write_anomaly_page(
     page_info: AnomalyPageInfo, anomaly: Anomaly, context: AnomalyPageContext
 ) -> None:
-    """Write the page of an anomaly."""
     write_atomic(page_info.path, render_anomaly_page(page_info, anomaly, context))
 
 
 def render_anomaly_page(
     page_info: AnomalyPageInfo, anomaly: Anomaly, context: AnomalyPageContext
 ) -> str:
-    """The page of an anomaly as text."""
+    """Return the HTML of an anomaly's interactive page."""
     from markupsafe import Markup
 
     selection = select_page_calls(anomaly, context.calls)
@@ -127,7 +126,7 @@ def render_anomaly_page(
 
 
 def encode_viewer_data(viewer_data: ViewerData) -> Markup:
-    """The scene as JSON that no text in it can break out of."""
+    """Encode the viewer's data as JSON that is safe to embed in a script element."""
     from markupsafe import Markup
 
     text = _ENCODER.encode(viewer_data).decode()
@@ -137,21 +136,27 @@ def encode_viewer_data(viewer_data: ViewerData) -> Markup:
 
 
 def describe_omitted_ops(selection: PageSelection, total_ops: int) -> str:
-    """What is not on the page, in words; "" where all is."""
+    """Return a note on which operations the page omits, or "" if it shows them all."""
     shown = len(selection.calls)
     if shown >= total_ops:
         return ""
     histogram_note = "The strip below the lanes shows the whole run."
     if shown >= selection.key_op_count:
-        return f"All {shown:,} operations of this key are here, of {total_ops:,} in all. {histogram_note}"
-    sentence = f"{shown:,} of {selection.key_op_count:,} operations are here"
-    if selection.key_op_count < total_ops:
-        sentence = f"{shown:,} of the {selection.key_op_count:,} operations of this key are here, of {total_ops:,} in all"
-    sentence += ": those of the core and of the orders, and those nearest to the first error"
-    if selection.window_op_count > shown:
-        sentence += (
-            f"; {selection.window_op_count:,} were open between the first and the last of the core"
+        return (
+            f"Showing all {shown:,} operations of this key, of {total_ops:,} in total. "
+            f"{histogram_note}"
         )
+    sentence = f"Showing {shown:,} of {selection.key_op_count:,} operations"
+    if selection.key_op_count < total_ops:
+        sentence = (
+            f"Showing {shown:,} of the {selection.key_op_count:,} operations of this key, of "
+            f"{total_ops:,} in total"
+        )
+    sentence += (
+        ": the counterexample, the partial linearizations, and those nearest to the first error"
+    )
+    if selection.window_op_count > shown:
+        sentence += f"; {selection.window_op_count:,} operations overlap the counterexample"
     return f"{sentence}. {histogram_note}"
 
 
@@ -162,7 +167,7 @@ def _read_asset(name: str) -> str:
 def _list_anomaly_facts(
     anomaly: Anomaly, selection: PageSelection, context: AnomalyPageContext
 ) -> list[tuple[str, str]]:
-    """The small print below an anomaly's sentence."""
+    """Return the `(label, value)` pairs that are shown below an anomaly's description."""
     facts = []
     call = context.calls.get(anomaly.violating_op)
     if call is not None and context.timed:
@@ -194,7 +199,7 @@ def _summarize_call(call: Call) -> dict[str, Any]:
 def _tabulate_linearization(
     index: int, linearization: Any, calls: Mapping[int, Call]
 ) -> dict[str, Any]:
-    """An order for a reader without scripts."""
+    """Return the template data for a partial linearization's table, which needs no JavaScript."""
     end = len(linearization.steps)
     return {
         "number": index + 1,
@@ -220,8 +225,11 @@ def _tabulate_linearization(
 
 
 class ViewerOperation(Struct, frozen=True):
-    """An operation: `end` is None where nobody knows it; `core` 2 for the core, 1 for what an order
-    has, 0 for the others."""
+    """An operation, as the page's script receives it.
+
+    `end` is None if the outcome is indeterminate. The emphasis is 2 for the counterexample, 1 for
+    other operations of a partial linearization, and 0 for the rest.
+    """
 
     index: int
     lane: int
@@ -234,7 +242,11 @@ class ViewerOperation(Struct, frozen=True):
 
 
 class ViewerLane(Struct, frozen=True):
-    """A process; `core` as of its operations; `near` whether one was open during the story."""
+    """The lane of one process.
+
+    Its emphasis is the highest of its operations. `near` is true if one of them overlaps the
+    anomaly's time window.
+    """
 
     label: str
     core: int
@@ -242,7 +254,7 @@ class ViewerLane(Struct, frozen=True):
 
 
 class ViewerFaultBand(Struct, frozen=True):
-    """A fault in force."""
+    """The interval in which a fault was active, with its label and color."""
 
     label: str
     start: Nanos
@@ -251,7 +263,7 @@ class ViewerFaultBand(Struct, frozen=True):
 
 
 class ViewerStep(Struct, frozen=True):
-    """A step of an order: what the state was before and after, and when it can have been."""
+    """A step of a partial linearization, with the states around it and its linearization point."""
 
     op: int
     before: str
@@ -260,7 +272,10 @@ class ViewerStep(Struct, frozen=True):
 
 
 class ViewerLinearization(Struct, frozen=True):
-    """An attempt with a point in time for each step; `refusals` are (operation, why, place)."""
+    """A partial linearization in which each step has a linearization point.
+
+    Each illegal operation is `(operation index, reason, number of preceding steps)`.
+    """
 
     start: str
     steps: tuple[ViewerStep, ...]
@@ -271,9 +286,11 @@ class ViewerLinearization(Struct, frozen=True):
 
 
 class ViewerData(Struct, frozen=True):
-    """What a page's script is given. `knots` are the pieces of the scale that is squeezed: times,
-    and where they are from 0 to 1; `squeeze` says that the core could hardly be seen without. Times
-    are in ns from the start of the history."""
+    """The data for an anomaly page's script. Times are nanoseconds since the history's start.
+
+    `knots` defines the compressed time scale, as times and their positions from 0 to 1. `squeeze`
+    is true if the counterexample would be hard to see on a linear scale.
+    """
 
     at: int
     span: tuple[Nanos, Nanos]
@@ -296,7 +313,7 @@ def build_viewer_data(
     histogram: OutcomeHistogram,
     timed: bool,
 ) -> ViewerData:
-    """What the page of an anomaly shows."""
+    """Build the data for an anomaly page's script from the selected operations."""
     involved = {c.invoke.index: c for c in selection.calls if c.invoke.index in selection.involved}
     emphasis = dict.fromkeys(involved, 1) | {
         i: 2 for i in _collect_counterexample_ops(anomaly) if i in involved
@@ -334,7 +351,7 @@ def build_viewer_data(
 
 
 def _describe_edge(edge: DependencyEdge) -> str:
-    """Why one operation comes before another: "real time: returned before it was called"."""
+    """Describe a dependency edge, as in "real time: returned before it was called"."""
     _, edge_name, _ = EDGE_STYLES.get(edge.kind, DEFAULT_EDGE_STYLE)
     return ": ".join(part for part in (edge_name or edge.kind, sanitize_line(edge.label)) if part)
 
@@ -350,7 +367,7 @@ def _collect_counterexample_ops(anomaly: Anomaly) -> set[int]:
 def _build_lanes(
     calls: Sequence[Call], emphasis: Mapping[int, int], window: tuple[Nanos, Nanos]
 ) -> tuple[tuple[ViewerLane, ...], dict[Any, int]]:
-    """A lane for each process, by number, and the place of each."""
+    """Return a lane for each process, in process order, and a map from process to lane index."""
     by_process: dict[Any, list[Call]] = {}
     for call in calls:
         by_process.setdefault(call.invoke.process, []).append(call)
@@ -385,14 +402,14 @@ def _build_operation(
         text=format_call_label(call),
         facts=(
             *_list_call_facts(call),
-            *([("place", sanitize_line(position))] if position else ()),
+            *([("position", sanitize_line(position))] if position else ()),
         ),
         core=emphasis.get(op.index, 0),
     )
 
 
 def _list_call_facts(call: Call) -> list[tuple[str, str]]:
-    """Names and values of what else is known of an operation."""
+    """Return the `(label, value)` pairs for an operation's tooltip."""
     op, completion = call.invoke, call.completion
     facts = [("process", str(op.process))]
     node = call.served_by
@@ -403,9 +420,9 @@ def _list_call_facts(call: Call) -> list[tuple[str, str]]:
         if value is not UNSET:
             facts.append((name, format_unquoted(value, 60)))
     if op.value is not None:
-        facts.append(("asked", format_unquoted(op.value, 120)))
+        facts.append(("argument", format_unquoted(op.value, 120)))
     if completion is not None and completion.type == "ok" and completion.value != op.value:
-        facts.append(("answer", format_unquoted(completion.value, 120)))
+        facts.append(("result", format_unquoted(completion.value, 120)))
     for name in ("observed", "position", "error"):
         value = getattr(completion, name, UNSET)
         if value is not UNSET and value is not None:
@@ -417,7 +434,10 @@ def _list_call_facts(call: Call) -> list[tuple[str, str]]:
 def _build_linearization(
     linearization: PartialLinearization, calls: Mapping[int, Call], end: Nanos
 ) -> ViewerLinearization:
-    """An attempt, with points where all its operations are at hand."""
+    """Convert a partial linearization for the viewer, choosing a point in time for each step.
+
+    Operations that never returned are treated as returning at `end`.
+    """
     spans = []
     for step in linearization.steps:
         call = calls[step.op]
@@ -442,8 +462,12 @@ def _build_linearization(
 def _compute_scale_knots(
     anomaly: Anomaly, involved: Mapping[int, Call], span: tuple[Nanos, Nanos]
 ) -> tuple[tuple[tuple[Nanos, ...], tuple[float, ...]], bool]:
-    """A scale on which the story's operations can be seen however long the pauses between them, and
-    whether they cannot be seen without: the least of them would be narrower than a line."""
+    """Compute a time scale that keeps the counterexample visible despite long gaps.
+
+    Returns:
+        `((times, positions), is_needed)`. Positions range from 0 to 1. `is_needed` is true if a
+            linear scale would make the shortest interval too narrow to see.
+    """
     key_calls = [
         call for i, call in involved.items() if i in _collect_counterexample_ops(anomaly)
     ] or list(involved.values())
@@ -459,9 +483,14 @@ def _compute_scale_knots(
 
 
 class PageSelection(Struct, frozen=True):
-    """The operations of a page by invocation, `involved` those that it is about (by index);
-    `key_op_count` counts the operations of the same key in the whole history, `window_op_count` those of the stretch
-    from the first to the last of the story."""
+    """The operations that an anomaly page shows.
+
+    Attributes:
+        calls: The selected operations, in invocation order.
+        involved: The indices of those that the anomaly refers to.
+        key_op_count: The number of operations on the anomaly's key in the whole history.
+        window_op_count: How many of these overlap the anomaly's time window.
+    """
 
     calls: tuple[Call, ...]
     involved: frozenset[int]
@@ -470,8 +499,10 @@ class PageSelection(Struct, frozen=True):
 
 
 def select_page_calls(anomaly: Anomaly, calls: Mapping[int, Call]) -> PageSelection:
-    """The story's operations, then the others of its key nearest to the one that cannot be placed,
-    in at most MOST_LANES lanes."""
+    """Select the anomaly's operations, and those on the same key nearest to the violation.
+
+    Other operations are added up to MAX_OPS operations and MAX_LANES lanes.
+    """
     involved = collect_involved_ops(anomaly, calls)
     involved_calls = [calls[i] for i in sorted(involved)]
     error_time = (
@@ -498,7 +529,7 @@ def select_page_calls(anomaly: Anomaly, calls: Mapping[int, Call]) -> PageSelect
 
 
 def collect_involved_ops(anomaly: Anomaly, calls: Mapping[int, Call]) -> frozenset[int]:
-    """The operations that the story is about: of the core, its chains and the orders."""
+    """Return the indices of the operations in the counterexample and partial linearizations."""
     ops = _collect_counterexample_ops(anomaly)
     for linearization in anomaly.partial_linearizations:
         ops |= {step.op for step in linearization.steps}
@@ -509,7 +540,7 @@ def collect_involved_ops(anomaly: Anomaly, calls: Mapping[int, Call]) -> frozens
 def _select_same_key_calls(
     anomaly: Anomaly, calls: Mapping[int, Call], involved: Sequence[Call]
 ) -> list[Call]:
-    """All operations of the anomaly's key; all operations where it has none."""
+    """Return the operations on the anomaly's key, or all operations if it has no single key."""
     keys = {repr(call.invoke.key) for call in involved}
     if anomaly.key is None or len(keys) != 1:
         return list(calls.values())
@@ -523,7 +554,7 @@ def _get_end_time(call: Call, default: Nanos) -> Nanos:
 
 
 def compute_time_span(calls: Iterable[Call], window: tuple[Nanos, Nanos]) -> tuple[Nanos, Nanos]:
-    """The time from the first call to the last return of these operations, including the window."""
+    """Return the smallest non-empty time range that covers `window` and all of `calls`."""
     start, end = window
     for call in calls:
         start = min(start, call.invoke.time)
@@ -532,7 +563,7 @@ def compute_time_span(calls: Iterable[Call], window: tuple[Nanos, Nanos]) -> tup
 
 
 def build_nav_links(stem: str, stems: Sequence[str]) -> tuple[tuple[str, str], ...]:
-    """The links of a page to the list of all, the one before and the one after it.
+    """Return a page's `(text, href)` links to the index, the previous page and the next page.
 
     >>> build_nav_links("b", ["a", "b", "c d"])
     (('all 3 errors', 'index.html'), ('previous: a', 'a.html'), ('next: c d', 'c%20d.html'))
@@ -549,7 +580,7 @@ def build_nav_links(stem: str, stems: Sequence[str]) -> tuple[tuple[str, str], .
 
 
 def write_anomaly_index(path: Path, anomalies: Sequence[RenderedAnomaly]) -> None:
-    """Write the list of all pages in a folder."""
+    """Write the page that lists all anomalies of a run."""
     from markupsafe import Markup
 
     template = create_jinja_env().get_template("anomalies.html.j2")
@@ -565,8 +596,7 @@ def write_anomaly_index(path: Path, anomalies: Sequence[RenderedAnomaly]) -> Non
 
 
 class OutcomeHistogram(Struct, frozen=True):
-    """Operations by when they were called, in equal stretches from `start` to `end`: for each
-    outcome how many in each stretch."""
+    """Operation counts for each outcome, in equal bins of invocation time from `start` to `end`."""
 
     start: Nanos
     end: Nanos
@@ -576,7 +606,7 @@ class OutcomeHistogram(Struct, frozen=True):
 
 
 def build_histogram(calls: Iterable[Call], end: Nanos) -> OutcomeHistogram:
-    """The operations of a history that ends at `end`."""
+    """Count operations by outcome and invocation time, in equal bins from 0 to `end`."""
     end = max(end, 1)
     counts = {outcome: [0] * HISTOGRAM_BINS for outcome in ("ok", "info", "fail")}
     for call in calls:
@@ -586,8 +616,9 @@ def build_histogram(calls: Iterable[Call], end: Nanos) -> OutcomeHistogram:
 
 
 def choose_linearization_points(spans: Sequence[tuple[Nanos, Nanos]]) -> list[float]:
-    """When each step of an order can be taken to have happened: a point within each span, from call
-    to return, none before the one in front of it. The order respects real time.
+    """Choose a linearization point within each step's `(invocation, return)` span.
+
+    The points never decrease. The order of `spans` must respect real time.
 
     >>> choose_linearization_points([(0, 9), (0, 9), (20, 30)])
     [3.0, 6.0, 25.0]
@@ -600,7 +631,7 @@ def choose_linearization_points(spans: Sequence[tuple[Nanos, Nanos]]) -> list[fl
     earliest = float("-inf")
     for i, (start, _) in enumerate(spans):
         earliest = max(start, earliest)
-        competing = 1  # steps that want a place in the same stretch
+        competing = 1  # Steps whose points must fit in the same interval.
         while i + competing < len(spans) and spans[i + competing][0] < latest[i] and competing < 20:
             competing += 1
         earliest += max(latest[i] - earliest, 0) / (competing + 1)
@@ -609,7 +640,7 @@ def choose_linearization_points(spans: Sequence[tuple[Nanos, Nanos]]) -> list[fl
 
 
 class DependencyCycleStep(Struct, frozen=True):
-    """An operation of the circle and the edge to the next one: its kind, short and long words."""
+    """An operation of a dependency cycle, and the edge to the next operation."""
 
     op: int
     description: str
@@ -620,8 +651,10 @@ class DependencyCycleStep(Struct, frozen=True):
 
 
 def build_cycle_steps(anomaly: Anomaly, calls: Mapping[int, Call]) -> list[DependencyCycleStep]:
-    """An anomaly's circle as a ladder: each operation must come before the one below, and the last
-    one before the first. Empty where no circle is known."""
+    """Return the steps of an anomaly's shortest dependency cycle, or [] if it has none.
+
+    Each operation must precede the next, and the last must precede the first.
+    """
     cycle = [i for i in find_shortest_cycle(anomaly) if i in calls][:MAX_CYCLE_STEPS]
     if len(cycle) < 2:
         return []
@@ -645,5 +678,5 @@ def _build_cycle_step(call: Call, edge: DependencyEdge | None) -> DependencyCycl
 
 
 def list_edge_kinds(cycle: Sequence[DependencyCycleStep]) -> list[str]:
-    """The kinds of edges in a circle."""
+    """Return the distinct edge kinds of a cycle, sorted."""
     return sorted({step.kind for step in cycle if step.kind})

@@ -1,5 +1,8 @@
-"""results/index.html, the page for the morning: causes first, then the nights side by side. Beside
-it, runs.html lists every run that has a folder."""
+"""The index pages of a results directory.
+
+index.html is the triage page: it shows the failure groups, and then compares recent sessions.
+runs.html lists every run that has a directory.
+"""
 
 from __future__ import annotations
 
@@ -31,22 +34,22 @@ from weaklink.harness.store.triage import (
     load_triage,
 )
 
-MAX_SESSIONS = 14  # that stand side by side
-INITIAL_ROW_COUNT = 200  # of runs, that a browser lays out at first
+MAX_SESSIONS = 14  # Columns in the table of sessions.
+INITIAL_ROW_COUNT = 200  # Rows of runs.html that the browser lays out on load.
 
 _CSS_CLASS_BY_EXIT_CODE = {EXIT_OK: "good", EXIT_FAILED: "bad", EXIT_ERROR: "bad"}
 _STATE_DESCRIPTIONS = {
-    NEW: "The last night was the first to see these.",
-    REGRESSED: "These were gone, and the last night saw them again.",
-    ONGOING: "Earlier nights saw these, and so did the last.",
-    NOT_SEEN: "The last night did not see these, but it may have missed them.",
-    NOT_RUN: "The last night says nothing about these.",
-    RESOLVED: "These would have shown up by now.",
+    NEW: "First seen in the latest session.",
+    REGRESSED: "These were resolved, but occurred again in the latest session.",
+    ONGOING: "Seen in earlier sessions and in the latest one.",
+    NOT_SEEN: "Not seen in the latest session, but too few runs have passed to be sure.",
+    NOT_RUN: "The latest session has no passing run of the plans that showed these.",
+    RESOLVED: "Enough runs have passed that these would have occurred again.",
 }
 
 
 class RunTableRow(Struct, frozen=True):
-    """A run in the list. `link` leads to its report, or to its folder where it has none."""
+    """A row of runs.html. `link` points to the run's report, or else to its directory."""
 
     started: str
     plan: str
@@ -61,8 +64,12 @@ class RunTableRow(Struct, frozen=True):
 
 
 def write_index_pages(results_dir: Path, executable: str) -> Path:
-    """Write both pages; returns the path of index.html. Raises UserError where one is a link that
-    leads out of `results_dir`, or a file that Weaklink did not create."""
+    """Write index.html and runs.html, and return the path of index.html.
+
+    Raises:
+        UserError: If either path is a link that leads out of `results_dir`, or a file that Weaklink
+            did not create.
+    """
     from markupsafe import Markup
 
     index_path, runs_path = results_dir / "index.html", results_dir / "runs.html"
@@ -95,7 +102,7 @@ def write_index_pages(results_dir: Path, executable: str) -> Path:
     write_atomic(index_path, html)
     rows = [_build_run_row(results_dir, run) for run in reversed(triage.runs)]
     env = create_jinja_env()
-    env.filters["several"], env.finalize = pluralize, None  # rows are clean already
+    env.filters["several"], env.finalize = pluralize, None  # The rows are already sanitized.
     html = env.get_template("runs.html.j2").render(
         style=stylesheet, rows=rows, at_first=INITIAL_ROW_COUNT
     )
@@ -104,7 +111,7 @@ def write_index_pages(results_dir: Path, executable: str) -> Path:
 
 
 def format_triage_title(triage: TriageReport) -> str:
-    """All of a morning in one line: "1 new, 3 still there, 1 gone"."""
+    """Summarize the triage results in one line, such as "1 new, 3 ongoing, 1 resolved"."""
     if not triage.sessions:
         return "No run yet"
     counts = Counter(group.state for group in triage.groups)
@@ -139,5 +146,5 @@ def _format_href(results_dir: Path, path: Path) -> str:
 
 
 def _get_safe_url(group: FailureGroup) -> str:
-    """A cause's link, if it leads to a page on the web: a stranger's could run a script."""
+    """Return a group's link if it is an HTTP(S) URL, or "". Other schemes could run a script."""
     return group.link if group.link.startswith(("https://", "http://")) else ""

@@ -1,4 +1,4 @@
-"""report.html: one page that says what came out and shows it, from disk, without a network."""
+"""Write report.html, the page of a run's verdicts and plots, which works offline."""
 
 from __future__ import annotations
 
@@ -51,10 +51,10 @@ if TYPE_CHECKING:
     from jinja2 import Environment
 
 TEMPLATES_DIR = Path(__file__).parents[1] / "templates"
-MAX_INLINE_SVG_BYTES = 1_500_000  # bytes of one SVG; a bigger one is linked
+MAX_INLINE_SVG_BYTES = 1_500_000  # A larger SVG is linked instead of embedded.
 MAX_FAULTS = 300
-MAX_OUTAGES_PER_FAULT = 4  # kinds of operation, in a fault's row
-# Checkers that judge the run itself; the headline is about the others, unless these go wrong.
+MAX_OUTAGES_PER_FAULT = 4  # Operation types listed in a fault's row.
+# Checks of the run itself. The summary mentions them only if their verdict is unexpected.
 AUXILIARY_CHECKS = (
     "stats",
     "availability",
@@ -67,17 +67,17 @@ AUXILIARY_CHECKS = (
 _VERDICT_PHRASES = {
     ("linearizable", Verdict.VALID): "linearizable",
     ("linearizable", Verdict.INVALID): "not linearizable",
-    ("linearizable", Verdict.UNKNOWN): "not known whether it is linearizable",
-    ("zookeeper", Verdict.VALID): "all that ZooKeeper promises",
-    ("zookeeper", Verdict.INVALID): "less than ZooKeeper promises",
-    ("zookeeper", Verdict.UNKNOWN): "not known whether all that ZooKeeper promises",
+    ("linearizable", Verdict.UNKNOWN): "linearizability is unknown",
+    ("zookeeper", Verdict.VALID): "ZooKeeper's guarantees hold",
+    ("zookeeper", Verdict.INVALID): "ZooKeeper's guarantees are violated",
+    ("zookeeper", Verdict.UNKNOWN): "unknown whether ZooKeeper's guarantees hold",
 }
 ALL_PASSED_MESSAGE = "All checks passed"
 _SVG_ID_PATTERN = re.compile(r'(\bid="|href="#|url\(#)')
 
 
 class VerdictRow(Struct, frozen=True):
-    """One checker's row: `css_class` is good, bad or unsure."""
+    """One check's row in the table of verdicts."""
 
     name: str
     verdict: Verdict
@@ -88,15 +88,21 @@ class VerdictRow(Struct, frozen=True):
 
     @property
     def css_class(self) -> str:
-        """good: as the plan expects; unsure: unknown; bad: neither."""
+        """The row's style: "unsure" if unknown, "good" if as expected, and otherwise "bad"."""
         if self.verdict == Verdict.UNKNOWN:
             return "unsure"
         return "good" if self.verdict == self.expected else "bad"
 
 
 class RenderedAnomaly(Struct, frozen=True):
-    """An anomaly on the page; `plot_path` is its SVG, `page_path` its own page and `messages_path` the SVG of the
-    messages around it, if they could be drawn. `op_descriptions` are its operations in words."""
+    """An anomaly and the files that were rendered for it. A path is None if there is no file.
+
+    Attributes:
+        plot_path: The SVG of the anomaly.
+        page_path: Its interactive page.
+        messages_path: The SVG of the messages around it.
+        op_descriptions: A line for each operation of the counterexample.
+    """
 
     title: str
     sentence: str
@@ -107,7 +113,11 @@ class RenderedAnomaly(Struct, frozen=True):
 
 
 def build_verdict_rows(outcomes: Mapping[str, CheckOutcome]) -> list[VerdictRow]:
-    """The rows of the table: a broken invariant, the workload's own checkers, then the worst."""
+    """Return the rows of the table of verdicts, in display order.
+
+    A violated invariant comes first, then the workload's checks, then the auxiliary checks. Within
+    each group, the worst verdict comes first.
+    """
     rows = []
     for name, outcome in outcomes.items():
         message = explain_outcome(
@@ -129,24 +139,26 @@ def build_verdict_rows(outcomes: Mapping[str, CheckOutcome]) -> list[VerdictRow]
 
 
 def _to_builtins(data: Mapping[str, Any]) -> Any:
-    """A checker's figures in terms of JSON, what that does not know as its text."""
+    """Convert a checker's metrics to JSON types, and unsupported values to strings."""
     return msgspec.to_builtins(data, enc_hook=str)
 
 
 def describe_verdict(check_name: str, verdict: Verdict, *, is_property: bool = False) -> str:
-    """A verdict without what was expected: "not linearizable", 'the check "lost" failed'."""
+    """Describe a verdict regardless of what the plan expects, as in "not linearizable"."""
     predicate = {Verdict.VALID: "passed", Verdict.INVALID: "failed"}.get(verdict, "gave no verdict")
     if is_property:
-        predicate = {Verdict.VALID: "holds", Verdict.INVALID: "is broken"}.get(
-            verdict, "could not be judged"
+        predicate = {Verdict.VALID: "holds", Verdict.INVALID: "is violated"}.get(
+            verdict, "could not be checked"
         )
     check = describe_check(check_name, is_property=is_property)
     return _VERDICT_PHRASES.get((check_name, verdict), f"{check} {predicate}")
 
 
 def describe_verdict_row(row: VerdictRow) -> str:
-    """One verdict in words: "not linearizable, as the plan expects"; where the check says which
-    model held, that: "not linearizable, but all that ZooKeeper promises"."""
+    """Describe a verdict and its expectation, as in "not linearizable, as the plan expects".
+
+    If the check states which consistency model held, its statement replaces the default wording.
+    """
     if row.name == INVARIANTS_CHECK and row.verdict == Verdict.INVALID:
         text = "an invariant is broken"
     else:
@@ -158,7 +170,7 @@ def describe_verdict_row(row: VerdictRow) -> str:
 
 
 def format_heading(outcomes: Mapping[str, CheckOutcome]) -> str:
-    """What went wrong in one sentence, also where the plan expects it; "" where nothing did."""
+    """Return a sentence about the run's main failure, even an expected one, or "" if none."""
     violations = (
         describe_outcome(name, outcome)
         for name, outcome in outcomes.items()
@@ -168,7 +180,7 @@ def format_heading(outcomes: Mapping[str, CheckOutcome]) -> str:
 
 
 def summarize_verdicts(outcomes: Mapping[str, CheckOutcome]) -> tuple[str, str]:
-    """The verdicts of the run in one line, and the tone of that line."""
+    """Return a one-line summary of a run's verdicts, and the CSS class for that line."""
     if not outcomes:
         return "nothing was checked", "unsure"
     rows, stopped = build_verdict_rows(outcomes), has_invariant_violation(outcomes)
@@ -179,7 +191,7 @@ def summarize_verdicts(outcomes: Mapping[str, CheckOutcome]) -> tuple[str, str]:
     }
     shown = [row for row in rows if row.name not in AUXILIARY_CHECKS or row.name in unexpected]
     if stopped and rows[0] not in shown:
-        shown = [rows[0], *shown]  # expected, and still what the run ended with
+        shown = [rows[0], *shown]  # The violation was expected, but it ended the run.
     parts = [
         f"{describe_verdict_row(r)} until then"
         if stopped and r.verdict == Verdict.VALID
@@ -192,8 +204,10 @@ def summarize_verdicts(outcomes: Mapping[str, CheckOutcome]) -> tuple[str, str]:
 
 
 def create_jinja_env() -> Environment:
-    """The templates of this room; everything is escaped, and of a text only what a reader sees is
-    shown, unless it is our own SVG."""
+    """Create the Jinja environment for the report templates.
+
+    Values are HTML-escaped and stripped of control characters, unless they are marked as `Markup`.
+    """
     from jinja2 import Environment, FileSystemLoader
 
     env = Environment(
@@ -209,12 +223,12 @@ def create_jinja_env() -> Environment:
 
 
 def read_stylesheet() -> str:
-    """The style sheet, to be put into a page as it is."""
+    """Return the CSS that every page embeds."""
     return (TEMPLATES_DIR / "style.css").read_text(encoding="utf-8")
 
 
 def format_metric(value: Any) -> str:
-    """A figure in a table: four digits of a fraction, commas in a large number."""
+    """Format a value for a table, with thousands separators and floats rounded to four digits."""
     if isinstance(value, bool) or value is None:
         return {True: "yes", False: "no", None: "–"}[value]
     if isinstance(value, int):
@@ -225,7 +239,7 @@ def format_metric(value: Any) -> str:
 
 
 def humanize_metrics(data: Any) -> Any:
-    """A checker's figures for a reader: names without underscores, times as durations.
+    """Prepare a checker's metrics for display, with spaces in names and formatted durations.
 
     >>> humanize_metrics({"longest_ns": 25_000_000, "by_f": {"read": [1, 2]}})
     {'longest': '25 ms', 'by f': {'read': [1, 2]}}
@@ -247,7 +261,9 @@ def _is_integer(value: Any) -> bool:
 
 
 def tabulate_records(value: Any) -> list[list[Any]]:
-    """Records with the same fields as rows under one heading; empty for anything else.
+    """Convert records with identical fields to a header row and data rows.
+
+    Returns [] for any other value, and for more than 200 records.
 
     >>> tabulate_records({"read": {"ok": 3}, "write": {"ok": 5}})
     [['', 'ok'], ['read', 3], ['write', 5]]
@@ -281,7 +297,7 @@ def write_run_page(
     notes: Sequence[str],
     warning: str = "",
 ) -> None:
-    """Write report.html into the run's folder."""
+    """Write report.html into the run directory."""
     from markupsafe import Markup
 
     rows, faults = build_verdict_rows(outcomes), list_display_events(history)
@@ -316,7 +332,7 @@ def write_run_page(
             }
             for i, a in enumerate(anomalies)
         ],
-        quotes=[page_heading for outcome in outcomes.values() for page_heading in outcome.quotes],
+        quotes=[excerpt for outcome in outcomes.values() for excerpt in outcome.quotes],
         checkers=rows,
         faults=[_build_fault_row(event, outages) for event in faults[:MAX_FAULTS]],
         recovered=describe_recovery_times(outcomes),
@@ -329,7 +345,10 @@ def write_run_page(
 
 
 def _embed_svg(run_dir: Path, svg_path: Path | None, id_prefix: str, alt_text: str) -> Any:
-    """The SVG itself where it is small, else a link to it; its ids made its own on the page."""
+    """Return markup that embeds a small SVG, or links to a large one. Return "" if it is missing.
+
+    The IDs in an embedded SVG get `id_prefix`, so that they are unique on the page.
+    """
     from markupsafe import Markup, escape
 
     if svg_path is None or not svg_path.exists():
@@ -346,8 +365,11 @@ def _embed_svg(run_dir: Path, svg_path: Path | None, id_prefix: str, alt_text: s
 
 
 def describe_outages(history: History) -> dict[int, str]:
-    """For the time of each fault's start and end, in words, the longest that each f was without an
-    ok around it, the longest first: "write 712 ms, read 24 ms"."""
+    """Map the time of each fault's start and end to a description of the outages around it.
+
+    A description gives the longest outage of each operation type, longest first: "write 712 ms,
+    read 24 ms".
+    """
     descriptions: dict[int, str] = {}
     for stall in find_fault_impacts(history, list_fault_bands(history)):
         for time, outages in (
@@ -364,7 +386,7 @@ def describe_outages(history: History) -> dict[int, str]:
 
 
 def describe_recovery_times(outcomes: Mapping[str, CheckOutcome]) -> list[str]:
-    """What the check `availability` found, a sentence for each kind of fault and target."""
+    """Return a line with the `availability` check's outage times for each fault and target."""
     data = _to_builtins(outcomes["availability"].data) if "availability" in outcomes else {}
     outage_stats = data.get("without_ok") or {}
     return [
@@ -390,18 +412,18 @@ def _describe_recovery(fault_name: str, metrics: Mapping[str, Any]) -> str:
     return f"{fault_name}, {times}: {', '.join(parts)}"
 
 
-FAULT_STATE_LABELS = {"installed": "began", "healed": "undone", "skipped": "did not happen"}
+FAULT_STATE_LABELS = {"installed": "applied", "healed": "healed", "skipped": "skipped"}
 
 
 def _build_fault_row(event: NemesisEvent, outages: Mapping[int, str]) -> dict[str, str]:
     kind = find_fault_kind(event.f)
     is_start = kind is not None and event.f in kind.start_ops
-    skipped_class = "bad" if is_start else ""  # an end op with nothing to end is no harm
+    skipped_class = "bad" if is_start else ""  # A skipped end operation is harmless.
     css_class = {"installed": "good", "healed": "good", "skipped": skipped_class}.get(
         event.state, ""
     )
     state = FAULT_STATE_LABELS.get(event.state) or (
-        "done" if event.completed_at is not None else "never came back"
+        "done" if event.completed_at is not None else "never completed"
     )
     return {
         "time": format_time(event.invoked_at),
@@ -420,14 +442,14 @@ def _build_fault_row(event: NemesisEvent, outages: Mapping[int, str]) -> dict[st
 
 
 def _format_counter(name: str, value: Any) -> str:
-    """A count in words; a time ("moved_ms") as people write it: "moved 3.443 s"."""
+    """Format one evidence counter. Names that end in "_ms" are durations: "moved 3.443 s"."""
     if name.endswith("_ms") and isinstance(value, int):
         return f"{name.removesuffix('_ms')} {format_duration(value * MS)}"
     return f"{name} {format_unquoted(value, 60)}"
 
 
 def format_evidence(evidence: Mapping[str, Any]) -> str:
-    """A proof in words: "dropped 214, delayed 3"; nested ones by what they belong to.
+    """Format a fault's evidence counters on one line. Nested ones are prefixed by their key.
 
     >>> format_evidence({"dropped": 214, "moved_ms": 3443})
     'dropped 214, moved 3.443 s'
@@ -442,7 +464,7 @@ def format_evidence(evidence: Mapping[str, Any]) -> str:
 
 
 def _list_run_facts(plan: Plan, system: SystemInfo, history: History) -> list[tuple[str, str]]:
-    """The plan's settings, for the top of the page."""
+    """Return `(label, value)` pairs of the plan's settings, for the top of the page."""
     return [
         ("plan", plan.name),
         ("system", f"{system.name}, {pluralize(plan.nodes, 'node')}"),
@@ -451,12 +473,12 @@ def _list_run_facts(plan: Plan, system: SystemInfo, history: History) -> list[tu
         ("faults", ", ".join(dict.fromkeys(n.name for n in plan.nemesis)) or "none"),
         ("operations", f"{len(history.calls):,}"),
         *count_observations(list_observations(history.ops)),
-        ("time in the run", format_duration(history.end_time)),
+        ("run duration", format_duration(history.end_time)),
     ]
 
 
 def _list_run_files(run_dir: Path) -> list[tuple[str, str]]:
-    """The files beside the page, as names and relative links."""
+    """Return `(name, relative link)` for each data file and log in the run directory."""
     names = ("history.jsonl", "history.edn", "results.json", "plan.yaml", "weaklink.log", MESSAGES)
     links = [(name, name) for name in names if (run_dir / name).exists()]
     for extension in ("log", "json", "jsonl"):

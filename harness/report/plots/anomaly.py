@@ -1,4 +1,4 @@
-"""The anomaly: the operations that contradict one another, the faults behind them, and why."""
+"""Plot an anomaly: the conflicting operations, the active faults and the dependency graph."""
 
 from __future__ import annotations
 
@@ -55,11 +55,11 @@ from weaklink.harness.report.plots.swimlanes import (
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-WIDTH, HEIGHT = 1008.0, 504.0  # points: 1400 x 700 pixels
+WIDTH, HEIGHT = 1008.0, 504.0  # In points; 1400 x 700 pixels.
 _MARGIN = 22.0
-_LABEL_WIDTH = 116.0  # of the lanes
+_LABEL_WIDTH = 116.0  # The width of the lane labels.
 _BAR_HEIGHT, _ROW_HEIGHT, _TAG_HEIGHT, _MARK_HEIGHT = 17.0, 12.5, 15.0, 12.0
-_FOOTER_HEIGHT = 88.0  # of the lanes: the axis, what the colours mean, and notes
+_FOOTER_HEIGHT = 88.0  # Below the lanes: the time axis, the legend and notes.
 _MAX_STRIPS = 8
 _MAX_NOTES = 4
 
@@ -75,16 +75,18 @@ def plot_anomaly(
     png: bool = True,
     timed: bool = True,
 ) -> None:
-    """Write the picture at `path` (.svg), and a .png beside it if asked. `calls` are by the index
-    of their invocation, `observations` the lines of what clients observed. Where the history is not
-    `timed`, times are places in it."""
+    """Plot an anomaly as an SVG file at `path`, and also as a PNG file if `png` is true.
+
+    `calls` is keyed by invocation index. `observations` are the events that clients observed, such
+    as watch events. If `timed` is false, times are line numbers in the history.
+    """
     with use_plot_style():
         plot = _AnomalyPlot(anomaly, calls, faults, observations, title, timed)
         save_figure(plot.figure, path, png=png)
 
 
 class _AnomalyPlot:
-    """Lays the picture out, top down, then draws each part."""
+    """Lays out the anomaly plot from top to bottom, and draws it into `figure`."""
 
     def __init__(
         self,
@@ -148,7 +150,7 @@ class _AnomalyPlot:
             dependency_graph.draw_dependency_graph(self.axes, anomaly, calls, box)
 
     def _time_to_x(self, time: Nanos) -> float:
-        """The x of a time; what lies outside of the window is at the border of the lanes."""
+        """Convert a time to an x coordinate, clamped to the edges of the lanes."""
         start, end = self.window
         return self.left if time < start else self.right if time > end else self.scale(time)
 
@@ -168,7 +170,7 @@ class _AnomalyPlot:
         panels.draw_fault_strips(self.axes, self.fault_rows, self._time_to_x, *span, self.top)
         y_range = (self.lanes_top - 6, self.lanes_bottom)
         panels.draw_fault_shading(self.axes, faults, self._time_to_x, span, y_range)
-        caption = "faults in force" if exclude_epochs(faults) else "no fault was in force"
+        caption = "active faults" if exclude_epochs(faults) else "no active faults"
         caption += f" (+{self.omitted_faults})" if self.omitted_faults else ""
         y = self.top + panels.STRIP_HEIGHT / 2 - 0.5
         self.axes.text(_MARGIN, y, caption, size=8, va="center", color=MUTED_COLOR)
@@ -187,7 +189,7 @@ class _AnomalyPlot:
         marks = [mark for mark in self.marks if mark.process == lane.process]
         space_below = (_TAG_HEIGHT if has_tag else 0) + (_MARK_HEIGHT if marks else 0)
         content_height = lane.text_rows * _ROW_HEIGHT + _BAR_HEIGHT + space_below
-        # the middle of the bars
+        # The vertical center of the bars.
         y = top + (height - content_height) / 2 + lane.text_rows * _ROW_HEIGHT + _BAR_HEIGHT / 2
         style: dict[str, Any] = (
             {"weight": "bold"} if lane.is_highlighted else {"color": MUTED_COLOR}
@@ -202,7 +204,7 @@ class _AnomalyPlot:
             self._draw_marks(marks, y + _BAR_HEIGHT / 2 + space_below - _MARK_HEIGHT / 2)
 
     def _draw_marks(self, marks: Sequence[ObservationMark], y: float) -> None:
-        """Draw what the lane's session observed, in a line below its bars."""
+        """Draw the events that the lane's session observed, in a row below its bars."""
         highlighted = self.anomaly.observations
         for placement in lay_out_marks(
             marks, self._time_to_x, (self.left, self.right), 7.5, highlighted
@@ -263,7 +265,7 @@ class _AnomalyPlot:
             self.axes.plot([middle, middle], ends, color=MUTED_COLOR, lw=0.6, zorder=2.5)
 
     def _draw_violation_tag(self, bar: OperationBar, y: float) -> None:
-        """The red flag below the operation that cannot be placed."""
+        """Draw the red label below the violating operation."""
         text = sanitize_line(self.anomaly.violation_label) or "cannot be placed"
         tag_width = measure_text(text, 8, "bold") + 12
         end = min(bar.x1, self.right)
@@ -276,8 +278,7 @@ class _AnomalyPlot:
         self.axes.text(x + tag_width / 2, top + 6.5, text, size=8, weight="bold", **style)
 
     def _draw_violation_guides(self, bar: OperationBar, y: float) -> None:
-        """Lines through the other lanes where the operation that cannot be placed starts and
-        ends; they leave its own words free."""
+        """Draw vertical guides at the violating operation's start and end, sparing its labels."""
         label_top = y - _BAR_HEIGHT / 2 - _ROW_HEIGHT * (max(bar.text_row, 0) + 1)
         for x in [bar.x0] if bar.is_open else [bar.x0, bar.x1]:
             for y_range in (
@@ -287,7 +288,7 @@ class _AnomalyPlot:
                 self.axes.plot([x, x], y_range, color=RED, lw=0.8, ls=(0, (2, 3)), zorder=1)
 
     def _draw_time_axis(self) -> None:
-        """The times of the core's calls and returns, and how long lies between them."""
+        """Draw ticks at the counterexample's invocations and returns, and label the gaps."""
         axes, y = self.axes, self.lanes_bottom
         axes.plot([self.left, self.right], [y, y], color=MUTED_COLOR, lw=0.9)
         ticks = [(t, x) for t, x in zip(self.scale.times, self.scale.xs, strict=True)][1:-1]
@@ -338,11 +339,12 @@ class _AnomalyPlot:
         conflict_size = len(self.anomaly.counterexample) + self.anomaly.omitted_op_count
         if len(self.counterexample) < conflict_size:
             notes.append(
-                f"the last {len(self.counterexample)} of {conflict_size} that clash in bold"
+                f"the last {len(self.counterexample)} of {conflict_size} conflicting operations "
+                "are bold"
             )
         if self.timed:
             is_linear = self.scale.is_linear
-            notes.append("time is to scale" if is_linear else "time is stretched: read the gaps")
+            notes.append("time is to scale" if is_linear else "time is not to scale")
         text = truncate_to_width(" · ".join(notes), self.right - self.left, 8)
         axes.text(self.left, y + 15, text, size=8, va="center", color=MUTED_COLOR)
         explanation = truncate_to_width(
@@ -354,7 +356,7 @@ class _AnomalyPlot:
 
 
 def _format_counterexample_note(anomaly: Anomaly, shown_count: int) -> str:
-    """Whether the core was judged by itself, and what is not needed of it."""
+    """Return the footnote that explains the bold and dashed operations."""
     notes = []
     if (
         anomaly.verified
@@ -362,24 +364,24 @@ def _format_counterexample_note(anomaly: Anomaly, shown_count: int) -> str:
         >= len({*anomaly.counterexample, anomaly.violating_op}) + anomaly.omitted_op_count
     ):
         start_text = describe_start_states(anomaly.start_states)
-        qualifier = "" if anomaly.notes else ", even without the others"  # else the notes say how
+        qualifier = "" if anomaly.notes else ", even without the others"  # Notes explain the check.
         notes.append(f"no order explains the operations in bold{qualifier}{start_text}")
     if anomaly.optional_ops:
-        dashed_meaning = EARLY_EFFECT_NOTE if anomaly.start_states else "the answer does not matter"
+        dashed_meaning = EARLY_EFFECT_NOTE if anomaly.start_states else "the result does not matter"
         notes.append(f"dashed: {dashed_meaning}")
     return " · ".join(notes)
 
 
 def _format_op_count_note(shown_count: int, total: int) -> str:
     if shown_count >= total:
-        return "all operations of the window drawn"
-    return f"{shown_count} of {total} operations of the window drawn"
+        return "all operations in this window are shown"
+    return f"{shown_count} of {total} operations in this window are shown"
 
 
 def _select_fault_rows(
     faults: Sequence[FaultInterval], violating_call: Call | None
 ) -> list[list[FaultInterval]]:
-    """The bands in rows; of too many rows those in force at the error are kept."""
+    """Pack faults into at most _MAX_STRIPS rows, preferring those active at the violation."""
     rows = panels.pack_into_rows(faults)
     if len(rows) <= _MAX_STRIPS or violating_call is None:
         return rows[:_MAX_STRIPS]
@@ -390,7 +392,7 @@ def _select_fault_rows(
 
 
 def _add_start_to_label(band: FaultInterval, start: Nanos) -> FaultInterval:
-    """The band, saying when it began where that cannot be seen."""
+    """Append the band's start time to its label if the band began before `start`."""
     if band.start >= start:
         return band
     since = format_time(band.start) if band.start else "the start"
@@ -400,8 +402,10 @@ def _add_start_to_label(band: FaultInterval, start: Nanos) -> FaultInterval:
 def compute_time_window(
     anomaly: Anomaly, calls: Mapping[int, Call], observation_times: Sequence[Nanos] = ()
 ) -> tuple[Nanos, Nanos]:
-    """From a little before the core's first call to a little after its last return, with the times
-    of what was `observation_times` and the anomaly's `until`."""
+    """Return the time range to plot, with 10% padding on each side.
+
+    The range covers the counterexample, `observation_times` and the anomaly's `plot_until`.
+    """
     key_calls = [calls[i] for i in select_counterexample_ops(anomaly, calls)]
     times = [call.invoke.time for call in key_calls] + [
         e for c in key_calls if (e := get_return_time(c)) is not None
@@ -434,7 +438,7 @@ def _compute_lane_heights(
     marked_processes: frozenset[int],
     available_height: float,
 ) -> list[float]:
-    """Each lane's height: what it needs, and an equal share of what is left, up to a point."""
+    """Return each lane's height in points: its minimum, plus a capped part of the spare height."""
     min_heights = []
     for lane in lanes:
         space_below = (
@@ -473,7 +477,7 @@ def _make_arrow_bar(
     x0: float, x1: float, y: float, half_height: float, color: str, edge_color: str, line_width: float,
     alpha: float, zorder: float,
 ) -> Any:  # fmt: skip
-    """A bar whose end is an arrow head: it may take effect any time later."""
+    """Create a bar with an arrowhead, for an operation that may take effect at any later time."""
     from matplotlib.patches import Polygon
 
     neck = max(x1 - 9, x0)

@@ -1,4 +1,4 @@
-"""The paper pictures are drawn on: sizes in points, one font, the same bytes every time."""
+"""Matplotlib helpers for figures that are measured in points and render deterministically."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 OUTCOME_LABELS = {"ok": "ok", "info": "outcome unknown", "fail": "refused or failed"}
-_SCALE_EXPONENTS = (1.0, 0.7, 0.5, 0.35, 0.25, 0.15, 0.0)  # of a scale, see there
-DPI = 100  # of PNG files: 1008 points wide is 1400 pixels
+_SCALE_EXPONENTS = (1.0, 0.7, 0.5, 0.35, 0.25, 0.15, 0.0)  # See build_time_scale.
+DPI = 100  # For PNG files: 1008 points become 1400 pixels.
 
 _SVG_METADATA = {"Date": None, "Creator": None, "Format": None, "Type": None}
 _RC_PARAMS = {
-    "svg.fonttype": "none",  # text stays text: it can be searched and copied
+    "svg.fonttype": "none",  # Keep text searchable and selectable.
     "svg.hashsalt": "weaklink",
-    "text.parse_math": False,  # a value may hold a dollar sign
-    "text.usetex": False,  # a matplotlibrc in the folder that we are in would have LaTeX run
+    "text.parse_math": False,  # Values may contain dollar signs.
+    "text.usetex": False,  # A matplotlibrc in the working directory must not run LaTeX.
     "font.family": ["DejaVu Sans"],
     "font.size": 9.0,
     "text.color": TEXT_COLOR,
@@ -46,8 +46,10 @@ _RC_PARAMS = {
 
 @contextmanager
 def use_plot_style() -> Iterator[None]:
-    """Our fonts and colours while a picture is made and saved. A letter that the font lacks is
-    drawn as a box, without a warning."""
+    """Apply Weaklink's fonts and colors while a figure is created and saved.
+
+    Warnings are suppressed, so a character that the font lacks is silently drawn as a box.
+    """
     from matplotlib import rc_context
 
     with rc_context(_RC_PARAMS), warnings.catch_warnings():  # type: ignore[arg-type]
@@ -56,7 +58,7 @@ def use_plot_style() -> Iterator[None]:
 
 
 def save_figure(figure: Figure, path: Path, *, png: bool = False) -> None:
-    """Write the figure as SVG at `path`, and as PNG beside it if asked."""
+    """Save a figure as SVG at `path`, and as PNG with the same stem if `png` is true."""
     buffer = BytesIO()
     figure.savefig(buffer, format="svg", metadata=_SVG_METADATA)
     write_atomic(path, buffer.getvalue())
@@ -67,15 +69,17 @@ def save_figure(figure: Figure, path: Path, *, png: bool = False) -> None:
 
 
 def create_figure(width: float, height: float) -> Figure:
-    """An empty white figure of this size in points."""
+    """Create an empty white figure. The size is in points."""
     from matplotlib.figure import Figure
 
     return Figure((width / 72, height / 72), facecolor="white")
 
 
 def add_point_axes(figure: Figure, x: float, y: float, width: float, height: float) -> Axes:
-    """Bare axes of the figure whose own units are points, from their top left corner down;
-    `x`, `y` is where that corner lies on the figure, also from the top left."""
+    """Add invisible axes whose unit is the point, with the origin at the top left.
+
+    `x` and `y` are the offset of that origin from the figure's top left corner, in points.
+    """
     w, h = figure.get_size_inches() * 72
     axes = figure.add_axes((x / w, 1 - (y + height) / h, width / w, height / h))
     axes.set_xlim(0, width)
@@ -93,7 +97,7 @@ def _get_renderer() -> Any:
 
 @cache
 def measure_text(text: str, font_size: float, weight: str = "normal") -> float:
-    """How wide a line of text is, in points."""
+    """Return the width of a line of text, in points."""
     from matplotlib.font_manager import FontProperties
 
     font = FontProperties(family=["DejaVu Sans"], size=font_size, weight=weight)
@@ -101,7 +105,7 @@ def measure_text(text: str, font_size: float, weight: str = "normal") -> float:
 
 
 def truncate_to_width(text: str, max_width: float, font_size: float, weight: str = "normal") -> str:
-    """The text, cut with an ellipsis where it is wider than `max_width`; empty where nothing fits."""
+    """Truncate text with an ellipsis to fit `max_width` points. Return "" if nothing fits."""
     if measure_text(text, font_size, weight) <= max_width:
         return text
 
@@ -116,7 +120,7 @@ def truncate_to_width(text: str, max_width: float, font_size: float, weight: str
 
 
 def wrap_to_width(text: str, max_width: float, font_size: float, max_lines: int = 4) -> list[str]:
-    """The text in lines no wider than `max_width`, broken at spaces; the last one cut if need be."""
+    """Wrap text at spaces to `max_width` points, and truncate it after `max_lines` lines."""
     wrapped: list[str] = []
     remaining = text.split()
     while remaining and len(wrapped) < max_lines:
@@ -135,9 +139,9 @@ def wrap_to_width(text: str, max_width: float, font_size: float, max_lines: int 
 
 
 class PiecewiseTimeScale(Struct, frozen=True):
-    """Times to points on paper, in straight pieces between `times`; it never goes backwards.
+    """A monotonic, piecewise linear map from `times` to the x coordinates `xs`, in points.
 
-    `is_linear` says that every second is as wide as any other.
+    `is_linear` is true if all pieces have the same slope.
     """
 
     times: tuple[Nanos, ...]
@@ -145,7 +149,7 @@ class PiecewiseTimeScale(Struct, frozen=True):
     is_linear: bool
 
     def __call__(self, time: Nanos) -> float:
-        """The x of a time; times outside lie on the nearest end."""
+        """Convert a time to an x coordinate, clamped to the ends of the scale."""
         times, xs = self.times, self.xs
         if time <= times[0]:
             return xs[0]
@@ -157,11 +161,11 @@ class PiecewiseTimeScale(Struct, frozen=True):
 
 
 def build_time_scale(timestamps: Iterable[Nanos], left: float, right: float) -> PiecewiseTimeScale:
-    """A scale over the marks, the first at `left` and the last at `right`.
+    """Build a scale that spreads `timestamps` from `left` to `right`, and keeps them legible.
 
-    Where two neighbouring marks would be closer than 3.5 % of the width, each gap gets a width
-    that grows with a power of its length below one: the highest power that keeps them apart. So a
-    read of 2 ms can be seen beside a partition of 10 s.
+    If a linear scale would put two neighbors too close together, each gap's width is proportional
+    to a power of its duration. The exponent is the largest that gives each gap 3.5% of the width. A
+    read of 2 ms thus stays visible next to a partition of 10 s.
     """
     times = sorted(set(timestamps))
     if len(times) < 2:
@@ -171,7 +175,7 @@ def build_time_scale(timestamps: Iterable[Nanos], left: float, right: float) -> 
     fractions: list[float] = []
     exponent = 1.0
     for exponent in _SCALE_EXPONENTS:
-        # true if at all legible
+        # Prefer a linear scale, even if it is barely legible.
         min_fraction = min(0.012 if exponent == 1.0 else 0.035, 0.6 / len(gaps))
         weights = [(gap / max(gaps)) ** exponent for gap in gaps]
         fractions = [w / sum(weights) for w in weights]

@@ -1,4 +1,4 @@
-"""The picture of a trail: a line for each node, time downwards, each step in words."""
+"""Plot a causal trace, with a vertical line per node and a description of each step."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ from weaklink.harness.report.plots.palette import (
 from weaklink.harness.store.causal_trace import TraceStep
 
 WIDTH, MARGIN, LEFT = 1008.0, 22.0, 112.0
-MAX_LANE_WIDTH, MAX_LANES_WIDTH = 44.0, 330.0  # the most for one node, and for all
+MAX_LANE_WIDTH, MAX_LANES_WIDTH = 44.0, 330.0  # For one node, and for all nodes together.
 LINE_HEIGHT, ROW_GAP, FONT_SIZE = 12.5, 8.0, 8.5
-MAX_STEPS = 10  # steps; the brief has all
-MAX_PARTS_PER_LINE = 6  # of a line
-MAX_LINE_CHARS = 240  # characters of a line that are measured
+MAX_STEPS = 10  # The failure report lists all steps.
+MAX_PARTS_PER_LINE = 6
+MAX_LINE_CHARS = 240  # Longer lines are truncated before they are measured.
 
 
 def plot_causal_trace(
@@ -42,7 +42,7 @@ def plot_causal_trace(
     steps: Sequence[TraceStep],
     faults: Sequence[FaultInterval],
 ) -> None:
-    """Write the picture at `path` (.svg), with a PNG beside it."""
+    """Plot a causal trace as an SVG file at `path`, and as a PNG file with the same stem."""
     with use_plot_style():
         save_figure(
             _CausalTracePlot(title, sentence, _select_steps(steps), exclude_epochs(faults)).figure,
@@ -52,14 +52,14 @@ def plot_causal_trace(
 
 
 def _select_steps(steps: Sequence[TraceStep]) -> list[TraceStep]:
-    """The steps that matter most, in order."""
+    """Return the MAX_STEPS most important steps, in chronological order."""
     return sorted(
         sorted(steps, key=lambda step: step.rank)[:MAX_STEPS], key=lambda step: step.number
     )
 
 
 class _CausalTracePlot:
-    """Gives each step, and each start and end of a fault, a row of its own."""
+    """Draws one row for each step, and for each start and end of a fault."""
 
     def __init__(
         self, title: str, sentence: str, steps: Sequence[TraceStep], faults: Sequence[FaultInterval]
@@ -92,7 +92,10 @@ class _CausalTracePlot:
         self._draw_text(MARGIN, 22, title, 14, weight="bold", color=RED)
         for i, line in enumerate(header_lines):
             self._draw_text(MARGIN, 44 + 15 * i, line, 10.5)
-        note = "The steps that led there. Time runs downwards, not to scale. Arrows are messages."
+        note = (
+            "Steps that led to the violation. Time runs downwards, not to scale. Arrows are "
+            "messages."
+        )
         self._draw_text(self.text_x, top - 22, note, FONT_SIZE, color=MUTED_COLOR)
         for name, x in self.node_x.items():
             self._draw_text(
@@ -114,8 +117,10 @@ class _CausalTracePlot:
                 self._draw_fault(f"{fault.label} {event}", y, get_fault_color(fault.kind))
 
     def _draw_step(self, step: TraceStep, y: float, *, is_last: bool) -> None:
-        """A dot, the arrow of its message, and its words. The arrow comes from the step that sent
-        it, or else from the sender's line."""
+        """Draw a step's dot and description, and an arrow for the message that it received.
+
+        The arrow starts at the sending step if that is shown, and otherwise on the sender's line.
+        """
         x, color = self.node_x[step.node], RED if is_last else TEXT_COLOR
         self.step_y[step.number] = y
         self._draw_text(MARGIN, y, str(step.number), 8, weight="bold", color=color)
@@ -148,13 +153,13 @@ class _CausalTracePlot:
 
 
 def _describe_step(step: TraceStep) -> list[Sequence[str]]:
-    """What a node got, did and changed: the parts of each line."""
+    """Return lines for a step's input, effects and state changes, each as a list of phrases."""
     changed = [f"changes {part}" for part in step.changed[:1]] + list(step.changed[1:])
     return [parts for parts in ([f"{step.node} {step.got}"], step.did, changed) if parts]
 
 
 def _join_to_width(parts: Sequence[str], max_width: float, weight: str) -> str:
-    """As many whole parts as there is room for. What is nested in a message goes first."""
+    """Join as many whole parts as fit in `max_width` points, eliding nested values first."""
     parts = [sanitize_line(part[: 4 * MAX_LINE_CHARS]) for part in parts[:MAX_PARTS_PER_LINE]]
     if measure_text("; ".join(parts)[:MAX_LINE_CHARS], FONT_SIZE, weight) > max_width:
         parts = [_elide_nested(part) for part in parts]
@@ -169,7 +174,7 @@ def _join_to_width(parts: Sequence[str], max_width: float, weight: str) -> str:
 
 
 def _elide_nested(text: str, max_depth: int = 2) -> str:
-    """The text without what is in so many levels of brackets.
+    """Replace text that is nested in `max_depth` or more levels of brackets with an ellipsis.
 
     >>> _elide_nested("Append(term=3, entries=[Entry(term=3)]) to n1")
     'Append(term=3, entries=[…]) to n1'

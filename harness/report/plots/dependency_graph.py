@@ -1,4 +1,4 @@
-"""The graph of an anomaly: which operations force one another into a circle."""
+"""Draw an anomaly's dependency graph, which shows the cycle that rules out every order."""
 
 from __future__ import annotations
 
@@ -20,31 +20,31 @@ if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
 MAX_NODES = 8
-EDGE_STYLES: dict[str, tuple[str, str, str]] = {  # colour, short words, what it means
+EDGE_STYLES: dict[str, tuple[str, str, str]] = {  # kind: (color, name, meaning)
     "rt": (MUTED_COLOR, "real time", "had returned before the other was called"),
     "process": ("#1F7A33", "process order", "was done earlier by the same process"),
     "wr": ("#0B63CE", "read from", "wrote the value that the other read"),
     "ww": ("#111111", "version order", "wrote the value before the other's"),
     "zxid": ("#111111", "zxid order", "has the lower zxid"),
     "rw": (RED, "overwritten", "read a value that the other replaced"),
-    # the same of what is no register: queues, sets, lists, counters, locks
+    # The equivalents for queues, sets, lists, counters and locks.
     "taken": ("#0B63CE", "taken", "put in what the other took out"),
     "seen": ("#0B63CE", "seen", "the other saw its effect"),
     "order": ("#111111", "order", "took effect before the other"),
     "unseen": (RED, "not seen", "did not see the effect of the other"),
 }
-VALUE_LABELED_KINDS = ("wr", "taken", "seen")  # kinds whose labels are values
+VALUE_LABELED_KINDS = ("wr", "taken", "seen")  # Edge kinds whose labels are values.
 DEFAULT_EDGE_STYLE = ("#6F42C1", "", "")
 _NODE_HEIGHT = 34.0
 _FONT_SIZE, _SMALL_FONT_SIZE = 9.5, 7.5
 _EDGE_FONT_SIZE = 7.8
-_POSITION_LABEL_WIDTH = 52.0  # room for where it is in the system's own order
+_POSITION_LABEL_WIDTH = 52.0  # For an operation's position in the system's own order.
 
 Point = tuple[float, float]
 
 
 class BoundingBox(Struct, frozen=True):
-    """A rectangle on paper: its middle, and its size in points."""
+    """A rectangle, given by its center and its size in points."""
 
     x: float
     y: float
@@ -52,12 +52,12 @@ class BoundingBox(Struct, frozen=True):
     h: float
 
     def contains(self, point: Point, margin: float = 0.0) -> bool:
-        """Whether a point lies inside, or within `margin` of it."""
+        """Return whether a point is inside the box, or within `margin` of it."""
         dx, dy = abs(point[0] - self.x), abs(point[1] - self.y)
         return dx <= self.w / 2 + margin and dy <= self.h / 2 + margin
 
     def overlap_area(self, other: BoundingBox) -> float:
-        """The area two boxes share."""
+        """Return the area of the intersection of two boxes."""
         dx = min(self.x + self.w / 2, other.x + other.w / 2) - max(
             self.x - self.w / 2, other.x - other.w / 2
         )
@@ -68,8 +68,10 @@ class BoundingBox(Struct, frozen=True):
 
 
 def find_shortest_cycle(anomaly: Anomaly) -> list[int]:
-    """The operations of a shortest circle of edges, through the one that cannot be placed where
-    there is such a circle; the first is the one that was called first. Empty if there is none."""
+    """Return the operation indices of a shortest dependency cycle, or [] if there is none.
+
+    A cycle through the violating operation is preferred. The earliest invocation comes first.
+    """
     import networkx as nx
 
     graph = anomaly.graph
@@ -90,7 +92,7 @@ def find_shortest_cycle(anomaly: Anomaly) -> list[int]:
 
 
 def select_graph_nodes(anomaly: Anomaly, calls: Mapping[int, Call]) -> list[int]:
-    """The operations to draw, the circle first, at most MAX_NODES besides a longer circle."""
+    """Return the indices of the operations to draw: the whole cycle, then others to MAX_NODES."""
     cycle = find_shortest_cycle(anomaly)
     capacity = MAX_NODES - len(cycle)
     others = {i: call for i, call in calls.items() if i not in cycle}
@@ -104,7 +106,7 @@ def draw_dependency_graph(
     calls: Mapping[int, Call],
     bounds: tuple[float, float, float, float],
 ) -> None:
-    """The graph into box = (left, top, right, bottom) of axes in points."""
+    """Draw an anomaly's dependency graph within `bounds`: (left, top, right, bottom) in points."""
     left, top, right, bottom = bounds
     nodes, cycle = select_graph_nodes(anomaly, calls), find_shortest_cycle(anomaly)
     edges = _select_edges(anomaly, nodes)
@@ -132,7 +134,7 @@ def draw_dependency_graph(
     for edge, curve in zip(edges, curves, strict=True):
         _draw_arrow(axes, edge, curve, boxes, (edge.source, edge.target) in cycle_edges)
     labeled = [(e, c) for e, c in zip(edges, curves, strict=True) if e.label or len(edges) <= 6]
-    for edge, curve in labeled:  # many arrows without words of their own: the legend says enough
+    for edge, curve in labeled:  # With many edges, the legend alone explains those without labels.
         visible_part = _clip_to_boxes(curve, boxes[edge.source], boxes[edge.target])
         occupied = [*boxes.values(), *labels]
         other_curves = [_subdivide(other, 4) for other in curves if other is not curve]
@@ -155,8 +157,11 @@ def lay_out_nodes(
     cycle_length: int,
     area: tuple[float, float, float, float],
 ) -> dict[int, BoundingBox]:
-    """Where each operation goes: clockwise along two columns, so that a circle (the first `cycle_length`
-    nodes) is seen as one; the others so that few lines cross."""
+    """Return a box within `area` for each operation.
+
+    The first `cycle_length` nodes form the cycle, and are placed clockwise in two columns. The
+    others are ordered to minimize crossings.
+    """
     if not cycle_length:
         return _lay_out_by_invocation(sorted(nodes), calls, area)
     fixed, rest = tuple(nodes[:cycle_length]), tuple(nodes[cycle_length:])
@@ -170,8 +175,7 @@ def lay_out_nodes(
 def _lay_out_by_invocation(
     nodes: Sequence[int], calls: Mapping[int, Call], area: tuple[float, float, float, float]
 ) -> dict[int, BoundingBox]:
-    """Place the operations from top to bottom as they were called, in two columns where one is too
-    short."""
+    """Place operations from top to bottom in invocation order, in two columns if over five."""
     left, top, right, bottom = area
     count = len(nodes) if len(nodes) <= 5 else ceil(len(nodes) / 2)
     columns = [nodes[:count], nodes[count:]] if count < len(nodes) else [nodes]
@@ -196,7 +200,7 @@ def _lay_out_clockwise(
     widths = {n: min(_measure_node(calls[n]), (right - left) * 0.42) for n in nodes}
     count = ceil(len(nodes) / 2) if len(nodes) > 1 else 0
     boxes: dict[int, BoundingBox] = {}
-    if len(nodes) == 3 and cycle_length == 2:  # the pair above, the third in the middle below
+    if len(nodes) == 3 and cycle_length == 2:  # The cycle on top, the third node below.
         count = 1
         last = nodes[2]
         boxes[last] = BoundingBox((left + right) / 2, bottom, widths[last], _NODE_HEIGHT)
@@ -216,7 +220,7 @@ def _lay_out_clockwise(
 def _compute_layout_cost(
     edges: Sequence[DependencyEdge], boxes: Mapping[int, BoundingBox]
 ) -> float:
-    """How hard a layout is to read: lines that cross or run through boxes, then their length."""
+    """Score a layout by its edges' crossings, overlaps with boxes and length. Lower is better."""
     lines = [(boxes[e.source], boxes[e.target]) for e in edges]
     cost = 0.0
     for i, (a, b) in enumerate(lines):
@@ -253,7 +257,7 @@ def _measure_node(call: Call) -> float:
 
 
 class GraphNodeStyle(Struct, frozen=True):
-    """How an operation's box is drawn."""
+    """The style of an operation's box."""
 
     face_color: str
     edge_color: str
@@ -262,7 +266,7 @@ class GraphNodeStyle(Struct, frozen=True):
 
 
 VIOLATION_STYLE = GraphNodeStyle("#FFF1F0", RED, 2.4)
-# may as well not have happened
+# For operations that need not have taken effect.
 IGNORED_RESPONSE_STYLE = GraphNodeStyle("white", MUTED_COLOR, 1.0, (0, (3, 2)))
 DEFAULT_NODE_STYLE = GraphNodeStyle("white", TEXT_COLOR, 1.2)
 
@@ -301,8 +305,10 @@ def _draw_node(
 
 
 def _select_edges(anomaly: Anomaly, nodes: Sequence[int]) -> list[DependencyEdge]:
-    """The edges between drawn operations, one of a kind and direction; real time is left out where
-    another reason, which it forces, is drawn."""
+    """Return the edges between `nodes`, with one per source, target and kind.
+
+    A real-time edge is omitted if another kind of edge connects the same operations.
+    """
     unique: dict[tuple[int, int, str], DependencyEdge] = {}
     for edge in anomaly.edges:
         if edge.source in nodes and edge.target in nodes and edge.source != edge.target:
@@ -318,8 +324,10 @@ def _route_edges(
     boxes: Mapping[int, BoundingBox],
     area: tuple[float, float, float, float],
 ) -> list[list[Point]]:
-    """A bent line for each edge (from middle to middle), which keeps clear of the other boxes, and
-    where it can of the lines before it."""
+    """Return a curve for each edge, from the center of one box to the center of the other.
+
+    Each curve avoids the other boxes and, where possible, the earlier curves.
+    """
     curves: list[list[Point]] = []
     detours = 0
     for edge in edges:
@@ -341,7 +349,7 @@ def _route_edges(
 
 
 def _intersects_boxes(line: Sequence[Point], boxes: Sequence[BoundingBox]) -> bool:
-    """Whether a line runs behind one of the boxes, or touches it."""
+    """Return whether a polyline touches any of the boxes."""
     for p, q in pairwise(line):
         points = _subdivide((p, q), ceil(dist(p, q) / 3) + 1)
         if any(box.contains(point, 3) for box in boxes for point in points):
@@ -352,8 +360,10 @@ def _intersects_boxes(line: Sequence[Point], boxes: Sequence[BoundingBox]) -> bo
 def _route_around_boxes(
     a: BoundingBox, b: BoundingBox, boxes: Sequence[BoundingBox], margin: float
 ) -> list[Point]:
-    """The shortest line from one box to another that passes the corners of all others at this
-    distance; a straight one where they leave no way."""
+    """Return the shortest path from `a` to `b` that passes the other boxes at `margin`.
+
+    Falls back to a straight line if there is no such path.
+    """
     import networkx as nx
 
     ends = [(a.x, a.y), (b.x, b.y)]
@@ -383,7 +393,7 @@ def _compute_route_cost(
         cost += 10.0 * sum(box.contains(point, 6) for box in boxes)
         x, y = point
         cost += 5.0 * (x < left or x > right or y < top - 8 or y > bottom + 8)
-    for other in earlier_curves:  # lines that run on top of one another cannot be told apart
+    for other in earlier_curves:  # Overlapping curves are hard to tell apart.
         near = sum(
             abs(p[0] - q[0]) + abs(p[1] - q[1]) < 10 for p in curve[4:17] for q in other[4:17]
         )
@@ -392,7 +402,10 @@ def _compute_route_cost(
 
 
 def _make_bezier_curve(a: BoundingBox, b: BoundingBox, curvature: float) -> list[Point]:
-    """A quadratic curve from middle to middle, bent to the left of its way by a share of it."""
+    """Return points on a quadratic Bézier curve from the center of `a` to the center of `b`.
+
+    The control point is offset to the left by `curvature` times the distance between the centers.
+    """
     dx, dy = b.x - a.x, b.y - a.y
     cx, cy = (a.x + b.x) / 2 + curvature * dy, (a.y + b.y) / 2 - curvature * dx
     curve = []
@@ -406,7 +419,7 @@ def _make_bezier_curve(a: BoundingBox, b: BoundingBox, curvature: float) -> list
 
 
 def _subdivide(curve: Sequence[Point], points_per_segment: int) -> list[Point]:
-    """A line with more points: so many for each piece."""
+    """Resample a polyline with evenly spaced points on each segment."""
     return [
         (
             p[0] + (q[0] - p[0]) * k / points_per_segment,
@@ -418,7 +431,7 @@ def _subdivide(curve: Sequence[Point], points_per_segment: int) -> list[Point]:
 
 
 def _clip_to_boxes(curve: Sequence[Point], a: BoundingBox, b: BoundingBox) -> list[Point]:
-    """The part of the line outside its two boxes."""
+    """Return the part of a curve that lies outside the boxes at its two ends."""
     outside = [p for p in _subdivide(curve, 10) if not a.contains(p, 2) and not b.contains(p, 3)]
     return outside if len(outside) > 2 else list(curve)
 
@@ -458,8 +471,7 @@ def _draw_edge_label(
     other_curves: Sequence[Sequence[Point]],
     area: tuple[float, float, float, float],
 ) -> BoundingBox:
-    """Write the edge's words on what is seen of its line, where they hide the least, or beside it
-    where they would hide most of it; returns their box."""
+    """Draw an edge's label on or next to its curve, where it hides least, and return its box."""
     color = EDGE_STYLES.get(edge.kind, DEFAULT_EDGE_STYLE)[0]
     lines = wrap_to_width(_format_edge_label(edge), 118, _EDGE_FONT_SIZE, max_lines=3)
     w = max(measure_text(line, _EDGE_FONT_SIZE) for line in lines) + 8
@@ -495,8 +507,7 @@ def _draw_edge_label(
 
 
 def _list_label_positions(curve: Sequence[Point], w: float, h: float) -> list[Point]:
-    """The places where a line's words may stand: on the line, or beside it on either side, where
-    need be beyond the boxes that it joins."""
+    """Return candidate centers for a label of size `w` by `h`, on and to both sides of a curve."""
     positions = []
     for fraction in (0.5, 0.42, 0.58, 0.34, 0.66, 0.26, 0.74):
         i = round(fraction * (len(curve) - 1))
@@ -515,7 +526,7 @@ def _list_label_positions(curve: Sequence[Point], w: float, h: float) -> list[Po
 
 
 def _format_edge_label(edge: DependencyEdge) -> str:
-    """The words on an arrow: its label, or what its kind means."""
+    """Return the text on an edge's arrow: its label, or else the name of its kind."""
     edge_name = EDGE_STYLES.get(edge.kind, DEFAULT_EDGE_STYLE)[1] or edge.kind
     label = sanitize_line(edge.label)
     return (
@@ -528,7 +539,7 @@ def _format_edge_label(edge: DependencyEdge) -> str:
 def _draw_legend(
     axes: Axes, edges: Sequence[DependencyEdge], left: float, right: float, bottom: float
 ) -> float:
-    """Draw what the arrows' colours mean, from `bottom` up; returns the height."""
+    """Draw the legend of edge colors upwards from `bottom`, and return its height in points."""
     kinds = [kind for kind in EDGE_STYLES if any(e.kind == kind for e in edges)]
     for i, kind in enumerate(reversed(kinds)):
         color, edge_name, meaning = EDGE_STYLES[kind]

@@ -1,4 +1,4 @@
-"""How long operations took, on a log scale, by what they were and how they ended."""
+"""Plot operation latencies on a logarithmic scale, by operation type and outcome."""
 
 from __future__ import annotations
 
@@ -23,18 +23,17 @@ if TYPE_CHECKING:
 
 MAX_POINTS = 20_000
 MAX_OUTAGES = 12
-MIN_OUTAGE = 100 * MS  # a wait for an ok that is marked
+MIN_OUTAGE = 100 * MS  # Shorter outages are not marked.
 _OUTAGE_COLOR = "#8C1C13"
 MAX_SERIES = 4
-_MAX_VECTOR_POINTS = 1_500  # more points than this become one image inside the SVG
+_MAX_VECTOR_POINTS = 1_500  # More points are rasterized within the SVG.
 _QUANTILES = ((0.5, "#2F6B3A"), (0.95, "#7A5AB5"), (0.99, "#B0532B"), (1.0, "#1B2430"))
 
 FloatArray = np.ndarray[Any, np.dtype[np.float64]]
 
 
 class LatencySeries(Struct, frozen=True):
-    """The finished operations of one f: the seconds they were called at, the ns they took and how
-    each ended, as three arrays of the same length."""
+    """The completed operations of one type `f`, as three arrays of equal length."""
 
     f: str
     start_times_s: FloatArray
@@ -43,7 +42,7 @@ class LatencySeries(Struct, frozen=True):
 
 
 def group_into_series(calls: Sequence[Call]) -> list[LatencySeries]:
-    """The finished operations by f, the most frequent first; rare ones together as "other"."""
+    """Group completed operations by type, most frequent first, merging rare types as "other"."""
     groups: dict[str, list[Call]] = {}
     for call in calls:
         if call.completion is not None:
@@ -67,7 +66,7 @@ def _build_series(f: str, calls: Sequence[Call]) -> LatencySeries:
 def plot_latency(
     path: Path, history: History, faults: Sequence[FaultInterval], *, max_points: int = MAX_POINTS
 ) -> None:
-    """Write the picture at `path` (.svg); at most `max_points` points, and it says so when thinned."""
+    """Plot latencies over time as an SVG file at `path`, downsampled to `max_points` points."""
     all_series = group_into_series(history.calls)
     total = sum(len(s.start_times_s) for s in all_series)
     samples = [
@@ -77,7 +76,7 @@ def plot_latency(
     shown_count = sum(len(indices) for sample in samples for indices in sample.values())
     note = pluralize(total, "operation") if total else "no operation finished"
     if shown_count < total:
-        note = f"{shown_count:,} of {total:,} points drawn; the lines are of all"
+        note = f"{shown_count:,} of {total:,} points shown; the quantiles use all points"
     legend = [(OUTCOME_COLORS[outcome], OUTCOME_LABELS[outcome]) for outcome in OUTCOME_COLORS]
     legend += [(color, _format_quantile(q)) for q, color in _QUANTILES]
     heights = [170.0 if len(all_series) < 3 else 130.0] * max(len(all_series), 1)
@@ -100,8 +99,10 @@ def _format_quantile(quantile: float) -> str:
 def _downsample(
     series: LatencySeries, max_points: int
 ) -> dict[str, np.ndarray[Any, np.dtype[np.int64]]]:
-    """The indices of the points to draw, by outcome: about every n-th of the frequent outcomes, so
-    that the rare ones are all seen."""
+    """Return the indices of the points to draw, by outcome.
+
+    Each outcome is downsampled separately, so that rare outcomes keep all their points.
+    """
     max_per_outcome = max(max_points // len(OUTCOME_COLORS), 1)
     sample = {}
     for outcome in OUTCOME_COLORS:
@@ -133,7 +134,7 @@ def _draw_points(
 
 
 def _draw_quantiles(panel: Axes, series: LatencySeries) -> None:
-    """Draw quantiles, a step for each stretch of time with enough operations."""
+    """Draw latency quantiles as step lines, omitting time bins with too few operations."""
     count = len(series.start_times_s)
     if count < 100:
         return
@@ -153,8 +154,7 @@ def _draw_quantiles(panel: Axes, series: LatencySeries) -> None:
 
 
 def select_outages(fault_stalls: Sequence[FaultImpact], f: str) -> list[Outage]:
-    """The longest times around faults that nobody got an ok of this f, long enough to be seen, in
-    order."""
+    """Return the longest outages of operation type `f` around faults, in time order."""
     outages = {
         o
         for s in fault_stalls
@@ -169,16 +169,16 @@ def select_outages(fault_stalls: Sequence[FaultImpact], f: str) -> list[Outage]:
 
 
 def _draw_outages(panel: Axes, outages: Sequence[Outage], end: int) -> None:
-    """A line at the foot of the panel for each, with its length where there is room."""
+    """Mark each outage at the bottom of the panel, with its duration if the label fits."""
     transform = panel.get_xaxis_transform()
     if outages:
-        panel.set_ylim(panel.get_ylim()[0] / 4)  # room below the points
+        panel.set_ylim(panel.get_ylim()[0] / 4)  # Leave space below the points.
     for i, outage in enumerate(outages):
         x0, x1 = outage.start / SECOND, outage.end / SECOND
         panel.plot([x0, x1], [0.03, 0.03], color=_OUTAGE_COLOR, lw=3, transform=transform, zorder=5)
         time_to_next = (outages[i + 1].start if i + 1 < len(outages) else end) - outage.start
         if time_to_next * 12 >= end:
-            text = f"none for {format_duration(outage.length)}"
+            text = f"outage {format_duration(outage.length)}"
             panel.text(x0, 0.06, text, size=7.5, color=_OUTAGE_COLOR, transform=transform, zorder=5)
 
 
@@ -187,7 +187,7 @@ def _style_panel(panel: Axes, series: LatencySeries) -> None:
 
     panel.set_yscale("log")
     low, high = float(series.latencies_ns.min()), float(series.latencies_ns.max())
-    panel.set_ylim(low / 1.6, max(high, low * 10) * 4)  # room for the words
+    panel.set_ylim(low / 1.6, max(high, low * 10) * 4)  # Leave space for the title.
     panel.yaxis.set_major_locator(LogLocator(10, numticks=8))
     panel.yaxis.set_major_formatter(FuncFormatter(lambda ns, _: format_duration(round(ns))))
     panel.yaxis.set_minor_formatter(NullFormatter())

@@ -1,10 +1,10 @@
-"""The colours that pictures and pages share: of text, of outcomes, and of the bands of faults."""
+"""The colors that plots and pages use for text, outcomes and faults."""
 
 from __future__ import annotations
 
 TEXT_COLOR, MUTED_COLOR, GRID_COLOR, RED = "#1B2430", "#565F6A", "#C9CFD6", "#D1242F"
 OUTCOME_COLORS = {"ok": "#6DB6FE", "info": "#FFAA26", "fail": "#FEB5DA"}
-_FAULT_COLORS = {  # by kind (harness.contracts.nemesis.KINDS)
+_FAULT_COLORS = {  # By fault kind; see contracts.nemesis.FAULT_KINDS.
     "partition": "#E9DCA0",
     "packet": "#D1E8A0",
     "kill": "#E9A4A0",
@@ -23,5 +23,5 @@ _FAULT_COLORS = {  # by kind (harness.contracts.nemesis.KINDS)
 
 
 def get_fault_color(kind: str) -> str:
-    """The colour of a kind of fault; grey for a kind that is not known."""
+    """Return the color of a fault kind, or gray if the kind is unknown."""
     return _FAULT_COLORS.get(kind, "#D5D9DE")

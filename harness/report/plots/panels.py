@@ -1,4 +1,4 @@
-"""Panels over the whole run's time, one above another, with the faults above and behind them."""
+"""Stacked panels with a shared time axis, and the fault bands above and behind them."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _LEFT_MARGIN, _RIGHT_MARGIN, _HEADER_HEIGHT, _FOOTER_HEIGHT, _PANEL_GAP = (
     12.0,
 )
 MAX_STRIPS = 10
-STRIP_HEIGHT = 14.0  # points, of a strip
+STRIP_HEIGHT = 14.0  # In points.
 
 
 def create_time_panels(
@@ -49,10 +49,18 @@ def create_time_panels(
     heights: Sequence[float],
     legend: Sequence[tuple[str, str]],
 ) -> tuple[Figure, list[Axes]]:
-    """A figure with one panel per height (points); x is seconds since the run's start, over `span`.
+    """Create a figure of stacked panels whose x axis is seconds since the start of the run.
 
-    `legend` is (colour, words) from left to right, `note` what the reader should know (how many
-    points were left out).
+    Args:
+        title: The heading of the figure.
+        note: Text after the title, such as the number of omitted points.
+        faults: The intervals to draw above and behind the panels.
+        span: The time range, in nanoseconds.
+        heights: The height of each panel, in points.
+        legend: `(color, label)` pairs, from left to right.
+
+    Returns:
+        The figure, and the axes of its panels from top to bottom.
     """
     fault_rows = pack_into_rows(faults)
     strips_height = STRIP_HEIGHT * min(len(fault_rows), MAX_STRIPS)
@@ -66,7 +74,7 @@ def create_time_panels(
     fig = create_figure(WIDTH, total_height)
     plot_width = WIDTH - _LEFT_MARGIN - _RIGHT_MARGIN
     _draw_header(add_point_axes(fig, 0, 0, WIDTH, _HEADER_HEIGHT), title, note, legend)
-    padding = max((span[1] - span[0]) // 250, 1)  # so that no point lies on the edge
+    padding = max((span[1] - span[0]) // 250, 1)  # Keep points off the edges.
     start, end = span[0] - padding, span[1] + padding
     if fault_rows:
         strip_axes = add_point_axes(fig, _LEFT_MARGIN, _HEADER_HEIGHT, plot_width, strips_height)
@@ -137,7 +145,7 @@ def _shade_faults(panel: Axes, faults: Sequence[FaultInterval], end: Nanos) -> N
 
 
 def draw_panel_title(panel: Axes, text: str) -> None:
-    """Write words in the top left corner of a panel."""
+    """Draw a title in the top left corner of a panel."""
     style: dict[str, Any] = {"facecolor": "white", "edgecolor": "none", "alpha": 0.75, "pad": 1.5}
     panel.annotate(
         text,
@@ -155,7 +163,7 @@ def draw_panel_title(panel: Axes, text: str) -> None:
 
 
 def list_display_events(history: History) -> list[NemesisEvent]:
-    """The nemesis's operations as events, in order, in words fit to be drawn."""
+    """Return a history's nemesis events in order, with their text sanitized for display."""
     return [_sanitize_event(event) for event in fault_intervals.nemesis_events(history)]
 
 
@@ -171,7 +179,7 @@ def _sanitize_event(event: NemesisEvent) -> NemesisEvent:
 
 
 def list_fault_bands(history: History) -> list[FaultInterval]:
-    """The faults that were in force, by start, in words fit to be drawn."""
+    """Return a history's fault intervals by start time, with labels sanitized for display."""
     return [
         replace(band, label=sanitize_line(band.label))
         for band in fault_intervals.find_fault_intervals(history)
@@ -179,12 +187,12 @@ def list_fault_bands(history: History) -> list[FaultInterval]:
 
 
 def list_background_bands(history: History) -> list[FaultInterval]:
-    """The bands of faults, and of who led in which epoch."""
+    """Return the fault and epoch intervals to draw behind a plot."""
     return [*list_fault_bands(history), *fault_intervals.find_epoch_intervals(history)]
 
 
 def pack_into_rows(bands: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
-    """The bands in rows of bands that do not overlap; each kind has rows of its own."""
+    """Pack bands into rows without overlaps. Each kind and package gets separate rows."""
     by_kind: dict[tuple[str, str], list[list[FaultInterval]]] = {}
     for band in bands:
         kind_rows = by_kind.setdefault((band.kind, band.package), [])
@@ -199,13 +207,12 @@ def pack_into_rows(bands: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
 def select_overlapping(
     bands: Sequence[FaultInterval], start: Nanos, end: Nanos
 ) -> list[FaultInterval]:
-    """The bands that were in force at some time from `start` to `end`."""
+    """Return the bands that overlap the time range from `start` to `end`."""
     return [b for b in bands if b.start <= end and b.end >= start]
 
 
 def merge_bands(bands: Sequence[FaultInterval]) -> list[FaultInterval]:
-    """The faults, with overlapping ones of a kind merged, so that a shade shows that a kind was in
-    force, not how often."""
+    """Merge overlapping faults of the same kind, so that their shading does not add up."""
     merged: list[FaultInterval] = []
     last_index_by_kind: dict[str, int] = {}
     for band in sorted(exclude_epochs(bands), key=lambda b: (b.start, b.end)):
@@ -227,11 +234,11 @@ def draw_fault_strips(
     right: float,
     top: float,
 ) -> None:
-    """A strip a row from `top` down, on axes in points, each band labelled where there is room."""
+    """Draw each row of bands as a labeled strip, from `top` down. Coordinates are in points."""
     for row_index, row in enumerate(rows):
         y = top + row_index * STRIP_HEIGHT
         spans = [_compute_x_range(band, time_to_x, left, right) for band in row]
-        free_x = left  # from there on nothing is written yet
+        free_x = left  # Nothing has been drawn to the right of this.
         for i, (band, (x0, x1)) in enumerate(zip(row, spans, strict=True)):
             axes.add_patch(
                 _make_rectangle(x0, y + 1, x1 - x0, STRIP_HEIGHT - 3, get_fault_color(band.kind))
@@ -246,8 +253,11 @@ def draw_fault_strips(
 def _draw_band_label(
     axes: Axes, band: FaultInterval, x_bounds: tuple[float, float, float, float], y: float
 ) -> float:
-    """Write a band's label in its strip if it fits, else in the free room to the right or left,
-    else shorter. Returns where it ends."""
+    """Draw a band's label, and return the x coordinate where the band or its label ends.
+
+    The label goes inside the band if it fits, or else to its right or left, or else is shortened.
+    `x_bounds` is (start of the free space, start of the band, its end, start of the next band).
+    """
     text = band.label
     free_x, x0, x1, next_x = x_bounds
     inner_width = x1 - x0 - 6
@@ -277,8 +287,7 @@ def draw_fault_shading(
     x_range: tuple[float, float],
     y_range: tuple[float, float],
 ) -> None:
-    """Draw a translucent band for each fault from box[0] to box[1], with lines where it starts and
-    ends, so that overlapping faults can be told apart."""
+    """Shade each fault's interval over `y_range`, with lines at its start and end."""
     top, bottom = y_range
     for band in merge_bands(bands):
         x0, x1 = _compute_x_range(band, time_to_x, *x_range)
@@ -296,7 +305,7 @@ def _compute_x_range(
     band: FaultInterval, time_to_x: Callable[[Nanos], float], left: float, right: float
 ) -> tuple[float, float]:
     x0, x1 = time_to_x(band.start), time_to_x(band.end) if band.ended else right
-    x1 = min(max(x1, x0 + 2), right)  # a fault of a microsecond can still be seen
+    x1 = min(max(x1, x0 + 2), right)  # Keep even the shortest fault visible.
     return max(left, min(x0, x1 - 2)), x1
 
 

@@ -1,4 +1,4 @@
-"""How many operations ended a second, by what they were and how they ended."""
+"""Plot throughput over time, by operation type and outcome."""
 
 from __future__ import annotations
 
@@ -41,17 +41,17 @@ _BIN_WIDTHS_S = (
 
 
 def plot_rate(path: Path, history: History, faults: Sequence[FaultInterval]) -> None:
-    """Write the picture at `path` (.svg). Every operation counts where it ended."""
+    """Plot completed operations per second as an SVG file at `path`."""
     all_series = group_into_series(history.calls)
     duration_s = max(history.end_time / SECOND, 1e-6)
     bin_width_s = next((w for w in _BIN_WIDTHS_S if duration_s / w <= 150), duration_s / 150)
     legend = [(OUTCOME_COLORS[outcome], OUTCOME_LABELS[outcome]) for outcome in OUTCOME_COLORS]
-    note = f"counted over {bin_width_s:g} s" if all_series else "no operation finished"
+    note = f"in bins of {bin_width_s:g} s" if all_series else "no operation finished"
     heights = [120.0 if len(all_series) < 3 else 95.0] * max(len(all_series), 1)
     with use_plot_style():
         span = (0, history.end_time)
         figure, axes = create_time_panels(
-            "Operations a second", note, faults, span, heights, legend
+            "Operations per second", note, faults, span, heights, legend
         )
         for panel, series in zip(axes, all_series, strict=False):
             _draw_stacked_rates(panel, series, duration_s, bin_width_s)
@@ -60,7 +60,7 @@ def plot_rate(path: Path, history: History, faults: Sequence[FaultInterval]) -> 
 
 
 def compute_active_seconds(all_series: Sequence[LatencySeries]) -> float:
-    """The seconds in which operations ended, without longer pauses."""
+    """Return the seconds until the last completion, with each idle gap capped at one second."""
     ends = [series.start_times_s + series.latencies_ns / SECOND for series in all_series]
     gaps = np.diff(np.sort(np.concatenate([np.zeros(1), *ends])))
     return max(float(np.minimum(gaps, IDLE_THRESHOLD / SECOND).sum()), 1e-6)
@@ -68,9 +68,7 @@ def compute_active_seconds(all_series: Sequence[LatencySeries]) -> float:
 
 def _draw_title(panel: Axes, series: LatencySeries, active_s: float) -> None:
     rate = np.count_nonzero(series.outcomes == OK) / active_s
-    draw_panel_title(
-        panel, f"{series.f}: {_format_rate(rate)} ok a second, while anything was going on"
-    )
+    draw_panel_title(panel, f"{series.f}: {_format_rate(rate)} ok per second, excluding idle time")
 
 
 def _format_rate(rate: float) -> str:

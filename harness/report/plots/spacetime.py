@@ -1,5 +1,7 @@
-"""The messages around the first error: a line for each client and node, time downwards, and an
-arrow for each message from where it was sent to where it arrived (Lamport 1978)."""
+"""Plot the messages around the first anomaly as a space-time diagram (Lamport 1978).
+
+Each client and node has a vertical lifeline, time runs downwards, and each message is an arrow.
+"""
 
 from __future__ import annotations
 
@@ -44,21 +46,20 @@ if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
 MAX_MESSAGES, MAX_LIFELINES, MAX_FALLBACK_MESSAGES = 60, 16, 20
-# fields of a body that are no content
+# Fields of a message body that are not payload.
 ENVELOPE_FIELDS = frozenset({"type", "msg_id", "in_reply_to"})
-IDLE_GAP_DIVISOR = 10  # the part of all the time in which nothing happens, that is told
+IDLE_GAP_DIVISOR = 10  # A gap longer than a tenth of the plotted time is drawn as a break.
 
 WIDTH, MARGIN = 1008.0, 22.0
-LEFT, RIGHT = 80.0, WIDTH - MARGIN  # of the lines
+LEFT, RIGHT = 80.0, WIDTH - MARGIN  # The horizontal extent of the lifelines.
 HEADER_HEIGHT, FOOTER_HEIGHT = 72.0, 18.0
-# of what has words, of what has none, of a long time
+# The heights of rows with text, rows without text, and breaks in the time axis.
 TEXT_ROW_HEIGHT, BLANK_ROW_HEIGHT, BREAK_HEIGHT = (14.0, 5.0, 16.0)
-# behind words
 TEXT_BACKGROUND = {"facecolor": "white", "edgecolor": "none", "alpha": 0.7, "pad": 0.4}
 
 
 class MessageSelection(Struct, frozen=True):
-    """The messages to draw, by when they were sent, and which these are, in words."""
+    """The messages to draw, sorted by send time, and a caption that describes the selection."""
 
     messages: tuple[LoggedMessage, ...]
     caption: str
@@ -67,9 +68,12 @@ class MessageSelection(Struct, frozen=True):
 def select_messages(
     read_log: Callable[[], Iterable[LoggedMessage]], counterexample: Sequence[Call], key: Any = None
 ) -> MessageSelection:
-    """Of all messages those by which the operations of the core were asked and answered, and those
-    between nodes that are about this key, or else the same keys or values. Where there are none of
-    these, the last ones before the error."""
+    """Select the messages that are relevant to a counterexample.
+
+    These are its operations' requests and responses, and the messages between nodes that mention
+    `key` (by default, the operations' keys or values). If no message between nodes does, the last
+    ones before the error are used. `read_log` is called twice.
+    """
     start, end = (
         min(call.invoke.time for call in counterexample),
         max(call.end_time for call in counterexample),
@@ -100,7 +104,7 @@ def select_messages(
         key=lambda record: record.sent,
     )
     ops_text = (
-        "those of the operations that clash"
+        "those of the conflicting operations"
         if len(counterexample) > 1
         else "those of the operation"
     )
@@ -113,9 +117,11 @@ def _limit_messages(
     peer_messages: Sequence[LoggedMessage],
     counterexample: Sequence[Call],
 ) -> list[LoggedMessage]:
-    """The clients' own, and of the others those that there is room for: first what a node said and
-    heard while it was at work on an operation, then, by time, what was new between two nodes, then
-    the ones nearest to the error."""
+    """Select the client messages, and as many messages between nodes as fit in the plot.
+
+    Messages to or from a node while it served a counterexample operation have priority. Next comes
+    the first message of each type between two nodes, and then those nearest to the error.
+    """
     end = max(call.end_time for call in counterexample)
     seen_kinds = set()
     ranked: list[tuple[int, Nanos, int, LoggedMessage]] = []
@@ -140,7 +146,7 @@ def _limit_messages(
 
 
 def _get_exchange_id(record: LoggedMessage) -> tuple[NodeId, NodeId, str]:
-    """What a request and its answer have in common; a message without either is alone."""
+    """Return an ID that a request shares with its reply. Other messages are identified by time."""
     source, dest, body = record.by, record.message.dest, record.message.body
     if "in_reply_to" in body:
         return dest, source, str(body["in_reply_to"])
@@ -148,7 +154,7 @@ def _get_exchange_id(record: LoggedMessage) -> tuple[NodeId, NodeId, str]:
 
 
 def _get_endpoints(record: LoggedMessage) -> set[NodeId]:
-    """Whose lines a message needs: one that was lost has no end."""
+    """Return the lifelines that a message needs. A lost message needs only its sender's."""
     return {record.by} if record.received is None else {record.by, record.message.dest}
 
 
@@ -161,15 +167,18 @@ def _get_client_id(call: Call) -> NodeId:
 
 
 def _belongs_to_call(record: LoggedMessage, call: Call) -> bool:
-    """Whether a client asked or was answered by this message, for this operation."""
+    """Return whether a message was sent by or to the operation's client while it was pending."""
     is_after_completion = call.completion is not None and record.sent > call.completion.time
     involves_client = _get_client_id(call) in (record.by, record.message.dest)
     return involves_client and call.invoke.time <= record.sent and not is_after_completion
 
 
 def _find_subjects(counterexample: Sequence[Call], key: Any) -> tuple[str, set[Any]]:
-    """What operations are about, in words and as it is in messages: this key, or else their keys,
-    also those of transactions, or else the values that they were asked with."""
+    """Return a caption and the set of values that mark a message as relevant.
+
+    The values are `key` if given, or else the operations' keys (including those in transactions),
+    or else the operations' arguments.
+    """
     keys = [call.invoke.key for call in counterexample if call.invoke.key is not UNSET]
     values = [call.invoke.value for call in counterexample]
     lists = [value for value in values if isinstance(value, list | tuple)]
@@ -185,7 +194,7 @@ def _find_subjects(counterexample: Sequence[Call], key: Any) -> tuple[str, set[A
 
 
 def _iter_scalars(value: Any) -> Iterator[Any]:
-    """The texts and numbers in a value, at any depth; of a body without its ids."""
+    """Yield the strings and numbers nested in a value, skipping envelope fields."""
     if isinstance(value, dict):
         for name, item in value.items():
             if name not in ENVELOPE_FIELDS:
@@ -200,8 +209,10 @@ def _iter_scalars(value: Any) -> Iterator[Any]:
 def plot_spacetime(
     path: Path, anomaly: Anomaly, calls: Mapping[int, Call], faults: Sequence[FaultInterval]
 ) -> None:
-    """Write the picture at `path` (.svg), from the messages that are kept beside it. It is as long
-    as it takes."""
+    """Plot the messages around an anomaly as an SVG file at `path`.
+
+    The message log is read from the directory of `path`. The height grows with the event count.
+    """
     counterexample = [calls[i] for i in select_counterexample_ops(anomaly, calls)]
     selection = select_messages(partial(read_messages, path.parent), counterexample, anomaly.key)
     with use_plot_style():
@@ -214,7 +225,7 @@ def plot_spacetime(
 
 
 class _SpacetimePlot:
-    """Gives each thing that happened a row of its own, from the top down, then draws it."""
+    """Lays out one row per event, from top to bottom, and draws the diagram into `figure`."""
 
     def __init__(
         self,
@@ -255,7 +266,7 @@ class _SpacetimePlot:
         counterexample: Sequence[Call],
         faults: Sequence[FaultInterval],
     ) -> float:
-        """Find the y of everything; returns the last."""
+        """Assign a y coordinate to each event, and return the last one."""
         rows = [
             (max(fault.start, self.start_time), TEXT_ROW_HEIGHT, ("fault", i))
             for i, fault in enumerate(faults)
@@ -292,7 +303,7 @@ class _SpacetimePlot:
     def _lay_out_lifelines(
         self, messages: Sequence[LoggedMessage], counterexample: Sequence[Call]
     ) -> dict[NodeId, float]:
-        """The x of each line: clients, nodes, and then services."""
+        """Return the x coordinate of each lifeline: clients first, then nodes, then services."""
         names = {_get_client_id(call) for call in counterexample}.union(
             *map(_get_endpoints, messages)
         )
@@ -323,7 +334,7 @@ class _SpacetimePlot:
             )
 
     def _draw_time_labels(self) -> None:
-        """Say when things happened, where there is room, and how long nothing did."""
+        """Label the rows with times where they fit, and the breaks with their durations."""
         last_text, free_y = "", 0.0
         for time, y in self.times:
             if (text := format_time(time)) != last_text and y >= free_y:
@@ -343,7 +354,7 @@ class _SpacetimePlot:
             )
 
     def _draw_fault(self, index: int, fault: FaultInterval) -> None:
-        """A band over all lines, as in other pictures, with its words at the top."""
+        """Draw a fault as a labeled band across all lifelines."""
         top, end = (
             self.event_y["fault", index] - TEXT_ROW_HEIGHT + 2,
             self.event_y.get(("healed", index), self.bottom),
@@ -367,7 +378,7 @@ class _SpacetimePlot:
         )
 
     def _draw_operation(self, index: int, call: Call) -> None:
-        """A bar from request to answer on its client's line, and what was asked and answered."""
+        """Draw an operation as a labeled bar on its client's lifeline."""
         x, top, end = (
             self.lifeline_x[_get_client_id(call)],
             self.event_y["asked", index],
@@ -395,7 +406,7 @@ class _SpacetimePlot:
         )
 
     def _draw_message(self, index: int, record: LoggedMessage) -> None:
-        """An arrow; of a lost message the beginning, with a cross."""
+        """Draw a message as an arrow, or as a short line that ends in a cross if it was lost."""
         dest, x0, y0, y1 = (
             record.message.dest,
             self.lifeline_x[record.by],
@@ -446,14 +457,16 @@ class _SpacetimePlot:
 
 
 def _lifeline_sort_key(name: NodeId) -> tuple[int, int, str]:
-    """Sorts names: clients, nodes by number, services."""
+    """Return a key that sorts clients first, then nodes by number, then services."""
     number = int(name[1:]) if name[1:].isdecimal() else -1
     return 0 if _is_client(name) else 1 if number >= 0 else 2, number, name
 
 
 def _format_message(record: LoggedMessage, max_width: float) -> str:
-    """A body's type and what else it says, without its ids: "cas key 5 from 2 to 3", or without the
-    fields' names where there is no room."""
+    """Format a message's type and payload, as in "cas key 5 from 2 to 3".
+
+    Field names are omitted if the text would be wider than `max_width` points.
+    """
     body = record.message.body
     kind = format_unquoted(body.get("type"))
     fields = [

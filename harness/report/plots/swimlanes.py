@@ -1,4 +1,4 @@
-"""Lanes: which operations of an anomaly are drawn, and where each bar and its words go."""
+"""Select the operations to plot for an anomaly, and lay out their bars and labels in lanes."""
 
 from __future__ import annotations
 
@@ -22,18 +22,24 @@ from weaklink.harness.history.op import INVOKE, OK, WATCH, Op
 from weaklink.harness.report.plots.canvas import measure_text
 
 MAX_LANES, MAX_OPS, MAX_COUNTEREXAMPLE_OPS = 11, 70, 12
-BAR_FONT_SIZE = 9.0  # points, of a bar's words
-_MIN_BAR_WIDTH = 4.0  # points: the narrowest bar that can be seen
-MARK_LABEL_GAP = 6.0  # points from the middle of a mark to its words
+BAR_FONT_SIZE = 9.0  # In points.
+_MIN_BAR_WIDTH = 4.0  # In points.
+MARK_LABEL_GAP = 6.0  # Points from the center of a mark to its label.
 WATCH_EVENT_MARK, SESSION_MARK = "event", "session"
 MARK_COLORS = {WATCH_EVENT_MARK: "#7B3FB5", SESSION_MARK: "#1B2430"}
 MARKERS = {WATCH_EVENT_MARK: "D", SESSION_MARK: "|"}
-MARK_LABELS = {WATCH_EVENT_MARK: "watch event", SESSION_MARK: "what became of a session"}
+MARK_LABELS = {WATCH_EVENT_MARK: "watch event", SESSION_MARK: "session event"}
 
 
 class OperationBar(Struct, frozen=True):
-    """One operation: from x0 to x1 on paper, with its words at `text_x` in line `text_row` above the
-    bar (-1: inside it); no words where there is no room. `is_open` bars have no known end."""
+    """An operation's bar from `x0` to `x1`, in points, and its label.
+
+    Attributes:
+        is_open: True if the operation has no known end.
+        text: The label, or "" if it does not fit.
+        text_x: The center of the label.
+        text_row: The label's row above the bar, or -1 if the label is inside the bar.
+    """
 
     call: Call
     x0: float
@@ -45,7 +51,7 @@ class OperationBar(Struct, frozen=True):
 
 
 class Swimlane(Struct, frozen=True):
-    """One process's bars. `text_rows` lines of words are needed above them."""
+    """The bars of one process. `text_rows` is the number of label rows above them."""
 
     process: int
     label: str
@@ -55,8 +61,11 @@ class Swimlane(Struct, frozen=True):
 
 
 def index_calls(history: History, indices: Collection[int] | None = None) -> dict[int, Call]:
-    """The calls by the index of their invocation, as anomalies name them; only the `indices` ones,
-    if given. Ops without an index get their place in the history."""
+    """Map invocation indices, by which anomalies refer to operations, to client calls.
+
+    If `indices` is given, only those calls are included. An operation without an index gets its
+    position in the history.
+    """
     calls = {}
     for i, op in enumerate(history.ops):
         if indices is not None and (op.index if op.index >= 0 else i) not in indices:
@@ -69,7 +78,7 @@ def index_calls(history: History, indices: Collection[int] | None = None) -> dic
 
 
 def find_related_observations(anomaly: Anomaly, history: History) -> list[Op]:
-    """The last few lines that complete nothing and bear on an anomaly, such as watch events."""
+    """Return the last few observations, such as watch events, that an anomaly refers to."""
     indices = set(anomaly.observations)
     return (
         [op for op in history.ops if op.index in indices][-MAX_COUNTEREXAMPLE_OPS:]
@@ -81,8 +90,10 @@ def find_related_observations(anomaly: Anomaly, history: History) -> list[Op]:
 def select_counterexample_ops(
     anomaly: Anomaly, calls: Mapping[int, Call], max_ops: int = MAX_COUNTEREXAMPLE_OPS
 ) -> list[int]:
-    """The operations that contradict one another; of more than `max_ops`, those nearest to the one
-    that cannot be placed."""
+    """Return the sorted indices of the counterexample's operations.
+
+    If there are more than `max_ops`, those nearest to the violating operation are kept.
+    """
     indices = [i for i in sorted({*anomaly.counterexample, anomaly.violating_op}) if i in calls]
     if len(indices) <= max_ops or anomaly.violating_op not in calls:
         return indices[-max_ops:]
@@ -96,9 +107,11 @@ def select_counterexample_ops(
 def select_plot_calls(
     anomaly: Anomaly, calls: Mapping[int, Call], window: tuple[Nanos, Nanos]
 ) -> list[Call]:
-    """The operations worth drawing: the core, then those of the window that are nearest to the one
-    that cannot be placed, at most MAX_OPS in MAX_LANES lanes; by invocation. Reads without an
-    answer are left out: they neither saw nor changed anything."""
+    """Select the counterexample and the operations in `window` nearest to the violation.
+
+    The result has at most MAX_OPS operations in MAX_LANES lanes, in invocation order. Reads without
+    a result are omitted, since they neither observed nor changed anything.
+    """
     indices = select_counterexample_ops(anomaly, calls)
     counterexample = [calls[i] for i in indices]
     others = [
@@ -119,8 +132,7 @@ def select_plot_calls(
 def fill_to_limits(
     required: Sequence[Call], candidates: Iterable[Call], max_ops: int, max_lanes: int
 ) -> list[Call]:
-    """The core, and of the others, the first ones first, those that there is room for; by
-    invocation."""
+    """Return `required` and as many leading `candidates` as the limits allow, by invocation."""
     selected = list(required)
     processes = {call.invoke.process for call in required}
     for call in candidates:
@@ -133,25 +145,24 @@ def fill_to_limits(
 
 
 def is_unanswered_read(call: Call) -> bool:
-    """Whether a call is a read that got no answer."""
+    """Return whether a call is a read that failed or has an indeterminate outcome."""
     return call.invoke.f in (*READ_OPS, "elements") and call.outcome != OK
 
 
 def overlaps_window(call: Call, window: tuple[Nanos, Nanos]) -> bool:
-    """Whether a call was open at some time of the window."""
+    """Return whether a call was pending at any time in `window`."""
     end = get_return_time(call)
     return call.invoke.time <= window[1] and (end is None or end >= window[0])
 
 
 def distance_to_time(call: Call, time: Nanos) -> Nanos:
-    """How far a time is from that in which a call was open."""
+    """Return the distance from `time` to a call's interval, or 0 if the interval contains it."""
     end = get_return_time(call)
     return max(call.invoke.time - time, (time - end) if end is not None else 0, 0)
 
 
 def get_return_time(call: Call) -> Nanos | None:
-    """The time when a call returned; None where its outcome is unknown, since it may take effect at
-    any time."""
+    """Return when a call completed, or None if it is indeterminate and may still take effect."""
     return call.completion.time if call.completion and call.outcome != "info" else None
 
 
@@ -162,8 +173,10 @@ def lay_out_lanes(
     left: float,
     right: float,
 ) -> list[Swimlane]:
-    """A lane a process, by process; the core's words always find a place, others where there is
-    room."""
+    """Lay out a lane for each process, in process order.
+
+    The counterexample's operations are always labeled, and others only if their labels fit.
+    """
     by_process: dict[int, list[Call]] = {}
     for call in shown_calls:
         if isinstance(call.invoke.process, int):
@@ -186,7 +199,7 @@ def _lay_out_bars(
     right: float,
 ) -> list[OperationBar]:
     spans = [_compute_x_range(call, time_to_x, right) for call in calls]
-    occupied: list[tuple[int, float, float]] = []  # row, from, to
+    occupied: list[tuple[int, float, float]] = []  # (row, x0, x1)
     labels: dict[int, tuple[str, float, int]] = {}
     order = sorted(
         range(len(calls)), key=lambda i: (calls[i].invoke.index not in counterexample, i)
@@ -208,7 +221,8 @@ def _lay_out_bars(
                 labels[i] = (text, label_x + label_width / 2, row)
                 break
         else:
-            # Words that found no free line go on the topmost one: never left out for the core.
+            # No row has space. Labels of the counterexample go on an extra row, and others are
+            # dropped.
             labels[i] = (text, max(left + label_width / 2, x0), 4) if is_bold else ("", x0, 0)
     return [
         OperationBar(call, *spans[i], is_open=get_return_time(call) is None, text=labels[i][0],
@@ -230,7 +244,7 @@ def _compute_x_range(
 
 
 def _overlaps_other_bar(spans: Sequence[tuple[float, float]], index: int) -> bool:
-    """Whether another bar of the lane lies on this one (both too short for the paper)."""
+    """Return whether a bar overlaps another, which happens when short bars are widened."""
     x0, x1 = spans[index]
     return any(j != index and a < x1 and b > x0 for j, (a, b) in enumerate(spans))
 
@@ -242,8 +256,10 @@ def _find_label_x(
     left: float,
     right: float,
 ) -> float | None:
-    """The x where words of this width fit above their bar, centred or pushed to either side; None
-    for none."""
+    """Return the left edge of a free position for a label above its bar, or None.
+
+    The label is centered on the bar if possible, and otherwise aligned with one of its ends.
+    """
     x0, x1 = span
     for start in ((x0 + x1 - label_width) / 2, x0, x1 - label_width):
         x = min(max(start, left), right - label_width)
@@ -253,8 +269,10 @@ def _find_label_x(
 
 
 class ObservationMark(Struct, frozen=True):
-    """Something that `process` saw beside its answers, at a time (ns); `kind` is EVENT or SESSION,
-    `index` its line in the history."""
+    """A watch event or session event, drawn on the lane of `process`.
+
+    `kind` is WATCH_EVENT_MARK or SESSION_MARK. `index` is the event's index in the history.
+    """
 
     time: Nanos
     kind: str
@@ -264,7 +282,7 @@ class ObservationMark(Struct, frozen=True):
 
 
 def list_observations(ops: Iterable[Op]) -> list[Op]:
-    """The lines of a history that are such. Those without an index get their place."""
+    """Return the watch events and session events among `ops`, filling in missing indices."""
     return [
         op if op.index >= 0 else replace(op, index=i)
         for i, op in enumerate(ops)
@@ -273,8 +291,11 @@ def list_observations(ops: Iterable[Op]) -> list[Op]:
 
 
 def build_marks(observations: Sequence[Op], calls: Sequence[Call]) -> list[ObservationMark]:
-    """What was observed in sessions that some of these calls belong to, in order: on the lane of
-    that call of its session that is nearest in time, since a session is not a process."""
+    """Return a mark for each observation in a session that one of `calls` belongs to.
+
+    A session is not tied to a process, so each mark goes on the lane of the session's call that is
+    nearest in time.
+    """
     times: dict[str, list[tuple[Nanos, int]]] = {}
     for call in calls:
         completion, process = call.completion, call.invoke.process
@@ -299,7 +320,7 @@ def build_marks(observations: Sequence[Op], calls: Sequence[Call]) -> list[Obser
 
 
 def describe_observation(op: Op) -> str:
-    """ "changed /a", "expired", "moved to n2"."""
+    """Return a short label for an observation: "changed /a", "expired" or "moved to n2"."""
     if op.f == "session":
         destination = f" to {op.node}" if op.value == "moved" and isinstance(op.node, str) else ""
         return f"{format_unquoted(op.value, 20)}{destination}"
@@ -309,8 +330,7 @@ def describe_observation(op: Op) -> str:
 
 
 def count_observations(observations: Sequence[Op]) -> list[tuple[str, str]]:
-    """The number of watch events and of ends of sessions, as rows for the top of the page; none
-    where nothing was observed."""
+    """Count watch events and session events by kind, as `(label, text)` rows for the run's page."""
     events = Counter(
         describe_observation(op).split(" ")[0] for op in observations if op.f != "session"
     )
@@ -324,8 +344,7 @@ def count_observations(observations: Sequence[Op]) -> list[tuple[str, str]]:
 
 
 class MarkPlacement(Struct, frozen=True):
-    """A mark at x on paper (points), with its words from `text_x` on; none where there is no
-    room."""
+    """The x coordinate of a mark, and its label's left edge. `text` is "" if it does not fit."""
 
     mark: ObservationMark
     x: float
@@ -340,8 +359,10 @@ def lay_out_marks(
     font_size: float,
     highlighted: Collection[int],
 ) -> list[MarkPlacement]:
-    """The marks of one lane in one line. Words stand right of their mark, or left of it, where
-    there is room; those of important ones (by index) come first."""
+    """Place one lane's marks in a row, with each label to the right or left if it fits.
+
+    The labels of marks whose history index is in `highlighted` are placed first.
+    """
     xs = [time_to_x(mark.time) for mark in marks]
     occupied = [(x - 3.0, x + 3.0) for x in xs]
     by_index: dict[int, MarkPlacement] = {}

@@ -1,4 +1,4 @@
-"""The whole run: every operation in its client's lane, faults behind, the first error marked."""
+"""Plot a whole run, with a lane of operations per client, the faults and the first error."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
 MAX_OPS = 20_000
-_MAX_VECTOR_BARS = 1_500  # more bars than this become one image inside the SVG
-_LANE_HEIGHT, _COMPACT_LANE_HEIGHT = 14.0, 9.0  # points a lane
+_MAX_VECTOR_BARS = 1_500  # More bars are rasterized within the SVG.
+_LANE_HEIGHT, _COMPACT_LANE_HEIGHT = 14.0, 9.0  # In points.
 
 
 def plot_timeline(
@@ -43,9 +43,11 @@ def plot_timeline(
     concurrency: int,
     max_ops: int = MAX_OPS,
 ) -> None:
-    """Write the picture at `path` (.svg): at most `max_ops` operations, those nearest to the first
-    error, and it says so when some are left out. A process that retired shares its lane with its
-    successor, `concurrency` further on."""
+    """Plot a run's operations on a timeline, as an SVG file at `path`.
+
+    At most `max_ops` operations are drawn: those nearest to the first error. A retired process
+    shares its lane with its successor, whose number is greater by `concurrency`.
+    """
     calls = index_calls(history) if anomalies else {}
     errors = [calls[a.violating_op] for a in anomalies if a.violating_op in calls]
     first_error = min(errors, key=lambda call: call.invoke.time, default=None)
@@ -89,12 +91,12 @@ def plot_timeline(
 
 
 def select_nearest_calls(calls: Sequence[Call], time: Nanos, max_calls: int) -> Sequence[Call]:
-    """At most `max_calls` calls, those invoked nearest to a time, in their old order."""
+    """Return the `max_calls` consecutive calls that were invoked nearest to `time`."""
     if len(calls) <= max_calls:
         return calls
     low = 0
     high = len(calls) - max_calls
-    while low < high:  # the window whose two ends are equally far from the time
+    while low < high:  # Binary search for the window that is centered on `time`.
         middle = (low + high) // 2
         before = time - calls[middle].invoke.time
         after = calls[middle + max_calls].invoke.time - time
@@ -106,11 +108,11 @@ def _format_op_count_note(shown_count: int, total: int, has_error: bool) -> str:
     if shown_count == total:
         return pluralize(total, "operation") if total else "no operations"
     selection = "those nearest to the first error" if has_error else "the first ones"
-    return f"{shown_count:,} of {total:,} operations drawn: {selection}"
+    return f"{shown_count:,} of {total:,} operations shown: {selection}"
 
 
 def _assign_lanes(calls: Sequence[Call], concurrency: int) -> list[int]:
-    """Each call's lane: its process, or the client thread it stands for."""
+    """Return each call's lane: its process, or its client thread if processes were replaced."""
     processes = [c.invoke.process for c in calls if isinstance(c.invoke.process, int)]
     threads = concurrency if concurrency > 0 and len(set(processes)) > concurrency else 0
     return [p % threads if threads else p for p in processes]
@@ -123,7 +125,7 @@ def _get_end_time(call: Call, default: Nanos) -> Nanos:
 def _draw_bars(
     panel: Axes, calls: Sequence[Call], call_rows: Sequence[int], end: Nanos, min_bar_ns: float
 ) -> None:
-    """Bars by outcome, the rarer ones on top, none narrower than a point."""
+    """Draw a bar for each call, at least `min_bar_ns` wide, with failures on top."""
     from matplotlib.collections import PolyCollection
 
     for order, (outcome, color) in enumerate(OUTCOME_COLORS.items()):
@@ -145,7 +147,7 @@ def _draw_marks(
     row_by_process: Mapping[ProcessId, int],
     lane_height: float,
 ) -> None:
-    """Watch events as small diamonds, what became of sessions as upright lines."""
+    """Draw watch events as diamonds, and session events as vertical lines."""
     for kind, color in MARK_COLORS.items():
         matching = [mark for mark in marks if mark.kind == kind]
         is_event = kind == WATCH_EVENT_MARK
