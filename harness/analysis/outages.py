@@ -14,7 +14,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, Op
 
 IDLE_THRESHOLD: Nanos = SECOND  # A longer gap without pending requests ends an outage.
-OVERLAP_DIVISOR = 10  # An outage counts for a period if at least a tenth of it lies within.
+OVERLAP_DIVISOR = 10  # An outage counts for a period if at least a tenth of it is in that period.
 
 
 class Outage(Struct, frozen=True):
@@ -91,7 +91,7 @@ def find_outages_by_f(history: History) -> dict[str, list[Outage]]:
 
 
 def longest_outage(outages: Sequence[Outage], start: Nanos, end: Nanos) -> Outage:
-    """Return the longest outage that lies at least 10% within `start` to `end`.
+    """Return the longest outage that is at least 10% within `start` to `end`.
 
     `outages` must be in time order. If none qualifies, the result has length 0.
     """

@@ -82,8 +82,7 @@ def _format_heading(anomaly: Anomaly, count: int) -> str:
     folded_text = f" and {folded_count} compare-and-sets between them" if folded_count else ""
     if anomaly.verified:
         start_text = describe_start_states(anomaly.start_states)
-        pronoun = "by itself" if count == 1 and not folded_count else "by themselves"
-        qualifier = "" if anomaly.notes else f" (checked {pronoun})"  # Notes explain the check.
+        qualifier = "" if anomaly.notes else " (checked in isolation)"  # Notes explain the check.
         return f"{subject}{folded_text} that no order allows{start_text}{qualifier}:"
     return f"{subject}{folded_text} involved in the anomaly:"
 

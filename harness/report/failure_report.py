@@ -105,7 +105,7 @@ class ReportedOperation(Struct, frozen=True):
     """One operation of a counterexample.
 
     `index` is its index in history.jsonl, and `position` is its position in the system's own order.
-    docs/reference describes the other fields.
+    The reference documentation describes the other fields.
     """
 
     index: int

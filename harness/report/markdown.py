@@ -13,10 +13,10 @@ _MARKUP_PATTERN = re.compile(
 
 
 def escape_markdown(value: Any) -> str:
-    """Return a value as one line of Markdown, with all markup except `code` spans escaped.
+    r"""Return a value as one line of Markdown, with all markup except `code` spans escaped.
 
     >>> print(escape_markdown("read_all <b> [1, 2] [a](b) *x*"))
-    read_all \\<b> [1, 2] [a]\\(b) \\*x\\*
+    read_all \<b> [1, 2] [a]\(b) \*x\*
     """
     text = _MARKUP_PATTERN.sub(
         lambda match: match["code"] or f"\\{match[0]}", sanitize_line(str(value))

@@ -181,7 +181,7 @@ def _list_anomaly_facts(
     )
     facts.append(("involved", f"{size:,} of {selection.key_op_count:,} operations{suffix}"))
     if anomaly.verified is not None:
-        facts.append(("contradictory by themselves", "yes" if anomaly.verified else "not decided"))
+        facts.append(("contradictory in isolation", "yes" if anomaly.verified else "undecided"))
     if anomaly.start_states:
         facts.append(
             (
@@ -227,7 +227,7 @@ def _tabulate_linearization(
 class ViewerOperation(Struct, frozen=True):
     """An operation, as the page's script receives it.
 
-    `end` is None if the outcome is indeterminate. The emphasis is 2 for the counterexample, 1 for
+    `end` is None if the outcome is indeterminate. `emphasis` is 2 for the counterexample, 1 for
     other operations of a partial linearization, and 0 for the rest.
     """
 
@@ -238,18 +238,18 @@ class ViewerOperation(Struct, frozen=True):
     outcome: str
     text: str
     facts: tuple[tuple[str, str], ...]
-    core: int
+    emphasis: int
 
 
 class ViewerLane(Struct, frozen=True):
     """The lane of one process.
 
-    Its emphasis is the highest of its operations. `near` is true if one of them overlaps the
+    `emphasis` is the highest of its operations. `near` is true if one of them overlaps the
     anomaly's time window.
     """
 
     label: str
-    core: int
+    emphasis: int
     near: bool
 
 
@@ -404,7 +404,7 @@ def _build_operation(
             *_list_call_facts(call),
             *([("position", sanitize_line(position))] if position else ()),
         ),
-        core=emphasis.get(op.index, 0),
+        emphasis=emphasis.get(op.index, 0),
     )
 
 

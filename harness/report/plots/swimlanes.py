@@ -221,7 +221,7 @@ def _lay_out_bars(
                 labels[i] = (text, label_x + label_width / 2, row)
                 break
         else:
-            # No row has space. Labels of the counterexample go on an extra row, and others are
+            # No row has space. Labels of the counterexample use an extra row, and others are
             # dropped.
             labels[i] = (text, max(left + label_width / 2, x0), 4) if is_bold else ("", x0, 0)
     return [
@@ -293,7 +293,7 @@ def list_observations(ops: Iterable[Op]) -> list[Op]:
 def build_marks(observations: Sequence[Op], calls: Sequence[Call]) -> list[ObservationMark]:
     """Return a mark for each observation in a session that one of `calls` belongs to.
 
-    A session is not tied to a process, so each mark goes on the lane of the session's call that is
+    A session is not tied to a process, so each mark is put in the lane of the session's call that is
     nearest in time.
     """
     times: dict[str, list[tuple[Nanos, int]]] = {}

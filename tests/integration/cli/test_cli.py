@@ -448,14 +448,14 @@ def test_unwritable_results_directory_exits_254(capsys: Output) -> None:
     Path("results").write_text("in the way")
     assert main(["run", "toy"]) == 254
     err = capsys.readouterr().err
-    assert err == "results/toy: results cannot be kept: Not a directory\n"
+    assert err == "results/toy: cannot save results: Not a directory\n"
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may look into every folder")
 def test_results_directory_without_permission_exits_254(capsys: Output) -> None:
     Path("closed").mkdir(mode=0)
     assert main(["run", "toy", "--results-dir", "closed/results"]) == 254
-    assert capsys.readouterr().err.endswith(": results cannot be kept: Permission denied\n")
+    assert capsys.readouterr().err.endswith(": cannot save results: Permission denied\n")
 
 
 def test_reproduce_command_uses_an_executable_the_shell_can_find(
@@ -518,7 +518,7 @@ def test_chaos_saves_failures_under_a_stable_signature(capsys: Output) -> None:
     assert code == 1
     name = next(line for line in first.splitlines() if line.startswith("  cause    toy: "))
     assert "\nnew: " in first and "\nstill there: " in second
-    assert f"{name}\n  so far   Seen in 1 run in the last night, and in 2 since " in second
+    assert f"{name}\n  so far   Seen in 1 run in the latest session, and in 2 since " in second
     assert "again    weaklink run plans/split.yaml --driver sim --seed 1" in first
     assert len([*Path("results/split").glob("2*/history.jsonl")]) == 2
 
@@ -712,7 +712,7 @@ def test_check_prints_and_plots_counterexample(capsys: Output) -> None:
     Path("stale.jsonl").write_text(STALE_HISTORY)
     assert main(["check", "stale.jsonl", "--model", "register", "--plot-dir", "pics"]) == 1
     out = capsys.readouterr().out
-    assert "that no order allows (judged by themselves):" in out and "cannot be placed" in out
+    assert "that no order allows (checked in isolation):" in out and "cannot be placed" in out
     assert Path("pics/stale/anomalies/1.svg").read_text().startswith("<?xml")
     assert main(["check", "stale.jsonl", "--model", "register", "--json"]) == 1
     (anomaly,) = json.loads(capsys.readouterr().out)["anomalies"]

@@ -167,7 +167,7 @@ def test_failure_gets_one_issue_and_another_if_it_regresses_after_close(
     for _ in range(2):
         summary = run_github_command("--issues")
     (issue,) = github.issues
-    assert f"[Its issue]({issue['html_url']})" in summary
+    assert f"[Issue]({issue['html_url']})" in summary
     assert issue["html_url"] in (RESULTS / "index.html").read_text()
     shutil.rmtree(RESULTS / "nights")
     shutil.rmtree(RESULTS / "a")

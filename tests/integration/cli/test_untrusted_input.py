@@ -187,7 +187,7 @@ def write_null_duration(path: Path) -> None:
         ("results.json", make_fifo, "not a file"),
         ("results.json", link_to_device, "not a file"),
         ("results.json", write_deeply_nested_json, "nested too deeply"),
-        ("results.json", write_oversized_file, "too large: no more than 64 MB are read"),
+        ("results.json", write_oversized_file, "too large: the limit is 64 MB"),
         ("results.json", write_null_duration, "Expected `float`, got `null` - at `$.duration_s`"),
         ("n1/state.json", link_to_device, "not a file"),
         ("n1/state.json", write_deeply_nested_json, "nested too deeply"),

@@ -101,7 +101,7 @@ def test_page_embeds_ops_linearizations_faults_and_summary() -> None:
     text = render_page(history, anomaly)
     page_data = embedded_data(text)
     assert anomaly.description in text
-    assert {op["index"]: op["core"] for op in page_data["ops"]} == {0: 2, 2: 2, 6: 0, 7: 2}
+    assert {op["index"]: op["emphasis"] for op in page_data["ops"]} == {0: 2, 2: 2, 6: 0, 7: 2}
     (order,) = page_data["orders"]
     assert order["whole"] is False
     assert [(s["op"], s["before"], s["after"]) for s in order["steps"]] == [
@@ -162,7 +162,7 @@ def test_long_history_is_truncated_with_a_notice() -> None:
     page_data = embedded_data(text)
     assert len(page_data["ops"]) == MAX_OPS
     assert len(text) < 300_000
-    assert "800 of 8,003 operations are here" in text
+    assert "Showing 800 of 8,003 operations" in text
     assert sum(page_data["whole"]["ok"]) == 8_003
     start_times = [op["start"] for op in page_data["ops"]]
     assert min(start_times) > 5_000 * MS and max(start_times) < 7_000 * MS
@@ -211,15 +211,15 @@ def eval_js() -> Iterator[JsEvaluator]:
 
 
 def test_time_scale_round_trips(eval_js: JsEvaluator) -> None:
-    scale = "m.scaleOf([0, 10, 1000], [0, 0.5, 1])"
+    scale = "m.makeScale([0, 10, 1000], [0, 0.5, 1])"
     assert eval_js(f"[0, 5, 10, 505, 1000].map({scale}.to)") == [0, 0.25, 0.5, 0.75, 1]
     assert eval_js(f"[0, 0.25, 0.5, 0.75, 1].map({scale}.from)") == [0, 5, 10, 505, 1000]
 
 
 def test_lanes_outside_counterexample_are_collapsed_until_expanded(eval_js: JsEvaluator) -> None:
-    lanes = "[{core: 0, near: true}, {core: 2, near: true}, {core: 0, near: false}]"
-    slim = eval_js(f"m.rowsOf({lanes}, false, 0).rows.map(r => r.height)")
-    full = eval_js(f"m.rowsOf({lanes}, true, 0).rows.map(r => r.height)")
+    lanes = "[{emphasis: 0, near: true}, {emphasis: 2, near: true}, {emphasis: 0, near: false}]"
+    slim = eval_js(f"m.layOutRows({lanes}, false, 0).rows.map(r => r.height)")
+    full = eval_js(f"m.layOutRows({lanes}, true, 0).rows.map(r => r.height)")
     assert slim[1] == full[1] and slim[0] < slim[1] / 3 and full[0] > 3 * slim[0]
     assert slim[2] < slim[0] and full[2] == full[0]
 
@@ -230,14 +230,14 @@ def test_labels_go_inside_long_bars_and_above_short_counterexample_bars(
     spans = [(0, 100, 2), (100, 900, 0), (905, 910, 0), (950, 955, 2)]
     ops = json.dumps(
         [
-            {"lane": 0, "start": a, "end": b, "core": core, "text": "read → 4"}
-            for a, b, core in spans
+            {"lane": 0, "start": a, "end": b, "emphasis": emphasis, "text": "read → 4"}
+            for a, b, emphasis in spans
         ]
     )
-    rows = "m.rowsOf([{core: 2, near: true}], false, 0).rows"
-    bars = eval_js(f"m.barsOf({ops}, {rows}, t => 150 + t, 1200, false, 1200)")
-    assert [bool(bar["words"]) for bar in bars] == [True, True, False, True]
-    assert [bool(bar.get("beside")) for bar in bars] == [False, False, False, True]
+    rows = "m.layOutRows([{emphasis: 2, near: true}], false, 0).rows"
+    bars = eval_js(f"m.layOutBars({ops}, {rows}, t => 150 + t, 1200, false, 1200)")
+    assert [bool(bar["label"]) for bar in bars] == [True, True, False, True]
+    assert [bool(bar.get("above")) for bar in bars] == [False, False, False, True]
     assert [(bar["x"], bar["width"]) for bar in bars] == [
         (150, 100),
         (250, 800),
@@ -248,7 +248,9 @@ def test_labels_go_inside_long_bars_and_above_short_counterexample_bars(
 
 def test_model_state_changes_at_each_step_and_stops_at_illegal_op(eval_js: JsEvaluator) -> None:
     page_data = embedded_data(render_page(*make_stale_read()))
-    expression = f"m.cellsOf({json.dumps(page_data['orders'][0])}, {json.dumps(page_data['ops'])})"
+    expression = (
+        f"m.computeStateCells({json.dumps(page_data['orders'][0])}, {json.dumps(page_data['ops'])})"
+    )
     cells = eval_js(expression)
     assert [cell["state"] for cell in cells["cells"]] == ["nothing", "4", "7"]
     assert 100 * MS < cells["stop"]["point"] < 120 * MS
@@ -257,10 +259,10 @@ def test_model_state_changes_at_each_step_and_stops_at_illegal_op(eval_js: JsEva
 
 def test_op_is_described_by_its_role_in_the_linearization(eval_js: JsEvaluator) -> None:
     order = json.dumps(embedded_data(render_page(*make_stale_read()))["orders"][0])
-    assert eval_js(f"m.saidOf({order}, 1, 2)") == [["step 2 of order 1: 4 → 7", False]]
+    assert eval_js(f"m.describeRole({order}, 1, 2)") == [["step 2 of order 1: 4 → 7", False]]
     reason = "cannot come next, at the end of order 1: returned 4, but the value is 7"
-    assert eval_js(f"m.saidOf({order}, 1, 7)") == [[reason, True]]
-    assert eval_js(f"m.saidOf({order}, 1, 6)") == [["not in order 1", False]]
+    assert eval_js(f"m.describeRole({order}, 1, 7)") == [[reason, True]]
+    assert eval_js(f"m.describeRole({order}, 1, 6)") == [["not in order 1", False]]
 
 
 def test_only_immediate_real_time_predecessors_are_listed(eval_js: JsEvaluator) -> None:
@@ -270,13 +272,13 @@ def test_only_immediate_real_time_predecessors_are_listed(eval_js: JsEvaluator) 
             for i, (start, end) in enumerate([(0, 1), (2, 5), (3, 6), (7, None), (9, 12), (8, 20)])
         ]
     )
-    assert eval_js(f"m.before({ops}, {ops}[4]).map(o => o.index)") == [1, 2]
+    assert eval_js(f"m.findPredecessors({ops}, {ops}[4]).map(o => o.index)") == [1, 2]
 
 
 def test_pan_and_zoom_stay_within_bounds(eval_js: JsEvaluator) -> None:
-    assert eval_js("m.moved([0.2, 0.4], 5)") == [0.8, 1]
-    assert eval_js("m.zoomed([0.2, 0.4], 100, 0.3)") == [0, 1]
-    zoomed_in = eval_js("m.zoomed([0.2, 0.4], 0.5, 0.3)")
+    assert eval_js("m.panView([0.2, 0.4], 5)") == [0.8, 1]
+    assert eval_js("m.zoomView([0.2, 0.4], 100, 0.3)") == [0, 1]
+    zoomed_in = eval_js("m.zoomView([0.2, 0.4], 0.5, 0.3)")
     assert zoomed_in == pytest.approx([0.25, 0.35])
 
 

@@ -61,8 +61,8 @@ def test_cas_chain_is_folded_and_irrelevant_response_is_marked(builder: Any) -> 
     )  # fmt: skip
     text = format_timeline(anomaly, index_calls(history))
     assert text[0] == (
-        "3 operations and 2 compare-and-sets between them that no order allows, whatever there was "
-        "before (judged by themselves):"
+        "3 operations and 2 compare-and-sets between them that no order allows, from any starting "
+        "state (checked in isolation):"
     )
     assert text[1].endswith("may already have taken effect")
     explanation = (
@@ -91,13 +91,15 @@ def test_large_counterexample_shows_last_ops_and_total_count(builder: Any) -> No
         omitted_op_count=70,
     )
     text = format_timeline(anomaly, index_calls(history))
-    assert text[0] == "the last 20 of 100 operations that no order allows (judged by themselves):"
-    assert text[-1] == "real time: the bars show which had returned before which was called"
+    assert text[0] == "the last 20 of 100 operations that no order allows (checked in isolation):"
+    assert (
+        text[-1] == "real time: the bars show which operations returned before others were invoked"
+    )
     assert not [line for line in text if " before " in line and "(real time)" in line]
     single_op_anomaly = replace(
         b.build_anomaly(history, writes[:1], writes[0], [], "said"), verified=True
     )
-    header = "one operation that no order allows (judged by itself):"
+    header = "one operation that no order allows (checked in isolation):"
     assert format_timeline(single_op_anomaly, index_calls(history))[0] == header
 
 

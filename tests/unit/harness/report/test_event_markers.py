@@ -135,7 +135,7 @@ def test_plots_show_watch_and_session_markers(tmp_path: Path, plot_kind: str) ->
         )
         text = path.read_text()
         assert "changed /a" in text and "moved to n2" in text
-    assert "watch event" in text and "what became of a session" in text
+    assert "watch event" in text and "session event" in text
     assert [mark.kind for mark in build_marks(list_observations(history.ops), history.calls)] == [
         SESSION_MARK,
         WATCH_EVENT_MARK,

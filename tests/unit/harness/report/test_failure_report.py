@@ -257,7 +257,7 @@ def test_causes_are_ruled_out_only_with_evidence(tmp_path: Path) -> None:
         }
         return " ".join(write_failure_report(tmp_path, results, history, **kwargs).ruled_out)
 
-    claims = ("Faults that did not", "on their own", "no node ended", "Trouble in the harness")
+    claims = ("Faults that did not", "in isolation", "no node exited", "A problem in the harness")
     assert all(claim in ruled_out(True, Verdict.VALID) for claim in claims)
     assert not any(claim in ruled_out(None, Verdict.UNKNOWN) for claim in claims)
     assert "harness" not in ruled_out(True, Verdict.VALID, notes=[STALL_NOTE])

@@ -138,7 +138,7 @@ def test_page_starts_with_failure_groups_and_has_no_broken_links(tmp_path: Path)
     page = write_triage_page(tmp_path).read_text()
     assert "<h1>1 new, 1 back, 1 still there, 1 not seen, 1 not tried, 1 gone</h1>" in page
     assert page.index("&lt;jobs&gt; lost") < page.index("<table")
-    assert "<jobs>" not in page and "2 earlier nights are left out" in page
+    assert "<jobs>" not in page and "2 earlier sessions are omitted" in page
     for link in {*TableRowParser(page).links} - {"https://example.org/7"}:
         assert f'id="{link[1:]}"' in page or (tmp_path / unquote(link)).exists(), link
     runs = next(row for row in TableRowParser(page).rows if row.startswith("Runs"))

@@ -120,7 +120,7 @@ def test_latency_plot_reports_downsampling_and_keeps_rare_outcomes(
     latency.plot_latency(tmp_path / "all.svg", history, [])
     latency.plot_latency(tmp_path / "some.svg", history, [], max_points=300)
     assert "1,000 operations" in svg_text(tmp_path / "all.svg")
-    assert "102 of 1,000 points drawn" in svg_text(tmp_path / "some.svg")
+    assert "102 of 1,000 points shown" in svg_text(tmp_path / "some.svg")
     assert "998 ok, 1 outcome unknown, 1 refused or failed" in svg_text(tmp_path / "some.svg")
 
 
@@ -134,7 +134,7 @@ def test_timeline_reports_truncation(builder: Any, tmp_path: Path) -> None:
         window=(0, 1),
     )
     timeline.plot_timeline(tmp_path / "t.svg", history, [], [error], concurrency=10, max_ops=300)
-    assert "300 of 1,000 operations drawn: those nearest to the first error" in svg_text(
+    assert "300 of 1,000 operations shown: those nearest to the first error" in svg_text(
         tmp_path / "t.svg"
     )
     assert "first error, 0.700 s" in svg_text(tmp_path / "t.svg")

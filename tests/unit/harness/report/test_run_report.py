@@ -263,8 +263,8 @@ def test_plot_failure_becomes_a_note(tmp_path: Path) -> None:
     (tmp_path / "latency.svg").mkdir()
     notes = render_report(tmp_path, History([]))
     assert len(notes) == 1
-    assert notes[0].message.startswith("latency.svg could not be drawn: IsADirectoryError")
-    assert "latency.svg could not be drawn" in parse_report(tmp_path).text
+    assert notes[0].message.startswith("latency.svg could not be rendered: IsADirectoryError")
+    assert "latency.svg could not be rendered" in parse_report(tmp_path).text
 
 
 @pytest.mark.parametrize(
@@ -273,7 +273,7 @@ def test_plot_failure_becomes_a_note(tmp_path: Path) -> None:
         (Verdict.INVALID, Verdict.INVALID, "Not linearizable, as the plan expects"),
         (Verdict.INVALID, Verdict.VALID, "Not linearizable"),
         (Verdict.VALID, Verdict.INVALID, "Linearizable, but was expected to fail"),
-        (Verdict.UNKNOWN, Verdict.VALID, "Not known whether it is linearizable"),
+        (Verdict.UNKNOWN, Verdict.VALID, "Linearizability is unknown"),
         (Verdict.VALID, Verdict.VALID, "Linearizable"),
     ],
 )
@@ -308,4 +308,4 @@ def test_page_shows_outage_duration_of_each_fault(tmp_path: Path) -> None:
     text = ParsedRunPage((tmp_path / "report.html").read_text()).text
     assert "kill tail, once: write 712 ms" in text
     assert "write 712 ms" in text[text.index("longest outage") :]
-    assert "none for 712 ms" in (tmp_path / "latency.svg").read_text()
+    assert "outage 712 ms" in (tmp_path / "latency.svg").read_text()

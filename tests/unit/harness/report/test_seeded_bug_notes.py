@@ -30,16 +30,16 @@ def test_undetected_bug_is_named_with_a_search_command() -> None:
     bug_note, undetected_note = seeded_bug_notes(
         make_plan("spare-keeps-log"), make_results(Verdict.VALID)
     )
-    assert bug_note.startswith("planted: spare-keeps-log (a spare takes the log of")
+    assert bug_note.startswith("seeded bug: spare-keeps-log (a spare takes the log of")
     search_command = "python -m bench.bugs craq spare-keeps-log"
-    assert undetected_note == f"not seen with seed 3; hunt it with: {search_command}"
+    assert undetected_note == f"not detected with seed 3; search for it with: {search_command}"
 
 
 def test_workload_bug_is_named() -> None:
     bug_note, undetected_note = seeded_bug_notes(
         make_plan(workload_bug="no-fencing-token"), make_results(Verdict.VALID)
     )
-    assert bug_note.startswith("planted: no-fencing-token (")
+    assert bug_note.startswith("seeded bug: no-fencing-token (")
     assert undetected_note.endswith("python -m bench.bugs zookeeper no-fencing-token")
 
 
@@ -65,7 +65,7 @@ def test_unchecked_run_does_not_report_bug_as_undetected() -> None:
 
 def test_harmless_variant_is_labeled_and_has_no_search_command() -> None:
     (bug_note,) = seeded_bug_notes(make_plan("slow-timers"), make_results(Verdict.VALID))
-    assert bug_note.startswith("planted: slow-timers (harmless, no bug: ")
+    assert bug_note.startswith("seeded variant: slow-timers (harmless, no bug: ")
 
 
 def test_no_notes_without_a_seeded_bug() -> None:

@@ -159,14 +159,14 @@ def test_removed_run_leaves_no_files_or_dangling_links(tmp_path: Path) -> None:
 
 def test_unwritable_results_directory_is_reported(tmp_path: Path) -> None:
     (tmp_path / "results").write_text("a file is in the way")
-    with pytest.raises(UserError, match=r"results/demo: results cannot be kept: Not a directory"):
+    with pytest.raises(UserError, match=r"results/demo: cannot save results: Not a directory"):
         start_run(tmp_path)
 
 
 def test_directory_without_a_run_is_rejected(tmp_path: Path) -> None:
-    with pytest.raises(UserError, match=r"not a run's folder: no plan\.yaml in it"):
+    with pytest.raises(UserError, match=r"not a run directory: it has no plan\.yaml"):
         load_run(tmp_path)
-    with pytest.raises(UserError, match="no such folder"):
+    with pytest.raises(UserError, match="no such directory"):
         load_run(tmp_path / "nope")
 
 

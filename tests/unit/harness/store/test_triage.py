@@ -123,13 +123,13 @@ def test_description_gives_first_occurrence_frequency_and_reason(tmp_path: Path)
     assert find_group(tmp_path).explanation == "Seen in 1 run, first on 4 Jan, 23:30."
     write_campaign(tmp_path, 24, {"a": NEVER_FAILS}, retried={LOST: [0] * 5})
     assert find_group(tmp_path).explanation == (
-        "Seen in 1 run, last on 4 Jan, 23:30. It used to show in 1 of 100 fresh runs of its plans. "
+        "Seen in 1 run, last on 4 Jan, 23:30. It used to occur in 1 of 100 runs of its plans. "
         "Since then 100 passed. The plan that showed it passes now. "
-        "Too few runs have passed to call it gone."
+        "Too few runs have passed to consider it resolved."
     )
     write_campaign(tmp_path, 48, {"a": FAILS_RARELY, "b": FAILS_OFTEN})
     assert find_group(tmp_path).explanation == (
-        "Seen in 11 runs in the last night, and in 12 since 4 Jan, 23:30. "
+        "Seen in 11 runs in the latest session, and in 12 since 4 Jan, 23:30. "
         "It is new in b, which used to pass, so this may be another bug."
     )
     write_campaign(tmp_path, 72, {"a": FAILS_RARELY}, retried={LOST: [0] * 5})

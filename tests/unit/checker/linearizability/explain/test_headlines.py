@@ -201,7 +201,7 @@ def test_lost_element_message_uses_the_times_of_its_add() -> None:
         (
             "all is paid",
             CheckOutcome(Verdict.UNKNOWN, Verdict.VALID, "nobody asked", is_property=True),
-            'No verdict from the promise "all is paid": nobody asked',
+            'No verdict from the property "all is paid": nobody asked',
         ),
         (
             "node-crashes",

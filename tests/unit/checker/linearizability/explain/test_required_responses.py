@@ -39,7 +39,7 @@ from weaklink.harness.report.plots.dependency_graph import EDGE_STYLES
 from weaklink.harness.report.plots.swimlanes import index_calls
 from weaklink.harness.store.history_loader import load
 
-IRRELEVANT_RESPONSE_NOTE = "its answer does not matter"
+IRRELEVANT_RESPONSE_NOTE = "its result does not matter"
 
 
 class ExplainedHistory(NamedTuple):

@@ -300,7 +300,7 @@ def test_invalid_input_gives_one_error_with_its_location(
 def test_missing_file_and_unknown_format_are_user_errors(tmp_path: Path) -> None:
     with pytest.raises(UserError, match="No such file"):
         load(tmp_path / "none")
-    with pytest.raises(UserError, match=r"no history\.jsonl in this folder"):
+    with pytest.raises(UserError, match=r"no history\.jsonl in this directory"):
         load(tmp_path)
     with pytest.raises(UserError, match="unknown format 'end': did you mean 'edn'"):
         load(write_history(tmp_path, EDN_INVOKE), "end")
