@@ -1,5 +1,7 @@
-"""A simulated world for a test of one's own: programs and functions on hosts, and links that are
-cut. `weaklink.simulation` makes one."""
+"""The API for running programs and functions on simulated hosts from a test.
+
+`weaklink.simulation` creates a `Simulation`.
+"""
 
 from __future__ import annotations
 
@@ -20,27 +22,31 @@ from weaklink.harness.drivers.process_sim.host import GuestProcess, VirtualHost,
 from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 
-POLL_INTERVAL = 10 * MS  # between two looks at whether something is true
-OUTPUT_TAIL_LINES = 10  # of what a program said
+POLL_INTERVAL = 10 * MS  # How often `Simulation.run` evaluates an `until` condition.
+OUTPUT_TAIL_LINES = 10  # Per program, in a failure summary.
 
 
 class SimulatedProgram:
-    """A program that was started: its `name` and `host`, its `output` so far, and the `exit_code` that
-    it ended with; None while it runs."""
+    """A program that was started by `Simulation.start`.
+
+    Attributes:
+        name: The name of the function, script or executable.
+        host: The name of the host that the program runs on.
+    """
 
     def __init__(self, simulator: ProcessSimulator, process: GuestProcess, log_path: Path) -> None:
         self._simulator, self._process, self._log_path = simulator, process, log_path
         self.name, self.host = process.name, process.host.name
-        self._saved_output: str | None = None  # once the world has ended
+        self._saved_output: str | None = None  # Set when the simulation is closed.
 
     @property
     def exit_code(self) -> int | None:
-        """How it ended; below 0 by a signal."""
+        """The exit code, or None while the program runs. -N means that signal N killed it."""
         return self._process.exit_code
 
     @property
     def output(self) -> str:
-        """What it and its children wrote to standard output and error."""
+        """Everything that the program and its children have written to stdout and stderr."""
         return (
             self._log_path.read_text(errors="replace")
             if self._saved_output is None
@@ -48,16 +54,31 @@ class SimulatedProgram:
         )
 
     def kill(self) -> None:
-        """kill -9, also of its children."""
+        """Kill the program and its descendants, as SIGKILL would."""
         self._simulator.kill(self._process)
 
     def save_output(self) -> None:
-        """Its log is about to go."""
+        """Copy the log into memory, so that `output` works after the simulation is closed."""
         self._saved_output = self.output
 
 
 class Simulation:
-    """A world that stands still until it is told to `run`. `with` it, or `close` it."""
+    """A deterministic simulation of Python programs on a network of hosts.
+
+    Simulated time advances only during `run`. Use the simulation as a context manager, or call
+    `close`. The context manager adds `failure_summary` to any exception as a note.
+
+    Args:
+        seed: The seed of all randomness and scheduling choices.
+        repro_command: The command that reproduces the test, for `failure_summary`.
+        start_time: The initial wall-clock time, in nanoseconds since the Unix epoch.
+        schedule_depth: How aggressively threads and messages are delayed to expose races, from 0
+            (no delays) to 3.
+
+    Attributes:
+        seed: The seed of the simulation.
+        is_closed: Whether `close` has been called.
+    """
 
     def __init__(
         self,
@@ -66,7 +87,7 @@ class Simulation:
         start_time: Nanos = DEFAULT_START_TIME,
         schedule_depth: int = 0,
     ) -> None:
-        self.seed, self._repro_command = seed, repro_command  # the command
+        self.seed, self._repro_command = seed, repro_command
         self.is_closed = False
         self._simulator = ProcessSimulator(seed, [], start_time=start_time, depth=schedule_depth)
         self._simulator.scheduler.start_rounds(0)
@@ -80,7 +101,7 @@ class Simulation:
 
     @property
     def now(self) -> float:
-        """Simulated seconds since the world began."""
+        """The simulated time since the start of the simulation, in seconds."""
         return self._simulator.now / 1e9
 
     def start(
@@ -91,9 +112,25 @@ class Simulation:
         env: Mapping[str, str] | None = None,
         cwd: str | Path = "",
     ) -> SimulatedProgram:
-        """Start a command that runs Python, or call a function with `args` in a process of its own.
-        It begins with the next `run`, on a host that others reach by this name. `env` are variables
-        to set: it does not inherit the test's. Raises InfrastructureError if it cannot start."""
+        """Start a Python program, or call a function in a new process.
+
+        The program does not execute until the next call of `run`.
+
+        Args:
+            target: A command that runs Python, or a module-level function.
+            *args: The arguments of the function. They must be picklable.
+            host: The host to run on, which is created if necessary. Other programs reach it by this
+                name.
+            env: Environment variables to set. The test's environment is not inherited.
+            cwd: The working directory. The default is the current directory.
+
+        Returns:
+            The new program.
+
+        Raises:
+            UserError: If `target` is a function that is not defined at module level.
+            InfrastructureError: If the program cannot be started or simulated.
+        """
         __tracebackhide__ = True
         environment = guest_environment({"PYTHONUNBUFFERED": "1", **(env or {})})
         if callable(target):
@@ -117,14 +154,24 @@ class Simulation:
         *,
         until: SimulatedProgram | Callable[[], object] | None = None,
     ) -> None:
-        """Let time pass: `for_` so long ("2s", or seconds), or `until` a program has ended or a
-        function says something true. Raises InfrastructureError where it has not within that time,
-        or within ten minutes."""
+        """Advance simulated time for a duration, or until a condition holds.
+
+        Args:
+            for_: A duration such as "2s", or a number of seconds. Together with `until` it is a
+                timeout, which defaults to 10 minutes.
+            until: A program whose exit to wait for, or a function that returns a true value when it
+                is time to stop. The function is called every 10 ms of simulated time.
+
+        Raises:
+            UserError: If neither argument is given.
+            InfrastructureError: If `until` is not satisfied before the timeout, or a program does
+                something that cannot be simulated.
+        """
         __tracebackhide__ = True
         self._run_count += 1
         self._timed_out = False
         if for_ is None and until is None:
-            raise UserError("run: say `for_` how long, or `until` what")
+            raise UserError("run() requires a duration (`for_`), a condition (`until`), or both")
         timeout = parse_duration("10m" if for_ is None else for_)
         self._awaited_program = until if isinstance(until, SimulatedProgram) else None
         self._simulator.should_stop = (
@@ -135,22 +182,31 @@ class Simulation:
             self._poll_condition(self._run_count, until)
         self._simulator.run()
         if self._timed_out and until is not None:
-            message = "`until` has not come true"
+            message = "the `until` condition did not become true"
             if isinstance(until, SimulatedProgram):
-                message = f"{until.name} has not ended"
+                message = f"{until.name} did not exit"
             raise InfrastructureError(
                 f"{message} within {format_duration(timeout)}",
                 code=ErrorCode.SIMULATION_WAIT_TIMEOUT,
             )
 
     def pause(self, *hosts: str) -> None:
-        """Have nothing run on these hosts until `heal`, as if their machines stood still."""
+        """Suspend all programs on the given hosts until `heal` is called.
+
+        Args:
+            *hosts: The names of the hosts.
+        """
         for host in map(self._simulator.add_host, hosts):
             self._paused_hosts.append(host)
             self._simulator.call_at(self._simulator.now, self._simulator.pause, host)
 
     def partition(self, *hosts: str) -> None:
-        """Cut the links between these hosts, or all those of a single one, until `heal`."""
+        """Drop the traffic between the given hosts, in both directions, until `heal` is called.
+
+        Args:
+            *hosts: The hosts to separate from one another. A single host is isolated from all other
+                existing hosts.
+        """
         names = [self._simulator.add_host(host).name for host in hosts]
         others = names if len(names) > 1 else list(self._simulator.hosts)
         links = {(a, b) for a in names for b in others if a != b}
@@ -159,7 +215,7 @@ class Simulation:
         self._simulator.network.add(DropLinks(self._partition_tags[-1], tuple(sorted(both_ways))))
 
     def heal(self) -> None:
-        """Mend all links, and let all hosts go on."""
+        """Remove all partitions, and resume all paused hosts."""
         while self._partition_tags:
             self._simulator.network.heal(self._partition_tags.pop())
         while self._paused_hosts:
@@ -168,17 +224,25 @@ class Simulation:
             )
 
     def failure_summary(self) -> str:
-        """What a failing test should say: the seed, and how each program ended."""
-        header = f"after {format_duration(self._simulator.now)} of a simulated world with seed {self.seed}"
-        lines = [f"{header}; again: {self._repro_command}"]
+        """Describe the state of the simulation for the report of a failed test.
+
+        Returns:
+            Several lines with the seed, the command that reproduces the test, and the status and
+                latest output of each program.
+        """
+        header = (
+            f"after {format_duration(self._simulator.now)} of simulated time with seed {self.seed}"
+        )
+        lines = [f"{header}; reproduce: {self._repro_command}"]
         for program in self._programs:
-            status = "runs" if program.exit_code is None else f"ended with code {program.exit_code}"
+            code = program.exit_code
+            status = "is running" if code is None else f"exited with code {code}"
             lines.append(f"  {program.name} on {program.host} {status}:")
             lines += [f"    {line}" for line in program.output.splitlines()[-OUTPUT_TAIL_LINES:]]
         return "\n".join([*lines, *map(str, self._simulator.notes)])
 
     def close(self) -> None:
-        """End every program."""
+        """Kill all programs and remove the temporary files. Further calls do nothing."""
         if self.is_closed:
             return
         self.is_closed = True
@@ -217,13 +281,13 @@ class Simulation:
 
 
 def _build_call_command(function: Callable[..., object], args: Sequence[Any]) -> list[str]:
-    """The command that calls a function."""
+    """Build the command that calls `function(*args)` in a new interpreter."""
     __tracebackhide__ = True
     file, name = sys.modules[function.__module__].__file__, getattr(function, "__qualname__", "")
     if not file or not name.isidentifier():
-        message = (
-            f"{name or function}: a function that is started has to stand at the top of its file"
+        raise UserError(
+            f"cannot start {name or function}: define the function at module level, "
+            "so that another process can import it"
         )
-        raise UserError(f"{message}, where other processes find it")
     call_args = [file, function.__module__, name, pickle.dumps(args).hex()]
     return [sys.executable, "-m", "weaklink_guest.call_main", *call_args]

@@ -1,6 +1,8 @@
-"""The controller of a run, as a process of the simulated world: the live driver itself, whose
-clients, faults and questions are what they are anywhere. It is told what to do, and tells what came
-of it, by asking the world."""
+"""The controller of a run, which executes as one of the simulated processes.
+
+The controller is the live driver, so clients, faults and queries behave as they do in a live run.
+It receives its commands and reports their results through requests to the simulator.
+"""
 
 from __future__ import annotations
 
@@ -32,22 +34,18 @@ from weaklink.harness.runner import build
 
 
 class RemoteInterpreter:
-    """The interpreter, which is outside."""
+    """An `InterpreterPort` that forwards each call to the interpreter in Weaklink's process."""
 
     def start(self, now: Nanos) -> Sequence[DriverCommand]:
-        """See harness.contracts.driver.Steps."""
         return self._request(InterpreterCall("start", now))
 
     def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
-        """See harness.contracts.driver.Steps."""
         return self._request(InterpreterCall("completed", now, op))
 
     def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
-        """See harness.contracts.driver.Steps."""
         return self._request(InterpreterCall("observed", now, op))
 
     def on_wake(self, now: Nanos) -> Sequence[DriverCommand]:
-        """See harness.contracts.driver.Steps."""
         return self._request(InterpreterCall("woken", now))
 
     def _request(self, step: InterpreterCall) -> Sequence[DriverCommand]:
@@ -65,8 +63,8 @@ class _ForwardingHandler(logging.Handler):
 
 
 def main() -> None:
-    """Drive the run that the world has."""
-    # all that is started here has the user's
+    """Fetch the plan from the simulator, run it with the live driver, and report the result."""
+    # Programs that the controller starts get the user's PYTHONPATH.
     os.environ["PYTHONPATH"] = os.environ.pop(USER_PYTHONPATH_VAR)
     COMMAND_LOGGER.setLevel(logging.DEBUG)
     COMMAND_LOGGER.addHandler(_ForwardingHandler())

@@ -1,5 +1,4 @@
-"""What the controller and the interpreter say to one another, as bytes: steps, and the commands
-that follow from them."""
+"""The wire format of the controller's calls to the interpreter, and of the returned commands."""
 
 from __future__ import annotations
 
@@ -18,12 +17,12 @@ from weaklink.harness.contracts.driver import (
 )
 from weaklink.harness.history.op import Op
 
-# the variable by which the controller learns the user's PYTHONPATH
+# The environment variable that passes the user's PYTHONPATH to the controller.
 USER_PYTHONPATH_VAR = "WEAKLINK_PYTHONPATH"
 
 
 class InterpreterCall(Struct, frozen=True, array_like=True):
-    """A step of the interpreter: its name, the time, and the operation that it is about."""
+    """A call of an interpreter method, with the current time and the operation, if any."""
 
     method: str
     now: Nanos
@@ -31,8 +30,11 @@ class InterpreterCall(Struct, frozen=True, array_like=True):
 
 
 class WireCommand(Struct, frozen=True, array_like=True):
-    """A command: an operation for this thread's client, or (-1) for the nemesis; without an
-    operation a time to wake up at, or (-1) the end."""
+    """The compact encoding of a `DriverCommand`.
+
+    With an `op`, `thread_or_time` is the client thread, or -1 for the nemesis. Without one, it is
+    the time to wake up at, or -1 to stop the run.
+    """
 
     thread_or_time: int
     op: Op | None = None
@@ -44,7 +46,6 @@ _decode_wire_commands = msgspec.msgpack.Decoder(list[WireCommand]).decode
 
 
 def encode_commands(commands: Sequence[DriverCommand]) -> bytes:
-    """Commands as bytes."""
     return encode([_to_wire(command) for command in commands])
 
 
@@ -57,7 +58,6 @@ def _to_wire(command: DriverCommand) -> WireCommand:
 
 
 def decode_commands(data: bytes) -> list[DriverCommand]:
-    """The commands again."""
     return [_from_wire(wire) for wire in _decode_wire_commands(data)]
 
 

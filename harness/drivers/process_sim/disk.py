@@ -1,8 +1,9 @@
-"""The disk of a simulated machine: what is left of a node's files when power is cut.
+"""Track which of a simulated node's data would survive a power failure.
 
-It is what a journalling file system leaves. A sync of a file makes its contents durable, and with
-them every name in the folder: what was created, renamed or removed since then is not so. Files are
-the machine's own, and what is durable of them is remembered here."""
+The model is a journaling file system. Syncing a file makes its contents durable, along with every
+directory entry under the data directory. Later creations, renames and removals are not durable. The
+files themselves are real; their durable state is kept in memory.
+"""
 
 from __future__ import annotations
 
@@ -16,22 +17,22 @@ from weaklink.harness.drivers.live.disks.power_loss import apply_power_loss
 
 
 class DurabilityTracker:
-    """What is durable of a folder of files, of which nothing is at first."""
+    """The durable state of a directory tree. Initially nothing is durable."""
 
     def __init__(self, root: Path) -> None:
-        # PostgreSQL has thousands of files
+        # Each synced file is kept open, and PostgreSQL has thousands.
         hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
         self._root = str(root.resolve())
         self._directories: list[str] = []
-        # of files: their inodes; of links: where they lead
+        # By path: the inode of a regular file, or the target of a symbolic link.
         self._entries: dict[str, int | str] = {}
-        self._synced_contents: dict[int, bytes] = {}  # by inode, of files that were synced
-        # these, opened, so that no other file gets their inodes
+        self._synced_contents: dict[int, bytes] = {}  # By inode.
+        # By inode. Synced files are kept open, so that their inodes are not reused.
         self._pinned_fds: dict[int, int] = {}
 
     def sync(self, path: str = "") -> None:
-        """A program has synced this file or folder; all files for ""."""
+        """Record that a file or directory was synced. An empty `path` means all files."""
         if path and not f"{path}/".startswith(f"{self._root}/"):
             return
         self._snapshot_entries()
@@ -45,9 +46,9 @@ class DurabilityTracker:
             os.close(self._pinned_fds.pop(inode))
 
     def _snapshot_entries(self) -> None:
-        """Take down all names as they are now."""
+        """Record the current directory entries as durable."""
         self._directories, self._entries = [], {}
-        # links to folders are among the inner
+        # os.walk lists links to directories among the subdirectories.
         for directory, subdirectories, names in os.walk(self._root):
             self._directories.append(directory)
             for name in [os.path.join(directory, name) for name in (*subdirectories, *names)]:
@@ -58,12 +59,14 @@ class DurabilityTracker:
                     self._entries[name] = os.readlink(name)
 
     def apply_power_loss(self, torn: bool, tear_fraction: float) -> dict[str, int]:
-        """Power was cut: leave what is durable, and if `torn` a part of the rest. What was lost
-        (live.disks.cut)."""
+        """Revert the files to their durable state, and return counts of what was lost.
+
+        If `torn`, part of the unsynced data survives. See `power_loss.apply_power_loss`.
+        """
         root, durable = Path(self._root), Path(f"{self._root}.left")
         for directory in (self._root, *self._directories):
             (durable / os.path.relpath(directory, root)).mkdir(exist_ok=True)
-            if os.path.exists(directory):  # PostgreSQL begins only in one that is nobody else's
+            if os.path.exists(directory):  # PostgreSQL requires a private data directory.
                 shutil.copymode(directory, durable / os.path.relpath(directory, root))
         for name, inode in self._entries.items():
             path = durable / os.path.relpath(name, root)
@@ -80,7 +83,7 @@ class DurabilityTracker:
         return lost
 
     def close(self) -> None:
-        """Forget all."""
+        """Close the files that were kept open."""
         for fd in self._pinned_fds.values():
             os.close(fd)
         self._pinned_fds.clear()

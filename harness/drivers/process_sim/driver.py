@@ -1,5 +1,7 @@
-"""The driver of programs in a simulated world. The run's controller is a process there, too
-(controller.py); this is what it asks of the world outside."""
+"""The `process-sim` driver, which runs external programs in the simulator.
+
+The run's controller is also a simulated process (controller.py). This module serves its requests.
+"""
 
 from __future__ import annotations
 
@@ -53,22 +55,22 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.node_logs import NODE_LOG_FILE
 from weaklink.harness.store.run_directory import CHOICES_FILE
 
-# When a node is killed: at once, just after it has sent something, or just before it changes or
-# syncs a file; a database just before it answers. These are the items that tell it so.
+# A node is killed immediately (""), just after it sends data, or just before it changes or syncs a
+# file. A native server is killed just before it responds. These events arm the kill points.
 KILL_AFTER_SEND, KILL_BEFORE_WRITE = "doom sends", "doom"
 KILL_POINT_KINDS = ("", KILL_AFTER_SEND, KILL_BEFORE_WRITE, KILL_BEFORE_WRITE)
-KILL_POINT_RANGE = 8  # of that kind, at one of which it is
-TRIGGER_PAUSE = 10 * US  # a node stands still so long at a moment that a fault waits for
+KILL_POINT_RANGE = 8  # The kill happens at one of the next 8 points of the chosen kind.
+TRIGGER_PAUSE = 10 * US  # How long a node pauses at a trigger, so that a fault can hit there.
 PACKAGES_COMPILED_MESSAGE = (
-    "Python had to compile installed packages first, so a replay of this run may differ. "
-    "`python -m compileall .venv` compiles them all"
+    "Python had to compile installed packages during this run, so a replay may differ. Compile "
+    "them in advance with `python -m compileall .venv`"
 )
-OUTSIDE_WRITES_DIR = "elsewhere"  # in a run's folder: what was written to the machine's own folders
-MAX_LISTED_FILES = 5  # of the files that were written outside {data}
-# in the folder of a node
+OUTSIDE_WRITES_DIR = "elsewhere"  # In the run directory: files that programs wrote outside it.
+MAX_LISTED_FILES = 5  # In the note about files written outside {data}.
+# The entries that Weaklink itself creates in a node's directory.
 HARNESS_FILES = {"data", "data.old", "backup", "node.log", "clock", "disk"}
 CONTROLLER_MODULE = "weaklink.harness.drivers.process_sim.controller"
-# What it would import while it runs: imported first, its template has them.
+# The controller imports these up front instead of lazily, so that its fork server preloads them.
 PRELOADED_PACKAGES = "weaklink.workloads", "weaklink.nemesis", "weaklink.systems.external.services"
 
 
@@ -91,7 +93,7 @@ class ProcessSimDriver:
         interpreter: InterpreterPort,
         on_status: Callable[[DriverStatus], None],
     ) -> DriverResult:
-        """See harness.contracts.driver.Driver."""
+        """Run the test in a new simulator. See `Driver.drive`."""
         with closing(_create_simulator(config)) as simulator:
             run_dir = config.directory or Path(simulator.directory, "run")
             run_dir.mkdir(parents=True, exist_ok=True)
@@ -102,7 +104,7 @@ class ProcessSimDriver:
                 )
                 result = session.drive(_client_modules(config.system))
                 simulator.kill_all()
-                with suppress(OSError):  # a full disk costs no verdict
+                with suppress(OSError):  # A full disk must not prevent a verdict.
                     (run_dir / CHOICES_FILE).write_bytes(
                         msgspec.json.encode(simulator.scheduler.choices)
                     )
@@ -116,14 +118,16 @@ class ProcessSimDriver:
         if session.pending_breakpoint:
             node, at = session.pending_breakpoint
             message = (
-                f"{node} was not stopped: at {format_duration(at)} it was down, or the run was over"
+                f"the debugger did not stop {node} at {format_duration(at)}: the node was down, "
+                "or the run had ended"
             )
             notes.append(RunNote(NoteCode.BREAKPOINT_NOT_REACHED, message))
         if overlay.has_compiled:
             notes.append(RunNote(NoteCode.PACKAGES_COMPILED, PACKAGES_COMPILED_MESSAGE))
         if written:
             explanation = (
-                "written outside {data}, where no fault reaches it, and gone in the next run"
+                "files written outside {data} are not affected by disk faults, and are discarded "
+                "after the run"
             )
             notes.append(
                 RunNote(
@@ -136,7 +140,7 @@ class ProcessSimDriver:
 
 
 def _client_modules(system: System) -> list[str]:
-    """The modules by which clients speak to a system, as far as they are installed."""
+    """Return the names of the installed library modules that the system's clients use."""
     assert isinstance(system, ExternalSystem)
     libraries = {system.service_of(name).client_settings.library for name in all_node_ids(system)}
     return sorted(filter(find_spec, {library.module for library in libraries if library}))
@@ -147,12 +151,12 @@ def _log_for_controller(message: str) -> None:
 
 
 def _has_data(path: Path) -> bool:
-    """Whether it is a file, and more than a lock."""
+    """Return whether `path` is a non-empty file. Empty files are usually just locks."""
     return path.is_file() and path.stat().st_size > 0
 
 
 def _create_simulator(setup: DriverConfig) -> ProcessSimulator:
-    """A world as the plan's options say."""
+    """Create a simulator from the driver options, with clock drift applied to the nodes."""
     options, nodes = setup.driver_options(ProcessSimOptions), all_node_ids(setup.system)
     simulator = ProcessSimulator(
         setup.seed,
@@ -173,7 +177,7 @@ def _create_simulator(setup: DriverConfig) -> ProcessSimulator:
 
 
 class _ControllerSession:
-    """What the controller may ask for."""
+    """Runs the controller process, and handles its requests."""
 
     def __init__(
         self,
@@ -185,16 +189,16 @@ class _ControllerSession:
     ) -> None:
         self._simulator, self._interpreter, self._on_status = simulator, interpreter, on_status
         self._run_spec = run_spec
-        # until it was done
+        # The node and time of `--debug`. Cleared when the debugger has opened.
         self.pending_breakpoint = run_spec[0].debug if isinstance(run_spec[0], Plan) else None
         self._started: dict[int, GuestProcess] = {}
-        # the files that programs are given, by folder
+        # By node directory: the entries that the program did not create.
         self._initial_files: dict[Path, set[str]] = {}
         self._result: DriverResult | WeaklinkError | None = None
         self._triggers = TriggerSet(triggers, self._on_trigger)
-        # of each node that is watched: bytes of its log
+        # By watched node: how many bytes of its log have been read.
         self._log_offsets: dict[str, int | None] = {}
-        self._paused_until: dict[str, Nanos] = {}  # until when nodes stand still at a moment
+        self._paused_until: dict[str, Nanos] = {}  # By node: when its pause at a trigger ends.
         for host in simulator.hosts.values():
             host.watch_flags = (
                 self._triggers.has_verb(LOGS),
@@ -223,7 +227,11 @@ class _ControllerSession:
         }
 
     def drive(self, client_modules: Sequence[str]) -> DriverResult:
-        """Run the controller to its end, whose clients use these. Raises InfrastructureError."""
+        """Run the controller to completion, with `client_modules` preloaded.
+
+        Raises:
+            WeaklinkError: If the controller reports an error or crashes.
+        """
         user_path = os.environ.get("PYTHONPATH", "")
         environment = {
             **os.environ,
@@ -245,7 +253,7 @@ class _ControllerSession:
         if isinstance(self._result, WeaklinkError):
             raise self._result
         if self._result is None:
-            message = f"the controller ended with code {self._controller.exit_code}"
+            message = f"the controller exited unexpectedly with code {self._controller.exit_code}"
             raise InfrastructureError(
                 f"{message}; its log: {log}",
                 code=ErrorCode.CONTROLLER_CRASHED,
@@ -255,7 +263,7 @@ class _ControllerSession:
         return self._result
 
     def files_outside_data(self) -> Iterator[str]:
-        """What programs have left in their nodes' folders beside {data}, and in their homes."""
+        """Yield the files that programs left in their node or home directories, outside {data}."""
         for directory, initial in self._initial_files.items():
             expected = initial | {
                 path.name for path in directory.glob(antithesis_assertions.ASSERTION_FILE_GLOB)
@@ -319,7 +327,11 @@ class _ControllerSession:
     # Nodes
 
     def _start_task(self, host: str, fields: Mapping[str, Any]) -> Any:
-        """Start the Task that has these fields; the number of its process."""
+        """Start a process from the fields of a `ProcessSpec`.
+
+        Returns:
+            The simulated PID, or `("error", pickled_exception)`.
+        """
         task = ProcessSpec(**fields)
         if task.name in self._simulator.hosts:
             self._simulator.hosts[task.name].node_dir = task.directory
@@ -355,6 +367,11 @@ class _ControllerSession:
         )
 
     def _set_process_state(self, host: str, sim_pid: int, state: str) -> str:
+        """Kill ("gone"), pause ("stopped") or resume a node.
+
+        Returns:
+            A description of the kill point at which the process was killed, or "".
+        """
         if state == "gone":
             self._simulator.kill(self._started[sim_pid])
         elif state == "stopped":
@@ -366,7 +383,7 @@ class _ControllerSession:
         return self._started[sim_pid].kill_point
 
     def _arm_kill_point(self, sim_pid: int) -> bool:
-        """Whether a node is to be killed at a point of its work, and not at once."""
+        """Choose a kill point for a node, and arm it. Return False to kill the node immediately."""
         process = self._started[sim_pid]
         is_up = process.sim_pid in self._simulator.processes and not process.host.is_paused
         if not is_up or self._simulator.now < self._paused_until.get(process.host.name, 0):
@@ -385,10 +402,16 @@ class _ControllerSession:
         return True
 
     def _track_durability(self, node: str, node_dir: str) -> Any:
-        """Keep what a node syncs, which is about to start."""
+        """Begin tracking what a node syncs. Called before the node starts.
+
+        Returns:
+            None, or `("error", pickled_exception)` if disk faults are unavailable.
+        """
         host, data_dir = self._simulator.hosts[node], Path(node_dir) / "data"
-        if not self._simulator.shim_path:  # what C code syncs would be taken for lost
-            message = f"disks cannot be broken here: {self._simulator.shim_error}"
+        if not self._simulator.shim_path:  # Syncs by C code would be missed, and their data lost.
+            message = (
+                f"disk faults cannot be simulated on this machine: {self._simulator.shim_error}"
+            )
             error = InfrastructureError(message, code=ErrorCode.DISK_FAULTS_UNAVAILABLE)
             return "error", pickle.dumps(error)
         if host.disk is None or not data_dir.exists():
@@ -403,15 +426,20 @@ class _ControllerSession:
         return disk.apply_power_loss(torn, tear_fraction)
 
     def _reap(self, sim_pid: int) -> int:
+        """Kill a process if it is still running, and return its exit code."""
         process = self._started[sim_pid]
         self._simulator.hosts[process.host.name].is_paused = False
         self._simulator.kill(process)
         return process.exit_code or 0
 
-    # Moments
+    # Triggers
 
     def _watch_node(self, node: str) -> bool:
-        """Whether a node says itself what it logs and writes, which counts from now on."""
+        """Start matching a node's log output and file changes against the triggers.
+
+        Returns:
+            False if the node cannot report these itself, because it runs without the libc shim.
+        """
         started = [process for process in self._started.values() if process.host.name == node]
         if not self._simulator.shim_path or any(
             isinstance(process, NativeServer) for process in started
@@ -422,8 +450,12 @@ class _ControllerSession:
         return True
 
     def _on_file_changed(self, node: str, path: str, is_new: bool) -> Nanos:
-        """A node has changed a file in its data folder, or its log for "". Returns for how long it
-        stands still, so that a fault can strike there."""
+        """Check the triggers after a node changed a data file, or its log if `path` is empty.
+
+        Returns:
+            How long the node must pause so that a fault can hit at this point. 0 if no trigger
+                fired.
+        """
         if node not in self._log_offsets:
             return 0
         paused_until = self._paused_until.pop(node, 0)
@@ -455,4 +487,5 @@ class _ControllerSession:
         self._simulator.network.add(msgspec.msgpack.decode(action, type=DropLinks | ShapeLinks))
 
     def _route_port(self, port: int, host: str) -> None:
+        """Route connections to 127.0.0.1:`port` from other hosts to `host`."""
         self._simulator.network.loopback_routes[port] = self._simulator.hosts[host]

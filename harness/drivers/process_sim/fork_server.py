@@ -1,8 +1,10 @@
-"""Templates: a process that has imported what a program begins with is forked for each of its
-starts, so that a run costs its work and not its imports (guest/weaklink_guest/fork_server.py).
+"""Start Python programs quickly by forking them from a server that has preloaded their imports.
 
-They outlive a run. What one holds depends on the program alone, never on earlier runs: so a seed
-gives the same run as the first of a campaign and as its last."""
+The server's side is in guest/weaklink_guest/fork_server.py.
+
+Fork servers outlive a run. Their state depends only on the program and never on earlier runs, so a
+seed gives the same run at any position in a campaign.
+"""
 
 from __future__ import annotations
 
@@ -34,21 +36,28 @@ from weaklink.harness.drivers.live.hosts.capability_probe import (
 from weaklink.harness.drivers.process_sim import seccomp
 
 GUEST_DIR = Path(__file__).with_name("guest")
-SIMULATOR_ENV_VAR = "WEAKLINK_WORLD"
-MAX_FORK_SERVERS = 12  # templates that are kept
-RESPONSE_TIMEOUT_S, EXIT_TIMEOUT_S = 60.0, 2.0  # seconds for one to answer, and to end
+SIMULATOR_ENV_VAR = "WEAKLINK_SIMULATOR"
+MAX_FORK_SERVERS = 12
+RESPONSE_TIMEOUT_S, EXIT_TIMEOUT_S = 60.0, 2.0
 INT32 = struct.Struct("i")
-# The variables by which an interpreter is found and begins. A template sees no others.
+# The environment variables that affect how an interpreter is found and initialized. A fork server
+# receives no others.
 INTERPRETER_ENV_VARS = re.compile(
     r"(PYTHON|PYENV_|LD_|LC_|MALLOC_|OPENBLAS_).*|PATH|HOME|VIRTUAL_ENV|LANG|TZ"
 )
-# of Python, which a template is started with, too
+# The Python options that are passed on to a fork server.
 INTERPRETER_OPTION = re.compile(r"-[bBOPsu]+|-[WX].+")
 
 
 class PythonCommand(Struct, frozen=True):
-    """A command that is an `interpreter` with its options, told `mode` to run `target`: "-m", "-c", or
-    "" for a file. `argv` are what sys.argv is to be."""
+    """A parsed command line that runs Python.
+
+    Attributes:
+        interpreter: The executable and its options.
+        mode: "-m", "-c", or "" for a script.
+        target: The module name, source code or script path.
+        argv: The value of `sys.argv`.
+    """
 
     interpreter: tuple[str, ...]
     mode: str
@@ -57,7 +66,10 @@ class PythonCommand(Struct, frozen=True):
 
 
 class ForkServerKey(Struct, frozen=True):
-    """All that a template depends on. `withheld_variables` are the names of the variables that it lacks."""
+    """Everything that the state of a fork server depends on.
+
+    `withheld_variables` names the environment variables that the program has and the server lacks.
+    """
 
     interpreter: tuple[str, ...]
     imports: tuple[str, ...]
@@ -68,10 +80,15 @@ class ForkServerKey(Struct, frozen=True):
 
 
 class ForkServer:
-    """The process, and the top-level `modules` that it has: None where it cannot be used."""
+    """A handle to a fork server process.
+
+    Attributes:
+        modules: The top-level modules that it has loaded, or None if it failed to start.
+        has_compiled: Whether it had to compile a module to bytecode.
+    """
 
     def __init__(self, key: ForkServerKey) -> None:
-        self.unreaped_forks = 0  # that are not waited for yet
+        self.unreaped_forks = 0
         self.modules: set[str] | None = None
         self.has_compiled = False
         self._socket, child_socket = socket.socketpair()
@@ -86,32 +103,39 @@ class ForkServer:
                 env={**dict(key.environment), SIMULATOR_ENV_VAR: "template"},
                 start_new_session=True,
             )
-        with suppress(OSError):  # what is wrong with it shows when the program starts without it
+        with suppress(OSError):  # The error shows when the program starts without a fork server.
             size = self._request(_encode_frame(key.start_time, key.imports, key.withheld_variables))
             names, self.has_compiled = marshal.loads(self._recv_exactly(size))
             self.modules = {name.partition(".")[0] for name in (*names, "sitecustomize")}
 
     def fork(self, *launch_args: object) -> int:
-        """The real number of a new process that has a session of its own. Raises OSError."""
+        """Fork a process in a new session, and return its real PID.
+
+        Raises:
+            OSError: If the server has died or does not respond.
+        """
         pid = self._request(_encode_frame(*launch_args))
         self.unreaped_forks += 1
         return pid
 
     def wait(self, pid: int) -> int:
-        """The code with which a fork has ended."""
+        """Wait for a forked process, and return its exit code."""
         self.unreaped_forks -= 1
         try:
             return os.waitstatus_to_exitcode(self._request(INT32.pack(-pid)))
-        except OSError:  # somebody has killed the template
+        except OSError:  # The fork server was killed.
             return -signal.SIGKILL
 
     @property
     def has_died(self) -> bool:
-        """Whether it has ended since it was of use."""
+        """Whether the server started successfully and has since exited."""
         return self.modules is not None and self._popen.poll() is not None
 
     def close(self) -> None:
-        """End it: by itself if it does so soon, for then its forks' time is counted as ours."""
+        """Stop the server, and kill it if it does not exit promptly.
+
+        After a clean exit, the CPU time of its children is accounted to this process.
+        """
         self._socket.close()
         try:
             self._popen.wait(EXIT_TIMEOUT_S)
@@ -123,7 +147,7 @@ class ForkServer:
         try:
             self._socket.sendall(request)
             return int(INT32.unpack(self._recv_exactly(INT32.size))[0])
-        except BaseException:  # also Ctrl-C: the answer would be taken for that of the next
+        except BaseException:  # Includes Ctrl-C: the next request would read this response.
             self.close()
             raise
 
@@ -131,43 +155,43 @@ class ForkServer:
         data = b""
         while len(data) < size:
             if not (chunk := self._socket.recv(size - len(data))):
-                raise ConnectionResetError(0, "its template has ended")
+                raise ConnectionResetError(0, "the fork server exited")
             data += chunk
         return data
 
 
 def _encode_frame(*values: Any) -> bytes:
-    data = marshal.dumps(values, 2)  # in later versions the bytes tell who else holds a value
+    data = marshal.dumps(values, 2)  # In later versions, the bytes depend on reference counts.
     return INT32.pack(len(data)) + data
 
 
 class ForkedProcess:
-    """A process that came from a template: as much of subprocess.Popen as the world needs."""
+    """A child of a fork server, with the subset of `subprocess.Popen` that the simulator uses."""
 
     def __init__(self, server: ForkServer, pid: int) -> None:
         self._server, self.pid = server, pid
         self._returncode: int | None = None
 
     def poll(self) -> int | None:
-        """Its code, once it was waited for. Until then nobody else has its number."""
+        """Return the exit code, or None before `wait`. The PID cannot be reused until then."""
         return self._returncode
 
     def wait(self) -> int:
-        """Its code."""
+        """Wait for the process, and return its exit code."""
         if self._returncode is None:
             with _lock:
                 self._returncode = self._server.wait(self.pid)
         return self._returncode
 
 
-_servers: dict[ForkServerKey, ForkServer] = {}  # the one that was used last is last
+_servers: dict[ForkServerKey, ForkServer] = {}  # Least recently used first.
 _lock = threading.Lock()
 os.register_at_fork(after_in_child=_servers.clear)
 
 
 @atexit.register
 def close_all() -> None:
-    """End all templates."""
+    """Stop all fork servers."""
     while _servers:
         _servers.popitem()[1].close()
 
@@ -175,9 +199,17 @@ def close_all() -> None:
 def fork_program(
     command: Sequence[str], environment: Mapping[str, str], cwd: str, log: str, start_time: Nanos
 ) -> ForkedProcess | None:
-    """Start a program from its template, which is made if there is none; `start_time` is what clocks show
-    when its world begins. It needs the library below Python. None for a program that has to be
-    started in the ordinary way, as by a shell. Raises OSError."""
+    """Start a program from its fork server, creating the server if necessary.
+
+    The environment must preload the libc shim. `start_time` is the wall-clock time at the start of
+    the simulation.
+
+    Returns:
+        The process, or None if the program must be started normally, such as a shell script.
+
+    Raises:
+        OSError: If the fork server fails.
+    """
     work_dir = os.path.abspath(cwd)
     python = _parse_python_command(command, environment.get("PATH", os.defpath), work_dir)
     if python is None or not os.path.isdir(work_dir):
@@ -185,7 +217,7 @@ def fork_program(
     python_path = environment["PYTHONPATH"].split(os.pathsep)
     shared_path = [item for item in python_path if os.path.isabs(item)]
     script = os.path.realpath(os.path.join(work_dir, python.target))
-    # each fork has its own
+    # Relative entries are resolved separately for each child.
     private_path = [os.path.join(work_dir, item) for item in python_path if item not in shared_path]
     if "-P" not in python.interpreter:
         private_path.insert(0, work_dir if python.mode else os.path.dirname(script))
@@ -202,7 +234,7 @@ def fork_program(
         tuple(sorted({**interpreter_env, "PYTHONPATH": os.pathsep.join(shared_path)}.items())),
         tuple(sorted({*environment.keys() - interpreter_env.keys(), "HOME"})),
         start_time,
-        os.getcwd(),  # by which pyenv chooses
+        os.getcwd(),  # pyenv selects the interpreter by directory.
     )
     launch_args = (
         python.mode,
@@ -218,7 +250,7 @@ def fork_program(
             return None
         try:
             return ForkedProcess(server, server.fork(*launch_args))
-        except ConnectionError:  # somebody has just killed it
+        except ConnectionError:  # The server was killed just now.
             server = _get_server(key)
             return ForkedProcess(server, server.fork(*launch_args))
 
@@ -229,7 +261,7 @@ def _get_server(key: ForkServerKey) -> ForkServer:
         server.close()
         server = None
     if server is None and (server := ForkServer(key)).has_compiled:
-        server.close()  # its memory is not as that of all later ones, and sets have their order
+        server.close()  # Compiling changes the memory layout, and thus the order of sets.
         server = ForkServer(key)
     for evicted in [key for key, other in _servers.items() if not other.unreaped_forks][
         : 1 - MAX_FORK_SERVERS
@@ -240,7 +272,7 @@ def _get_server(key: ForkServerKey) -> ForkServer:
 
 
 def _parse_python_command(command: Sequence[str], path: str, cwd: str) -> PythonCommand | None:
-    """The command, if it is Python, or a script that names Python in its first line."""
+    """Parse a command that runs Python, directly or through a shebang. Return None for others."""
     program = os.path.join(cwd, command[0]) if "/" in command[0] else command[0]
     program, args = shutil.which(program, path=path) or "", list(command[1:])
     if not program:
@@ -268,7 +300,7 @@ def _parse_python_command(command: Sequence[str], path: str, cwd: str) -> Python
 
 
 def _module_names_in(directories: Sequence[str]) -> set[str]:
-    """The modules in these folders, which come before those that are installed."""
+    """Return the names of the modules in `directories`, which would shadow installed ones."""
     return {
         path.stem
         for directory in directories
@@ -278,14 +310,18 @@ def _module_names_in(directories: Sequence[str]) -> set[str]:
     }
 
 
-# What a program imports before it does anything else, by which it could change what imports do.
+# Only the imports at the very start of a program can be preloaded, because any other statement
+# could change what later imports do.
 
 
 def _preloadable_imports(
     python: PythonCommand, script: str, search_path: Sequence[str]
 ) -> tuple[str, ...]:
-    """The statements, without the program's own modules in `search_path`, but with what these begin
-    with. A module that an argument names counts, too: `uvicorn app:app`."""
+    """Return the import statements that a fork server may execute in advance.
+
+    The program's own modules, which are those in `search_path`, are replaced by their leading
+    imports. Modules named in arguments are included, as in `uvicorn app:app`.
+    """
     seen: set[Path] = set()
     if python.mode == "-m":
         local_files = _find_local_module_files(python.target, search_path)
@@ -306,7 +342,7 @@ def _preloadable_imports(
 
 
 def _find_local_module_files(name: str, search_path: Sequence[str]) -> list[Path]:
-    """The files that are run to import a module, if it is one of the program's own."""
+    """Return the files that importing `name` executes, or [] if it is not in `search_path`."""
     parts = name.split(".")
     for directory in search_path if parts[0] != "weaklink" else ():
         prefixes = [Path(directory, *parts[: depth + 1]) for depth in range(len(parts))]
@@ -321,7 +357,7 @@ def _find_local_module_files(name: str, search_path: Sequence[str]) -> list[Path
 def _imports_in_files(
     files: Sequence[Path], search_path: Sequence[str], seen: set[Path]
 ) -> Generator[str, None, bool]:
-    """Returns whether they do nothing else."""
+    """Yield the leading imports of `files`, and return whether they contain nothing else."""
     for file in files:
         if file not in seen:
             seen.add(file)
@@ -335,7 +371,7 @@ def _imports_in_files(
 def _imports_in_source(
     source: bytes, search_path: Sequence[str], seen: set[Path]
 ) -> Generator[str, None, bool]:
-    """Returns whether it does nothing else."""
+    """Yield the leading imports of `source`, and return whether it contains nothing else."""
     imports, has_only_imports = _leading_imports(source)
     for name, statement in imports:
         local_files = _find_local_module_files(name, search_path)
@@ -348,7 +384,7 @@ def _imports_in_source(
 
 @functools.lru_cache(64)
 def _leading_imports(source: bytes) -> tuple[list[tuple[str, str]], bool]:
-    """The imports that a file begins with, each with its module, and whether that is all.
+    """Return the leading imports as (module, statement), and whether nothing else follows.
 
     >>> _leading_imports(b"'Doc.'; import a, b.c as d; from e import f; f(); import g")
     ([('a', 'import a'), ('b.c', 'import b.c'), ('e', 'from e import f')], False)

@@ -1,8 +1,9 @@
-"""What programs write outside their run's folder is kept apart, so that each run begins with the
-same files. They see the machine's own, and all their changes, as if they had it to themselves.
+"""Isolate what programs write outside the run directory, so each run starts with the same files.
 
-That takes a mount namespace with overlays (overlay_main.py). Each process of the world enters it by
-the link `ns` in the world's folder (guest/weaklink_guest/files.py)."""
+Programs see the machine's files together with their own changes. This uses a mount namespace with
+overlays (overlay_main.py). Each simulated process enters it through the link `ns` in the workspace
+(guest/weaklink_guest/files.py).
+"""
 
 from __future__ import annotations
 
@@ -26,8 +27,12 @@ OVERLAY_SCRIPT = Path(__file__).with_name("overlay_main.py")
 
 
 class FsOverlay:
-    """The files of one run, which has this `folder`, in a world that has its `own`. `limitation` says
-    what is not kept apart, and why. Whoever makes one must `close` it."""
+    """The private file system view of one run. The creator must call `close`.
+
+    Attributes:
+        limitation: Which writes are not isolated, and why. Empty if all are.
+        has_compiled: Whether `collect_writes` found new bytecode of installed packages.
+    """
 
     def __init__(self, workspace: Path, run_dir: Path) -> None:
         self._layers_dir, self._overlaid = workspace / "apart", _directories_to_overlay()
@@ -45,29 +50,33 @@ class FsOverlay:
         problems = {Path(path): text for path, _, text in (line.partition("\0") for line in lines)}
         if Path("/") not in problems:
             (workspace / "ns").symlink_to(f"/proc/{self._helper.pid}/ns")
-        self.limitation, self.has_compiled = "", False  # modules of installed packages
+        self.limitation, self.has_compiled = "", False
         for needed in required:
             reasons = [text for path, text in problems.items() if needed.is_relative_to(path)]
             if reasons or not any(map(needed.is_relative_to, self._overlaid)):
                 message = (
-                    f"what programs write outside {{data}}, as in {needed}, stays after the run"
+                    f"files written outside {{data}}, such as in {needed}, remain after the run"
                 )
-                self.limitation = f"{message}: {[*reasons, 'something is mounted below it'][0]}"
+                cause = [*reasons, "another file system is mounted below that directory"][0]
+                self.limitation = f"{message}: {cause}"
                 break
         else:
             if reason := problems.get(Path(OTHER_MOUNTS)):
-                self.limitation = (
-                    f"what programs write to other mounts stays after the run: {reason}"
-                )
+                self.limitation = f"files written to other mounts remain after the run: {reason}"
 
     def close(self) -> None:
-        """The view is gone with the last process that has it."""
+        """Stop the helper process. The namespace disappears when its last process exits."""
         with self._helper:
             self._helper.kill()
 
     def collect_writes(self, destination: Path) -> list[str]:
-        """Move the files that were written to this folder; the paths that programs know them by,
-        also of those that they removed. Modules that Python has compiled go where they belong."""
+        """Move the files that programs wrote to `destination`.
+
+        Compiled modules go to their real `__pycache__` directory instead.
+
+        Returns:
+            The sorted paths of all other written or removed files, as the programs saw them.
+        """
         names = []
         for path, file in self._changed_files():
             is_compiled = path.parent.name == "__pycache__" and ".pyc" in path.suffixes
@@ -81,6 +90,7 @@ class FsOverlay:
         return sorted(names)
 
     def _changed_files(self) -> Iterator[tuple[Path, Path]]:
+        """Yield `(path as programs see it, file in the upper layer)` for each changed file."""
         for i, overlaid in enumerate(self._overlaid):
             upper = self._layers_dir / str(i)
             for directory, _, names in os.walk(upper):
@@ -89,9 +99,12 @@ class FsOverlay:
 
 
 def _directories_to_overlay() -> list[Path]:
-    """The folders in which this user's programs may write, the outer ones first. An overlay would
-    hide what is mounted below it. The project has one of its own, since an overlay lets a user
-    change nothing behind a folder of somebody else's."""
+    """Return the writable directories that need an overlay, outermost first.
+
+    Parents of mount points are skipped, because an overlay would hide those mounts. The working
+    directory gets a separate overlay, because an overlay does not let a user change files below a
+    directory that another user owns.
+    """
     mount_parents = {directory for path, _ in list_mounts() for directory in Path(path).parents}
     common = [".", os.path.expanduser("~"), tempfile.gettempdir(), "/var/tmp", "/dev/shm"]
     top_level = [f"/{name}" for name in os.listdir("/") if name not in KERNEL_DIRECTORIES]

@@ -80,11 +80,11 @@ class GuestAcceptor:
 
 def _not_python_error(process: GuestProcess, *, timed_out: bool) -> InfrastructureError:
     if timed_out:
-        event = f"has not begun any Python in {TURN_TIMEOUT_S:g} s"
+        event = f"did not start a Python interpreter within {TURN_TIMEOUT_S:g} s"
     elif process.exit_code == seccomp.SIGSYS_EXIT_CODE:
-        event = "opened a socket before any Python began"
+        event = "opened a socket before starting a Python interpreter"
     else:
-        event = f"ended with code {process.exit_code} before any Python began"
+        event = f"exited with code {process.exit_code} before starting a Python interpreter"
     return InfrastructureError(
         f"{process.name} {event}: {ONLY_PYTHON_MESSAGE}",
         code=ErrorCode.SIMULATION_UNSUPPORTED,

@@ -1,5 +1,8 @@
-"""Real processes whose surroundings are simulated: each has a line to the world, and runs only
-while it is its turn (guest/weaklink_guest/channel.py has the other end)."""
+"""Simulated hosts, and the simulator's handles to the real processes that run on them.
+
+Each process has a connection to the simulator, and runs only during its turns. The guest's side of
+the connection is in guest/weaklink_guest/channel.py.
+"""
 
 from __future__ import annotations
 
@@ -32,9 +35,9 @@ from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.drivers.process_sim.scheduler import SeededScheduler
 
 PRIVATE_HOME_VAR = "WEAKLINK_HOME"
-TURN_TIMEOUT_S = 60.0  # real seconds for a turn
-READ_SIZE = 1 << 16  # bytes that are read at a time
-EXIT_TIMEOUT_S = 5.0  # for a process that said that it ends
+TURN_TIMEOUT_S = 60.0  # The limit on one turn, in real time.
+READ_SIZE = 1 << 16
+EXIT_TIMEOUT_S = 5.0  # For a process that has announced its exit.
 
 GuestMessage = tuple[Any, ...]
 
@@ -50,9 +53,17 @@ def guest_environment(named: Mapping[str, str]) -> dict[str, str]:
 
 
 class VirtualHost:
-    """A simulated machine: its address, its ports, and what is wrong with it. A node's has the
-    node's `node_dir`, and a `disk` where power is to be cut. Its clock counts `clock_rate` ns while the
-    world's counts a second. `watch_flags` is whether faults wait for its log, and for its files."""
+    """A simulated machine.
+
+    Attributes:
+        clock_rate: The nanoseconds that its clock advances per simulated second.
+        node_dir: The directory of the node that it runs, or "" if it runs none.
+        disk: Tracks synced data if the plan has power failures, and is None otherwise.
+        watch_flags: Whether triggers watch its log, and whether they watch its files.
+        ports: The bound ports, by kind and number.
+        time_wait: By port: when its TIME_WAIT state ends, and whether the listener had set
+            SO_REUSEADDR.
+    """
 
     def __init__(self, name: str, address: str) -> None:
         self.name, self.address = name, address
@@ -62,22 +73,26 @@ class VirtualHost:
         self.node_dir = ""
         self.disk: DurabilityTracker | None = None
         self.watch_flags = (False, False)
-        self.ports: dict[tuple[str, Any], BoundPort] = {}  # those in use, by their kind and number
-        self.time_wait: dict[Any, tuple[Nanos, bool]] = {}  # until when ports are kept, and whether
-        # for those alone who do not reuse them
+        self.ports: dict[tuple[str, Any], BoundPort] = {}
+        self.time_wait: dict[Any, tuple[Nanos, bool]] = {}
 
     def to_local_time(self, now: Nanos) -> Nanos:
-        """A time of the world, by this host's clock."""
+        """Convert a simulator time to this host's drifting clock."""
         return now * self.clock_rate // SECOND
 
     def to_global_time(self, local_time: Nanos) -> Nanos:
-        """The first time of the world at which its clock shows so much."""
+        """Return the earliest simulator time at which this host's clock reaches `local_time`."""
         return -(-local_time * SECOND // self.clock_rate)
 
 
 class BoundPort:
-    """A port in use, or a path: the processes that hold it, each as often as it does, and what is
-    `accept_queue` to be accepted there. `backlog`: for how many, or None where nobody listens."""
+    """A bound port or Unix socket path.
+
+    Attributes:
+        holders: The simulated PIDs of the processes that hold it, once per socket.
+        backlog: The listen backlog, or None if no socket is listening.
+        accept_queue: The endpoints that wait to be accepted.
+    """
 
     def __init__(self, holder: int, reuse_addr: bool, reuse_port: bool) -> None:
         self.holders, self.reuse_addr, self.reuse_port = [holder], reuse_addr, reuse_port
@@ -86,31 +101,39 @@ class BoundPort:
 
 
 class SimulatorCore(Protocol):
-    """What the network needs of the world: its time, its hosts, and its processes' turns."""
+    """The part of the simulator that the network uses."""
 
     now: Nanos
     hosts: dict[str, VirtualHost]
     processes: dict[int, GuestProcess]
 
     def call_at(self, when: Nanos, callback: Callable[..., None], *args: Any) -> None:
-        """Have this happen at a moment."""
+        """Schedule `callback(*args)` at the simulated time `when`."""
         ...
 
     def deliver(self, process: GuestProcess, events: Sequence[GuestMessage]) -> None:
-        """Give a process its turn with these."""
+        """Deliver events to a process, and let it run until it blocks."""
         ...
 
     def processes_on(self, host: VirtualHost) -> Sequence[GuestProcess]:
-        """The processes of a host."""
+        """Return the processes of a host."""
         ...
 
 
 class GuestProcess:
-    """A process of a host, by its `sim_pid` in the world. `timer_generation` counts what it said: a moment that
-    it waits `wake_at` counts only until then. `deferred_events` are items for one that is paused. One that
-    `is_debugged` may take as long as it likes."""
+    """The simulator's handle to a process on a simulated host.
 
-    scheduler: SeededScheduler  # the world's
+    Attributes:
+        sim_pid: The PID that the program sees.
+        parent_pid: The simulated PID of the parent, or 0 if the simulator started the process.
+        wake_at: The host's time at which the process has asked to be woken, or None.
+        timer_generation: Incremented when `wake_at` changes, which cancels the earlier wakeup.
+        is_debugged: Whether it is in a debugger, which disables the turn timeout.
+        deferred_events: The input that arrived while the host was paused.
+        kill_point: A description of the kill point at which it was killed, or "".
+    """
+
+    scheduler: SeededScheduler  # Set by the simulator.
 
     def __init__(self, sim_pid: int, host: VirtualHost, parent_pid: int, name: str) -> None:
         self.sim_pid, self.host, self.parent_pid, self.name = sim_pid, host, parent_pid, name
@@ -120,17 +143,18 @@ class GuestProcess:
         self.wake_at: Nanos | None = None
         self.is_debugged = False
         self.deferred_events: list[GuestMessage] = []
-        self.exit_code: int | None = None  # how it ended
-        self.kill_point = ""  # at which point of its work it was killed, if at one
+        self.exit_code: int | None = None
+        self.kill_point = ""
         self._log_path = os.devnull
         self._connection: socket.socket | None = None
-        # pidfds, which are its own for ever, as numbers are not: of what was
+        # Unlike PIDs, pidfds are never reused. The launcher is the process that was started, and
+        # the guest is the interpreter that connected. They differ if a shell starts Python.
         self._launcher_pidfd = -1
-        self._guest_pidfd = -1  # started for it, and of who came in
+        self._guest_pidfd = -1
 
     @property
     def is_connected(self) -> bool:
-        """Whether it has come in."""
+        """Whether an interpreter is currently connected to the simulator."""
         return self._connection is not None
 
     def launch(
@@ -141,14 +165,18 @@ class GuestProcess:
         log_path: str,
         shim_path: str,
     ) -> None:
-        """Start it, on the library that is its `shim_path` if there is one. Raises OSError."""
+        """Start the process, preloading the libc shim unless `shim_path` is empty.
+
+        Raises:
+            OSError: If the command cannot be executed.
+        """
         path = os.pathsep.join(filter(None, (str(GUEST_DIR), environment.get("PYTHONPATH"))))
         overrides = {
             "LD_PRELOAD": ":".join(filter(None, (shim_path, environment.get("LD_PRELOAD")))),
             "PYTHONPATH": path,
             **FIXED_HASH_SEED_ENV,
-            "MALLOC_ARENA_MAX": "1",  # else threads draw lots for memory, and addresses differ
-            "OPENBLAS_NUM_THREADS": "1",  # numpy's threads would not take turns
+            "MALLOC_ARENA_MAX": "1",  # Otherwise threads race for arenas, and addresses vary.
+            "OPENBLAS_NUM_THREADS": "1",  # NumPy's threads would bypass the scheduler.
         }
         self._log_path, environment = log_path or os.devnull, {**environment, **overrides}
         with open(self._log_path, "ab") as output:
@@ -170,30 +198,32 @@ class GuestProcess:
         self.track_pid(self.popen.pid)
 
     def track_pid(self, pid: int) -> None:
-        """This is the real number of what was started for it. Python may be begun by that, as by a
-        shell, and several times."""
-        with suppress(ProcessLookupError):  # it has ended
+        """Record the real PID of the launched process.
+
+        It may be a shell that starts Python, possibly several times.
+        """
+        with suppress(ProcessLookupError):  # It has already exited.
             self._launcher_pidfd = pidfd_open(pid)
 
     @property
     def has_exited(self) -> bool:
-        """Whether what was started for it has ended."""
+        """Whether the launched process has exited."""
         return self._launcher_pidfd < 0 or _wait_for_exit(self._launcher_pidfd, 0)
 
     def log_tail(self) -> str:
-        """The last lines of its log."""
+        """Return the last three lines of the process's log."""
         return host_files.read_tail(self._log_path, 3)
 
     def sigsys_location(self) -> str:
-        """Where in the program it was ended by SIGSYS, as its log says."""
+        """Return the source location of the last SIGSYS stack dump in the log, or ""."""
         stack = Path(self._log_path).read_text(errors="replace").rpartition("Stack (most recent")[2]
         match = re.search(r'File "(.+)", line (\d+) in (.+)', stack)
         return f"{match[3]} ({match[1]}:{match[2]})" if match else ""
 
     def attach(self, connection: socket.socket) -> None:
-        """It has connected."""
+        """Adopt the connection of an interpreter that has just connected."""
         self._connection, self.has_connected, self._recv_buffer = connection, True, bytearray()
-        # By the kernel: a timeout of Python's would take a second system call each time.
+        # A Python-level timeout would cost an extra system call per read.
         connection.setsockopt(
             socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", int(TURN_TIMEOUT_S), 0)
         )
@@ -201,15 +231,19 @@ class GuestProcess:
         self._guest_pidfd = pidfd_open(int.from_bytes(peer, sys.byteorder))
 
     def send(self, now: Nanos, events: Sequence[Any]) -> None:
-        """Give it its turn, or an answer."""
+        """Start the process's turn with `events`, or respond to its request."""
         frame = marshal.dumps((now, list(events)), 4)
         assert self._connection is not None
-        with suppress(BrokenPipeError):  # it has ended, which `hear` finds out
+        with suppress(BrokenPipeError):  # It has exited, which `receive` detects.
             self._connection.sendall(len(frame).to_bytes(4, "little") + frame)
 
     def receive(self) -> tuple[str, Nanos | None, list[GuestMessage]]:
-        """What it says next. Raises EOFError where it has ended, and InfrastructureError where it
-        thinks for too long."""
+        """Return the process's next frame: `(kind, until, messages)`.
+
+        Raises:
+            EOFError: If the process has exited.
+            InfrastructureError: If its turn exceeds `TURN_TIMEOUT_S`.
+        """
         assert self._connection is not None
         buffer = self._recv_buffer
         try:
@@ -222,10 +256,8 @@ class GuestProcess:
         except BlockingIOError:
             if self.is_debugged:
                 return self.receive()
-            message = (
-                f"{self.name} has thought for {TURN_TIMEOUT_S:g} s without waiting for anything"
-            )
-            pidfd_send_signal(self._guest_pidfd, signal.SIGSYS)  # it says where it is, and ends
+            message = f"{self.name} ran for {TURN_TIMEOUT_S:g} s of real time without blocking"
+            pidfd_send_signal(self._guest_pidfd, signal.SIGSYS)  # It dumps its stack and exits.
             _wait_for_exit(self._guest_pidfd, EXIT_TIMEOUT_S)
             raise InfrastructureError(
                 f"{message}, in {self.sigsys_location() or 'C code'}",
@@ -239,24 +271,24 @@ class GuestProcess:
         return frame
 
     def detach(self) -> None:
-        """Let go of who came in. It has ended, or another program takes its place."""
+        """Close the connection to an interpreter that has exited or is calling exec."""
         os.close(self._guest_pidfd)
-        if self._connection is not None:  # a database has none
+        if self._connection is not None:  # A native server has none.
             self._connection.close()
         self._guest_pidfd, self._connection = -1, None
 
     def stop_interpreter(self, *, is_exiting: bool = False) -> None:
-        """Who came in is killed, unless it `is_exiting` by itself."""
+        """Kill the connected interpreter. If it `is_exiting`, first give it time to finish."""
         if self._guest_pidfd >= 0:
             if not is_exiting or not _wait_for_exit(self._guest_pidfd, EXIT_TIMEOUT_S):
                 with suppress(ProcessLookupError):
                     pidfd_send_signal(self._guest_pidfd, signal.SIGKILL)
                 _wait_for_exit(self._guest_pidfd, None)
-            self.detach()  # not before: it would take that for the end of the world
+            self.detach()  # Only now: on EOF, the guest assumes that the simulator has exited.
 
     def kill_and_reap(self) -> None:
-        """Kill it, and wait until all that it held is free."""
-        if self._launcher_pidfd >= 0:  # first: a shell must not see its Python end, and go on
+        """Kill the process, and wait until its resources are released."""
+        if self._launcher_pidfd >= 0:  # First, so that a shell cannot continue after Python dies.
             with suppress(ProcessLookupError):
                 pidfd_send_signal(self._launcher_pidfd, signal.SIGKILL)
             os.close(self._launcher_pidfd)
@@ -270,7 +302,10 @@ class GuestProcess:
 
 
 def _wait_for_exit(pidfd: int, timeout_s: float | None) -> bool:
-    """Whether a process ends within so many seconds. Disks hold too many files for `select`."""
+    """Return whether a process exits within `timeout_s`. None waits indefinitely.
+
+    This uses `poll`, because `DurabilityTracker` keeps too many files open for `select`.
+    """
     poll = select.poll()
     poll.register(pidfd, select.POLLIN)
     return bool(poll.poll(None if timeout_s is None else timeout_s * 1000))

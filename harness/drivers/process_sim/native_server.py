@@ -1,9 +1,15 @@
-"""Real servers beside the simulated world: a PostgreSQL or Redis as it is, for a process of a host.
+"""Run an unmodified native server, such as PostgreSQL or Redis, inside the simulation.
 
-Its clock, timers, chance and connections are the world's (native/server_shim.c). In its turn it is
-given what has arrived, and real time passes until all of it sleeps. What it said meanwhile goes its
-simulated way. Now and then one of its processes is held in the middle of a request, while
-others go on. Nothing here knows which server it is."""
+An LD_PRELOAD shim (native/server_shim.c) redirects the server's clock, timers, randomness and TCP
+connections to the simulator. Each time the server is scheduled, this module:
+
+1. delivers its pending network input;
+2. lets it run in real time until all its threads are blocked;
+3. sends its output through the simulated network.
+
+To vary interleavings, a server process is sometimes suspended during a request while the others
+continue. The module contains no server-specific code.
+"""
 
 from __future__ import annotations
 
@@ -41,24 +47,26 @@ from weaklink.harness.drivers.process_sim.host import (
 from weaklink.harness.drivers.process_sim.network import STREAM
 from weaklink.harness.drivers.process_sim.quiescence import QuiescenceDetector
 
-WAKE_SIGNAL = signal.SIGRTMIN + 7  # who waits for a time, whose time has come
+WAKE_SIGNAL = signal.SIGRTMIN + 7  # Wakes a process after a timeout, or for its turn.
 SERVER_SHIM = Path(__file__).with_name("native") / "server_shim.c"
-# of the page in server_shim.c
+# The layout of `struct page` in server_shim.c.
 PAGE_HEADER, PAGE_SLOT, SLOT_COUNT = (struct.Struct("8q"), struct.Struct("4q"), 1000)
-# where these are
+# Byte offsets of fields in the page header.
 IS_FREE_OFFSET, TRACK_SYNCS_OFFSET, CLOCK_READS_OFFSET, STEPS_OFFSET = (16, 32, 40, 48)
-# the most steps until a process is held; 0: this server never is
+# Each server gets one of these bounds on the steps between suspensions. 0 means no suspensions.
 MAX_STEPS_CHOICES = (0, 20_000, 2_000, 2_000)
-SUSPEND_DURATIONS = (1 * MS, 3 * MS, 10 * MS, 30 * MS, 100 * MS)  # for how long
-# files synced at a time, after which all are: a disk may always write what it has
+SUSPEND_DURATIONS = (1 * MS, 3 * MS, 10 * MS, 30 * MS, 100 * MS)
+# If this many files are synced together, sync all files. A real disk may also write back at any
+# time.
 SYNC_ALL_THRESHOLD = 20
-BUFFER_SIZE = 256 * 1024  # bytes that a client has not read, after which the server waits
-READ_SIZE = 1 << 16  # bytes: who said less did not wait for room
-BACKLOG = 128  # clients that wait to be accepted, which they are at once
-# seconds after a look that found it awake: longer each time
+BUFFER_SIZE = 256 * 1024  # The server blocks when a client has this many unread bytes.
+READ_SIZE = 1 << 16  # A server that wrote fewer bytes was not blocked on a full buffer.
+BACKLOG = 128  # Connections are accepted immediately, so this is rarely reached.
+# The interval between quiescence checks grows by this step, up to the maximum.
 POLL_STEP_S, MAX_POLL_INTERVAL_S = (0.00002, 0.002)
 
-# Numbers of its own for processes, which clients get to see; and no root, which PostgreSQL refuses.
+# A PID namespace makes the PIDs that clients see deterministic. The user is not root, because
+# PostgreSQL refuses to run as root.
 UNSHARE_COMMAND = (
     *("unshare", "--user", "--map-user=65534", "--map-group=65534"),
     *("--pid", "--ipc", "--fork", "--kill-child", "--"),
@@ -78,7 +86,7 @@ def check_namespaces(server: str) -> None:
 
 
 class _ServerConnection:
-    """A connection to the server: what it has not taken yet, and what its client has not read."""
+    """A real Unix socket connection to the server, on behalf of one simulated client."""
 
     def __init__(self, server_path: str, client_path: str) -> None:
         self.socket = socket.socket(socket.AF_UNIX)
@@ -87,11 +95,11 @@ class _ServerConnection:
         os.unlink(client_path)
         self.socket.setblocking(False)
         self.send_buffer = bytearray()
-        self.eof_pending = False  # nothing more is coming
+        self.eof_pending = False  # Shut down writing once `send_buffer` is empty.
         self.unacked_bytes = 0
 
     def flush(self) -> int:
-        """Hand over what there is room for: how many bytes."""
+        """Write as much buffered input as the server accepts, and return the number of bytes."""
         size = 0
         with suppress(BlockingIOError, BrokenPipeError, ConnectionResetError):
             while self.send_buffer:
@@ -105,7 +113,7 @@ class _ServerConnection:
         return size
 
     def read_available(self) -> tuple[bytes, bool]:
-        """What the server has said, and whether it has closed the connection."""
+        """Return the server's pending output, and whether it has closed the connection."""
         data = bytearray()
         try:
             while self.unacked_bytes + len(data) < BUFFER_SIZE:
@@ -122,7 +130,7 @@ class _ServerConnection:
 
 
 class NativeServer(GuestProcess):
-    """A real server, with all its processes."""
+    """A native server with all its processes, presented to the simulator as one guest."""
 
     is_connected = True
 
@@ -130,17 +138,18 @@ class NativeServer(GuestProcess):
         super().__init__(sim_pid, host, parent_pid, name)
         self._current_turn: Generator[GuestFrame, Any, None] | None = None
         self._next_frame: GuestFrame | None = None
-        # by the number of the connection's end here
+        # By the ID of the server's endpoint.
         self._connections: dict[int, _ServerConnection] = {}
-        self._selector = selectors.PollSelector()  # the same
-        self._socket_names: dict[int, str] = {}  # where it listens, and the names of the sockets
+        self._selector = selectors.PollSelector()  # Watches `_connections`.
+        self._socket_names: dict[int, str] = {}  # By listening port: the name of its Unix socket.
         self._quiescence = QuiescenceDetector()
         self._outbox: list[GuestMessage] = []
-        self._responses_until_kill = 0  # before which of its next answers it is killed; 0: none
+        # It is killed just before this response, counting from 1. 0 means never.
+        self._responses_until_kill = 0
         self.popen: subprocess.Popen[bytes] | None = None
         self._page: mmap.mmap | None = None
-        self._max_steps = 0  # one of BUSY
-        # until when nobody is held; None: steps are being counted
+        self._max_steps = 0  # One of MAX_STEPS_CHOICES.
+        # The earliest time to plan another suspension. None while the shim counts down to one.
         self._next_suspend_at: Nanos | None = 0
 
     def launch(
@@ -151,13 +160,18 @@ class NativeServer(GuestProcess):
         log_path: str,
         shim_path: str,
     ) -> None:
-        """Have everything ready for its first turn, in which it starts; its own library takes the
-        place of the `shim_path`. Raises InfrastructureError."""
+        """Prepare the server, which starts in its first turn.
+
+        `shim_path` is ignored, because the server shim replaces the libc shim.
+
+        Raises:
+            InfrastructureError: If the server shim cannot be built.
+        """
         try:
             library = ensure_built(SERVER_SHIM, shared=True)
         except InfrastructureError as error:
             raise error.with_context(
-                f"{self.name} cannot stand beside the simulation", node=self.name
+                f"cannot attach {self.name} to the simulation", node=self.name
             ) from None
         self._shim_dir = f"{environment['TMPDIR']}/{self.sim_pid}"
         os.makedirs(f"{self._shim_dir}/from")
@@ -172,12 +186,12 @@ class NativeServer(GuestProcess):
             **environment,
             **({"HOME": environment["TMPDIR"]} if PRIVATE_HOME_VAR in environment else {}),
             "LD_PRELOAD": str(library),
-            "WEAKLINK_BESIDE": self._shim_dir,
+            "WEAKLINK_SERVER_SHIM": self._shim_dir,
             "WEAKLINK_PARENT": str(os.getpid()),
         }
 
     def send(self, now: Nanos, events: Sequence[Any]) -> None:
-        """Give it its turn, or an answer."""
+        """Run the server's turn with `events`, or continue it with the response to its request."""
         if self._current_turn is None:
             self._current_turn = self._run_turn(now, events)
             self._next_frame = next(self._current_turn)
@@ -185,8 +199,7 @@ class NativeServer(GuestProcess):
             self._next_frame = self._current_turn.send(events[0])
 
     def receive(self) -> GuestFrame:
-        """What came of it. Raises EOFError where it has ended, and InfrastructureError where it
-        does not come to rest."""
+        """Return the frame that the last `send` produced, or raise EOFError if there is none."""
         frame, self._next_frame = self._next_frame, None
         if frame is None:
             raise EOFError
@@ -195,13 +208,12 @@ class NativeServer(GuestProcess):
         return frame
 
     def kill_and_reap(self) -> None:
-        """Kill it, and wait until all that it held is free."""
         if self.popen is not None and self.popen.poll() is None:
-            # or some would see that others are gone
+            # Stop all processes first, so that none observes another's death.
             for _, pid in sorted(self._quiescence.pids.items()):
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGSTOP)
-            self.popen.kill()  # `unshare`, which would write to the log that its child was killed
+            self.popen.kill()  # Kill `unshare` first, or it would log that its child was killed.
         super().kill_and_reap()
         for connection in self._connections.values():
             connection.socket.close()
@@ -230,7 +242,7 @@ class NativeServer(GuestProcess):
             yield "end", None, self._outbox
             return
         steps, suspend_ns = struct.unpack_from("2q", self._page, STEPS_OFFSET)
-        # so a long statement is not held again and again
+        # Leave a gap, so that a long statement is not suspended repeatedly.
         if self._next_suspend_at is None and not steps:
             self._next_suspend_at = now + 2 * suspend_ns
         for name in os.listdir(self._shim_dir):
@@ -244,7 +256,7 @@ class NativeServer(GuestProcess):
 
     def _spawn(self, seed: str) -> None:
         rng = Random(seed)
-        environment = {**self._environment, "WEAKLINK_CHANCE": str(rng.getrandbits(63))}
+        environment = {**self._environment, "WEAKLINK_RANDOM": str(rng.getrandbits(63))}
         self._max_steps = rng.choice(MAX_STEPS_CHOICES)
         with open(self._log_path or os.devnull, "ab") as output:
             try:
@@ -266,7 +278,6 @@ class NativeServer(GuestProcess):
                 ) from None
 
     def _handle_event(self, kind: str, *args: Any) -> None:
-        """Something that has arrived."""
         if kind == "signal" and self._guest_pidfd >= 0:
             pidfd_send_signal(self._guest_pidfd, args[0])
         elif kind == "doom sends":
@@ -284,13 +295,13 @@ class NativeServer(GuestProcess):
             self._close_connection(args[0])
 
     def _connect_client(self, port: int, endpoint_id: int, peer: tuple[str, int]) -> None:
-        """Hand a client to the server."""
+        """Open a real connection to the server for a client that was just accepted."""
         name = f"{self._shim_dir}/from/{peer[0]}:{peer[1]}"
         try:
             self._connections[endpoint_id] = _ServerConnection(
                 f"{self._shim_dir}/{self._socket_names[port]}", name
             )
-        except ConnectionRefusedError:  # it listens no more
+        except ConnectionRefusedError:  # The server has stopped listening.
             self._outbox.append(("close", endpoint_id, True))
         else:
             self._selector.register(
@@ -298,7 +309,7 @@ class NativeServer(GuestProcess):
             )
 
     def _send_response(self, endpoint_id: int, data: bytes) -> None:
-        """Send what it has said, unless it is killed now: the work is done, and nobody is told."""
+        """Queue the server's output, or drop it and request a kill at an armed kill point."""
         if self._responses_until_kill == 1:
             self._outbox.append(("doomed", "before answering"))
         else:
@@ -311,7 +322,7 @@ class NativeServer(GuestProcess):
         self._outbox.append(("close", endpoint_id, False))
 
     def _exchange_data(self) -> None:
-        """Let it work until it is at rest, and nothing more goes in or out."""
+        """Pass data in both directions until the server is idle and no more data flows."""
         has_more = True
         while has_more:
             has_more = False
@@ -333,20 +344,23 @@ class NativeServer(GuestProcess):
                     self._send_response(endpoint_id, data)
                 if is_closed:
                     self._close_connection(endpoint_id)
-                elif len(data) >= READ_SIZE:  # it may have waited for room
+                elif len(data) >= READ_SIZE:  # The server may have blocked on a full buffer.
                     self._run_until_idle()
                     has_more = True
 
-    # Its time
+    # Timers and scheduling
 
     def _pending_wakeups(self) -> Iterator[tuple[Nanos, int, int, int]]:
-        """What its processes wait for: until when, which one, by which signal it is woken, and
-        where it says so. Those who ask for their turn wait for no time at all."""
+        """Yield `(time, pid, signal, offset)` for each wakeup that a server process waits for.
+
+        `pid` is in the server's namespace, and `offset` locates the request in the shared page. The
+        time is -1 for a process that only waits for its turn.
+        """
         assert self._page is not None
         end_offset = PAGE_HEADER.size + PAGE_HEADER.unpack_from(self._page)[3] * PAGE_SLOT.size
         for offset in range(PAGE_HEADER.size, end_offset, PAGE_SLOT.size):
             pid, wake_at, alarm_at, wants_turn = PAGE_SLOT.unpack_from(self._page, offset)
-            if pid not in self._quiescence.pids:  # it has ended
+            if pid not in self._quiescence.pids:  # The process has exited.
                 PAGE_SLOT.pack_into(self._page, offset, 0, 0, 0, 0)
                 continue
             if wants_turn:
@@ -357,7 +371,7 @@ class NativeServer(GuestProcess):
                 yield alarm_at, pid, signal.SIGALRM, offset + 16
 
     def _plan_suspension(self, now: Nanos) -> None:
-        """Say after how many steps the next process is held, and for how long."""
+        """Choose after how many steps the shim suspends a process, and for how long."""
         assert self._page is not None
         if self._next_suspend_at is None or now < self._next_suspend_at:
             return
@@ -375,13 +389,13 @@ class NativeServer(GuestProcess):
         os.kill(self._quiescence.pids[pid], signum)
 
     def _fire_timers(self, now: Nanos) -> None:
-        """Wake those whose time has come, one after the other: they share locks."""
+        """Wake the processes whose timers are due, one at a time because they share locks."""
         while due := sorted(wakeup for wakeup in self._pending_wakeups() if wakeup[0] <= now):
             self._wake(*due[0][1:])
             self._exchange_data()
 
     def _run_until_idle(self) -> None:
-        """Let all go on who can, one at a time, until none asks for it. Who is next is a choice."""
+        """Run the processes that wait for a turn, one at a time, in the scheduler's order."""
         assert self._page is not None
         self._wait_for_quiescence()
         while runnable := sorted(wakeup for wakeup in self._pending_wakeups() if wakeup[0] < 0):
@@ -397,7 +411,11 @@ class NativeServer(GuestProcess):
             self._record_syncs(self.host.disk)
 
     def _wait_for_quiescence(self) -> None:
-        """Wait until it is at rest, or has ended. Raises InfrastructureError."""
+        """Wait until all the server's threads are blocked, or it has exited.
+
+        Raises:
+            InfrastructureError: If that takes longer than `TURN_TIMEOUT_S`.
+        """
         assert self.popen is not None
         deadline, polls = time.monotonic() + TURN_TIMEOUT_S, 0
         while self.popen.poll() is None and not self._quiescence.is_quiescent(self.popen.pid):
@@ -405,17 +423,17 @@ class NativeServer(GuestProcess):
             time.sleep(min(polls * POLL_STEP_S, MAX_POLL_INTERVAL_S))
             if time.monotonic() > deadline:
                 raise InfrastructureError(
-                    f"{self.name} has not come to rest in {TURN_TIMEOUT_S:g} s",
+                    f"{self.name} did not become idle within {TURN_TIMEOUT_S:g} s of real time",
                     code=ErrorCode.SIMULATION_STALLED,
                     node=self.name,
                 )
-        if self.popen.returncode is not None:  # so nobody is left to be woken
+        if self.popen.returncode is not None:  # No process is left to wake.
             self._quiescence.pids.clear()
         if self._guest_pidfd < 0 and 1 in self._quiescence.pids:
             self._guest_pidfd = pidfd_open(self._quiescence.pids[1])
 
     def _record_syncs(self, disk: DurabilityTracker) -> None:
-        """Have the disk keep what was synced."""
+        """Make the files durable that the shim has listed as synced."""
         if os.path.exists(list_path := f"{self._shim_dir}/synced"):
             paths = dict.fromkeys(Path(list_path).read_text().splitlines())
             os.unlink(list_path)
@@ -423,8 +441,11 @@ class NativeServer(GuestProcess):
                 disk.sync(path)
 
     def _clock_offset(self, now: Nanos) -> Nanos:
-        """How far a fault has moved its clock, by the file that programs read themselves
-        (live/program_clocks.py), where it is told how often that was read."""
+        """Return the offset that clock faults have applied to the server's wall clock.
+
+        This also writes the offset and the number of clock reads to the control file, as evidence
+        of the fault (see live/faketime.py).
+        """
         assert self._page is not None
         if (control := self._clock_control) is None:
             return 0

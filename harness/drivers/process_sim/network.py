@@ -1,8 +1,9 @@
-"""The simulated network: TCP as programs know it, in order and complete, and packets of UDP.
+"""The simulated network: reliable, ordered TCP streams, and UDP datagrams.
 
-What a cut holds back is sent again later and later, as TCP does, and arrives in its order. What is
-sent to who is gone is answered with a reset. tests/integration/process_sim holds it against the
-real one."""
+Data that a partition blocks is retransmitted with exponential backoff, and arrives in order. Data
+sent to a closed endpoint causes a reset. The tests in tests/integration/process_sim compare this
+behavior with the real kernel's.
+"""
 
 from __future__ import annotations
 
@@ -24,21 +25,20 @@ from weaklink.harness.drivers.process_sim.scheduler import SeededScheduler
 from weaklink.harness.faults.link_rules import LinkFault, LinkFaults, LinkRules, apply_link_faults
 
 LOOPBACK = "127.0.0.1"
-# from process to process of one host: at least, and up to so much more
+# The minimum latency and the maximum jitter between processes on one host.
 LOOPBACK_LATENCY = (20 * US, 40 * US)
-# between attempts to send what was lost
 MIN_RETRANSMIT_TIMEOUT, MAX_RETRANSMIT_TIMEOUT = (200 * MS, 120 * SECOND)
-# seconds between attempts to connect, as Linux makes them
+# As in Linux.
 SYN_RETRY_DELAYS_S = (1, 2, 4, 8, 16, 32, 64)
-TIME_WAIT = 60 * SECOND  # a port is not free before, where its program has closed first
-SEGMENT_SPLIT_ODDS = 4  # of so many parts that follow another at once, one arrives by itself
-WINDOW_UPDATE_BYTES = 1 << 16  # bytes that were read, before the sender is told
-EPHEMERAL_PORTS = range(32768, 61000)  # ports for who asks for any
+TIME_WAIT = 60 * SECOND  # How long a port stays reserved after the server closes first.
+SEGMENT_SPLIT_ODDS = 4  # One in this many back-to-back writes arrives separately.
+WINDOW_UPDATE_BYTES = 1 << 16  # The sender is notified after this many bytes have been read.
+EPHEMERAL_PORTS = range(32768, 61000)
 STREAM, DATAGRAM = "stream", "datagram"
 
 
 class TcpEndpoint:
-    """One end of a connection: its host, who holds it, and what is on its way there."""
+    """One end of a connection, with the processes that hold it and the data in flight to it."""
 
     peer: TcpEndpoint
 
@@ -46,18 +46,17 @@ class TcpEndpoint:
         self.endpoint_id, self.host, self.address = endpoint_id, host, address
         self.holders: set[int] = set()
         self.in_flight: deque[tuple[Nanos, GuestMessage]] = deque()
-        self.last_arrival: Nanos = 0  # when the last of them arrives: nothing overtakes
-        self.last_sent: Nanos = 0  # when that was sent
+        self.last_arrival: Nanos = 0  # Of the latest segment. Later ones never arrive earlier.
+        self.last_sent: Nanos = 0  # When that segment was sent.
         self.retransmit_timeout: Nanos = 0
-        # to be accepted; its program sends no more
         self.awaits_accept = self.is_write_closed = False
-        # bytes: not read yet; read, and the sender not told
+        # Bytes that are delivered but not read, and bytes that are read but not acknowledged.
         self.unread_bytes = self.unacked_bytes = 0
-        self.listener: BoundPort | None = None  # where it was accepted
+        self.listener: BoundPort | None = None  # The port that accepted the connection.
 
 
 class SocketNetwork(LinkFaults):
-    """All connections, and what disturbs the links between hosts."""
+    """All simulated connections and ports, and the link faults between hosts."""
 
     def __init__(
         self, simulator: SimulatorCore, scheduler: SeededScheduler, latency: Nanos, jitter: Nanos
@@ -66,11 +65,10 @@ class SocketNetwork(LinkFaults):
         self._simulator, self._scheduler = simulator, scheduler
         self._latency, self._jitter = latency, jitter
         self._endpoints: dict[int, TcpEndpoint] = {}
-        # who is reached at 127.0.0.1, from hosts without the port
+        # By port: the host that 127.0.0.1 leads to if the sender has not bound that port itself.
         self.loopback_routes: dict[Any, VirtualHost] = {}
-        self._ephemeral_routes: dict[int, VirtualHost] = {}  # likewise, of ports that were lent
+        self._ephemeral_routes: dict[int, VirtualHost] = {}  # The same for ephemeral ports.
         self._unix_ports: dict[str | bytes, int] = {}
-        # when the last packet of a link does
         self._last_datagram_arrival: dict[tuple[VirtualHost, VirtualHost], Nanos] = {}
         self._last_ephemeral_port = EPHEMERAL_PORTS.stop
         self.message_count = 0
@@ -93,7 +91,7 @@ class SocketNetwork(LinkFaults):
     # Links
 
     def _base_delay(self, source: VirtualHost, target: VirtualHost, actor: Hashable) -> Nanos:
-        """How long something is on its way where nothing is wrong."""
+        """Choose the delay of one message in the absence of link faults."""
         latency, jitter = LOOPBACK_LATENCY if source is target else (self._latency, self._jitter)
         delay = self._scheduler.step_delay(
             actor, lambda: f"a message from {source.name} to {target.name}"
@@ -105,11 +103,11 @@ class SocketNetwork(LinkFaults):
         )
 
     def _fault_random(self, source: VirtualHost, target: VirtualHost) -> Callable[[], float]:
-        """What decides whom faults strike on a link."""
+        """Return the source of randomness for the faults on a link."""
         return partial(self._scheduler.choose_fraction, f"fault {source.name} {target.name}")
 
     def _transit_time(self, endpoint: TcpEndpoint) -> Nanos:
-        """How long something is on its way to an end: what is lost is sent again."""
+        """Choose the delay of a segment to `endpoint`, including retransmissions after loss."""
         source, target = endpoint.peer.host, endpoint.host
         delay = self._base_delay(source, target, endpoint.endpoint_id)
         faults = [
@@ -125,10 +123,11 @@ class SocketNetwork(LinkFaults):
         return delay
 
     def rules_between(self, source: VirtualHost, target: VirtualHost) -> LinkRules:
-        """What is in force between two hosts."""
+        """Return the active faults on the link from `source` to `target`."""
         return self.rules_for(source.name, target.name)
 
     def _is_unreachable(self, source: VirtualHost, target: VirtualHost) -> bool:
+        """Return whether the link drops everything or the target is down, and count the drop."""
         rules = self.rules_between(source, target)
         if rules.drop_faults:
             rules.count_dropped()
@@ -140,8 +139,11 @@ class SocketNetwork(LinkFaults):
     def _resolve_host(
         self, source: VirtualHost, kind: str, address: str, port: Any
     ) -> VirtualHost | None:
-        """Who is meant. At 127.0.0.1 that is the host itself, or else who has this port in the
-        plan."""
+        """Return the host that an address leads to, or None if there is none.
+
+        127.0.0.1 leads to `source` if it has bound the port, and otherwise to the host that owns
+        the port in the plan.
+        """
         if address == LOOPBACK:
             if (kind, port) in source.ports:
                 return source
@@ -151,8 +153,7 @@ class SocketNetwork(LinkFaults):
     # Ports
 
     def _allocate_port(self, process: GuestProcess) -> int:
-        """A port for who asks for any. No two hosts have the same, so that each is reached at
-        127.0.0.1."""
+        """Allocate an ephemeral port. It is unique across hosts, so 127.0.0.1 can route to it."""
         while True:
             self._last_ephemeral_port = (
                 self._last_ephemeral_port + 1
@@ -167,7 +168,10 @@ class SocketNetwork(LinkFaults):
                 return self._last_ephemeral_port
 
     def _port_number(self, port: int | str | bytes) -> int:
-        """Paths have numbers too, below 0: their names may differ from run to run."""
+        """Return a port unchanged, or a stable negative number for a Unix socket path.
+
+        The paths themselves may differ between runs.
+        """
         if isinstance(port, int):
             return port
         return self._unix_ports.setdefault(port, -1 - len(self._unix_ports))
@@ -175,7 +179,7 @@ class SocketNetwork(LinkFaults):
     def _bind(
         self, process: GuestProcess, kind: str, port: Any, reuse_addr: bool, reuse_port: bool
     ) -> Any:
-        """Take a port. None where it is taken."""
+        """Bind a port (0 for any), and return its number, or None if it is in use."""
         host, port = process.host, self._port_number(port) or self._allocate_port(process)
         bound = host.ports.get((kind, port))
         if bound is None:
@@ -192,7 +196,7 @@ class SocketNetwork(LinkFaults):
         return port
 
     def _release_port(self, process: GuestProcess, kind: str, port: Any) -> None:
-        """Give it back. The last who does so resets who was not accepted."""
+        """Release a port. When its last holder does, unaccepted connections are reset."""
         bound = process.host.ports[kind, port]
         bound.holders.remove(process.sim_pid)
         if not bound.holders:
@@ -227,7 +231,7 @@ class SocketNetwork(LinkFaults):
         self._simulator.call_at(when, self._send_syn, client, port, 0)
 
     def _send_syn(self, endpoint: TcpEndpoint, port: Any, attempt: int) -> None:
-        """Try to connect. Who is cut off, or has too many waiting already, says nothing."""
+        """Attempt a connection. Retry later if the link is down or the accept queue is full."""
         if not endpoint.holders:
             return
         source, target = endpoint.host, endpoint.peer.host
@@ -255,7 +259,7 @@ class SocketNetwork(LinkFaults):
                 self._simulator.deliver(process, [("knock", port)])
 
     def _send_to(self, endpoint: TcpEndpoint, event: GuestMessage) -> None:
-        """Send something to an end. What is sent at one moment ordinarily arrives together."""
+        """Send an event to an endpoint. Events sent at the same time usually arrive together."""
         now = self._simulator.now
         is_same_batch = bool(endpoint.in_flight) and endpoint.last_sent == now
         if (
@@ -272,7 +276,7 @@ class SocketNetwork(LinkFaults):
             self._simulator.call_at(endpoint.last_arrival, self._deliver_stream, endpoint)
 
     def _deliver_stream(self, endpoint: TcpEndpoint) -> None:
-        """What has arrived by now is handed to who holds the end."""
+        """Deliver the events that have arrived at an endpoint, or back off if the link is down."""
         now = self._simulator.now
         if not endpoint.in_flight or endpoint.awaits_accept:
             return
@@ -318,7 +322,7 @@ class SocketNetwork(LinkFaults):
         self._send_to(self._endpoints[endpoint_id].peer, ("data", endpoint_id ^ 1, data))
 
     def _acknowledge_read(self, process: GuestProcess, endpoint_id: int, size: int) -> None:
-        """It has read so much: there is room again for who sends."""
+        """Record that a process has read `size` bytes, and send a window update if one is due."""
         endpoint = self._endpoints[endpoint_id]
         endpoint.unread_bytes -= size
         endpoint.unacked_bytes += size
@@ -338,7 +342,7 @@ class SocketNetwork(LinkFaults):
             self._send_to(endpoint.peer, ("over", endpoint_id ^ 1, is_closed))
 
     def _close(self, process: GuestProcess, endpoint_id: int, is_reset: bool = False) -> None:
-        """A process has closed it. What nobody has read is answered with a reset."""
+        """Close an endpoint in one process. The last close sends a reset if data is unread."""
         endpoint = self._endpoints[endpoint_id]
         endpoint.holders.discard(process.sim_pid)
         if endpoint.holders:
@@ -350,7 +354,7 @@ class SocketNetwork(LinkFaults):
         self._discard_if_unused(endpoint)
 
     def _discard_if_unused(self, endpoint: TcpEndpoint) -> None:
-        """Forget a connection that nobody holds any more."""
+        """Forget a connection if no process holds either endpoint."""
         if not (endpoint.holders or endpoint.peer.holders or endpoint.peer.awaits_accept):
             del self._endpoints[endpoint.endpoint_id], self._endpoints[endpoint.peer.endpoint_id]
 
@@ -358,7 +362,7 @@ class SocketNetwork(LinkFaults):
         self._send_to(endpoint.peer, ("fail", endpoint.endpoint_id ^ 1, errno.ECONNRESET))
 
     def close_process_sockets(self, process: GuestProcess) -> None:
-        """A process is gone, and its host closes what it held."""
+        """Close all ports and connections of a process that has exited."""
         for (kind, port), bound in list(process.host.ports.items()):
             for _ in range(bound.holders.count(process.sim_pid)):
                 self._release_port(process, kind, port)
@@ -367,7 +371,7 @@ class SocketNetwork(LinkFaults):
         ]:
             self._close(process, endpoint.endpoint_id)
 
-    # Packets
+    # Datagrams
 
     def _send_datagram(self, process: GuestProcess, port: int, target: Any, data: bytes) -> None:
         address, target_port = target
@@ -385,7 +389,7 @@ class SocketNetwork(LinkFaults):
             when, copies, may_reorder = apply_link_faults(
                 faults, when, self._fault_random(sender, host)
             )
-            if copies and not may_reorder:  # packets keep their order, unless a fault changes it
+            if copies and not may_reorder:  # Datagrams stay in order unless a fault reorders them.
                 when = self._last_datagram_arrival[sender, host] = max(
                     when, self._last_datagram_arrival.get((sender, host), 0)
                 )
@@ -399,7 +403,7 @@ class SocketNetwork(LinkFaults):
         if self._is_unreachable(source, host):
             return
         bound = host.ports.get((DATAGRAM, event[1]))
-        if bound is None:  # who sent it hears so, if it asks
+        if bound is None:  # Report "port unreachable" to the sender.
             host, event = source, ("unheard", event[2][1], event[1])
             bound = host.ports.get((DATAGRAM, event[1]))
         for sim_pid in sorted(set(bound.holders if bound else ())):
@@ -408,5 +412,5 @@ class SocketNetwork(LinkFaults):
 
 
 def _drops_everything(fault: LinkFault) -> bool:
-    """Whether it is as good as a cut."""
+    """Return whether the fault has 100% loss, and so acts as a partition."""
     return bool(getattr(fault.action, "loss", 0) >= 1)

@@ -1,4 +1,4 @@
-"""Create the file system view of simulated programs, and hold it until standard input ends.
+r"""Create the file system view of simulated programs, and hold it until standard input ends.
 
 Usage: `overlay_main.py STORE KEPT... -- NEEDED... -- COVERED...` (see fs_isolation.py).
 
@@ -6,7 +6,7 @@ Usage: `overlay_main.py STORE KEPT... -- NEEDED... -- COVERED...` (see fs_isolat
 - KEPT directories stay real. So does a NEEDED directory that no overlay covers.
 - Everything else is read-only.
 
-Each problem is printed as a line "DIRECTORY\\0REASON". This is a separate program with few imports,
+Each problem is printed as a line "DIRECTORY\0REASON". This is a separate program with few imports,
 because only a single-threaded process can create a user namespace.
 """
 
@@ -16,12 +16,12 @@ import os
 import re
 import sys
 
-# CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWIPC
 CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWIPC = (0x00020000, 0x10000000, 0x08000000)
-RECURSIVE_BIND, RECURSIVE_PRIVATE = 0x1000 | 0x4000, 0x40000 | 0x4000  # with all mounts below
-MOUNT_SETATTR, AT_EMPTY_PATH, MOUNT_ATTR_RDONLY = 442, 0x1000, 1  # the same on all architectures
+# MS_BIND or MS_PRIVATE, with MS_REC.
+RECURSIVE_BIND, RECURSIVE_PRIVATE = 0x1000 | 0x4000, 0x40000 | 0x4000
+MOUNT_SETATTR, AT_EMPTY_PATH, MOUNT_ATTR_RDONLY = 442, 0x1000, 1  # The same on all architectures.
 KERNEL_DIRECTORIES = ("proc", "sys", "dev")
-OTHER_MOUNTS = "*"  # in place of a directory: the remaining mounts are not read-only
+OTHER_MOUNTS = "*"  # Reported instead of a directory if another mount stays writable.
 
 
 def main() -> None:
@@ -33,7 +33,7 @@ def main() -> None:
     try:
         _mount_overlays(store, kept, needed, covered, ",userxattr" if _unshare_namespaces() else "")
     except OSError as error:
-        _report("/", f"this machine gives no namespaces ({error})")
+        _report("/", f"namespaces are unavailable on this machine ({error})")
         return
     os.close(1)
     os.read(0, 1)
@@ -56,7 +56,7 @@ def list_mounts() -> list[tuple[str, str]]:
 
 
 def _unshare_namespaces() -> bool:
-    """Have mounts of our own. Whether that took a user namespace."""
+    """Enter private mount and IPC namespaces. Return whether that required a user namespace."""
     uid, gid, has_user_namespace = os.geteuid(), os.getegid(), False
     try:
         _call_libc("unshare", CLONE_NEWNS | CLONE_NEWIPC)
@@ -84,11 +84,12 @@ def _mount_overlays(
         os.mkdir(work)
         os.mkdir(upper)
         os.chmod(upper, os.stat(directory).st_mode)
-        options = f"lowerdir={fd_paths[directory]},upperdir={upper},workdir={work},volatile{extra_options}"
+        lower = fd_paths[directory]
+        options = f"lowerdir={lower},upperdir={upper},workdir={work},volatile{extra_options}"
         try:
             _call_libc("mount", b"overlay", os.fsencode(directory), b"overlay", 0, options.encode())
         except OSError as error:
-            _report(directory, f"no overlay can be mounted: {error.strerror}")
+            _report(directory, f"cannot mount an overlay: {error.strerror}")
         else:
             overlaid.append(directory)
     for directory in needed:
@@ -111,7 +112,7 @@ def _mount_overlays(
         try:
             _call_libc("syscall", MOUNT_SETATTR, fd, b"", AT_EMPTY_PATH, attributes, size)
         except OSError as error:
-            if error.errno != errno.EINVAL:  # a later mount hides this one
+            if error.errno != errno.EINVAL:  # EINVAL means that a later mount hides this one.
                 _report(OTHER_MOUNTS, f"{path} cannot be made read-only: {error.strerror}")
 
 
@@ -121,7 +122,7 @@ def _open_all(paths: list[str]) -> dict[str, int]:
         try:
             opened[path] = os.open(path, os.O_PATH)
         except OSError:
-            continue  # programs cannot reach it either
+            continue  # Programs cannot reach it either.
     return opened
 
 

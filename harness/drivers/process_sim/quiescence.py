@@ -1,8 +1,11 @@
-"""Whether a real server is at rest: there was a moment at which all its threads slept, and so they
-sleep until somebody outside does something. Linux tells it in /proc.
+"""Detect through /proc when a native server is quiescent.
 
-How often each thread was switched is read before and after a look at whether they sleep. A thread
-that woke another in between was switched in between."""
+A server is quiescent if all its threads were asleep at the same instant. They then stay asleep
+until an external event wakes one.
+
+Thread states cannot be read atomically, so the context switch counts are read before and after
+them. A thread that woke another in between has a changed count.
+"""
 
 from __future__ import annotations
 
@@ -12,13 +15,12 @@ from pathlib import Path
 
 from msgspec import Struct
 
-READ_SIZE = 8192  # bytes, of the longest file
-NO_WCHAN = b"0"  # where a thread waits that runs, is about to, or has ended
+READ_SIZE = 8192  # Enough for the longest /proc file that is read.
+NO_WCHAN = b"0"  # The wchan of a thread that is running, runnable or has exited.
 
 
 class _ServerProcess(Struct, frozen=True):
-    """A process of the server: its number to itself, and the open files that say how often each
-    of its threads was switched, and where each waits."""
+    """A server process, with open /proc files for each thread's switch count and wait channel."""
 
     namespace_pid: int
     switch_count_fds: list[int]
@@ -26,20 +28,23 @@ class _ServerProcess(Struct, frozen=True):
 
 
 class QuiescenceDetector:
-    """Looks at one server. `pids` are its processes' numbers here, by what they are to itself.
-    Whoever makes one must `close` it."""
+    """Monitors the processes of one server. The creator must call `close`.
+
+    Attributes:
+        pids: The real PID of each process, by its PID in the server's namespace.
+    """
 
     def __init__(self) -> None:
         self.pids: dict[int, int] = {}
         self._processes: dict[int, _ServerProcess] = {}
-        self._idle_counts: dict[int, list[bytes]] = {}  # the counts of each at the last rest
+        self._idle_counts: dict[int, list[bytes]] = {}  # Switch counts at the last quiescence.
         self._fds: dict[str, int] = {}
-        # Of two files that count the shorter one, if this kernel counts there.
+        # Prefer schedstat, which is shorter, if this kernel fills it in.
         has_schedstat = any(map(int, Path("/proc/self/schedstat").read_text().split()))
         self._counts_file = "schedstat" if has_schedstat else "status"
 
     def is_quiescent(self, root_pid: int) -> bool:
-        """Whether all are at rest that this process has started, which is no part of the server."""
+        """Return whether all descendants of `root_pid`, the server's launcher, are asleep."""
         try:
             while True:
                 self._track([root_pid])
@@ -57,7 +62,7 @@ class QuiescenceDetector:
                     return False
                 if self._processes == processes and self._read_switch_counts() == before:
                     break
-        except (FileNotFoundError, ProcessLookupError):  # somebody has ended
+        except (FileNotFoundError, ProcessLookupError):  # A process or thread has exited.
             self.close()
             return False
         self._idle_counts = before
@@ -67,7 +72,7 @@ class QuiescenceDetector:
         return True
 
     def close(self) -> None:
-        """Forget all."""
+        """Close all /proc files and clear the cached state. The detector remains usable."""
         self._processes.clear()
         self._idle_counts.clear()
         while self._fds:
@@ -88,7 +93,7 @@ class QuiescenceDetector:
                 self._processes[pid] = _ServerProcess(int(namespace_pid), [], [])
 
     def _is_sleeping(self, pid: int) -> bool:
-        """Whether a process that has run sleeps now. It may have new threads and children."""
+        """Return whether all threads of a process sleep, and track its new threads and children."""
         threads = [f"/proc/{pid}/task/{name}" for name in os.listdir(f"/proc/{pid}/task")]
         wchan_fds = []
         for thread in threads:
@@ -96,7 +101,7 @@ class QuiescenceDetector:
             state = stat[stat.rindex(b")") + 2]
             if state not in b"Z":
                 wchan_fds.append(self._open(f"{thread}/wchan"))
-                # Who was about to sleep and had to make way for others seems asleep.
+                # A thread that was preempted just before sleeping also has the state S.
                 if state not in b"S" or os.pread(wchan_fds[-1], READ_SIZE, 0) == NO_WCHAN:
                     return False
             self._track(map(int, self._read(f"{thread}/children").split()))

@@ -1,16 +1,21 @@
-"""The schedule of a simulated world: all choices of who goes next, and how long something takes.
+"""The scheduler, which makes all choices about ordering and timing in a simulation.
 
-Each choice is a number, of which 0 is the ordinary thing: no delay, no switch, no fault. It has a
-name by the round in which it is made, such as "13 delay n1 n2 4". So a run can be given the choices
-of another with some left out, and all that comes in later rounds keeps its name.
+Each choice is an integer, where 0 is the default: no delay, no switch, no fault. Time is divided
+into rounds, and a choice is named by its round, label and count, such as "13 delay n1 n2 4". A run
+can therefore replay a subset of another run's choices, and the choices of later rounds keep their
+names.
 
-With a `depth`, orders are searched by PCT (Burckhardt et al., ASPLOS 2010), anew in each round. Its
-threads are the *actors* here: threads of programs, and each direction of a connection. Its proof
-needs only the lowest priorities: one actor has a low one from the start, and at `depth - 1` steps
-whoever takes them gets a lower one. Since time passes here, to have a low priority is to be held
-before each step, the longer the lower it is. Where n actors take k steps in a round, a race that
-needs `depth` pairs of steps in a certain order is met with a chance of 1 in n * k ** (depth - 1).
-That holds where the others need less time for their part than an actor is held."""
+With a nonzero `depth`, each round searches interleavings independently with PCT (Burckhardt et al.,
+"A Randomized Scheduler with Probabilistic Guarantees of Finding Bugs", ASPLOS 2010). PCT's threads
+are called *actors* here: they are the threads of programs, and each direction of a connection.
+
+PCT's proof depends only on the lowest priorities. One actor starts with a low priority, and at each
+of `depth - 1` priority change points, the actor that takes the step gets a lower one. Because
+simulated time passes, a low priority is implemented as a delay before each step; lower priorities
+have longer delays. If n actors take k steps in a round, a race that needs `depth` ordering
+constraints is found with probability at least 1 / (n * k ** (depth - 1)). The bound holds if the
+other actors finish their part within the delay.
+"""
 
 from __future__ import annotations
 
@@ -22,17 +27,27 @@ from weaklink.harness.base.rng import random_stream
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 
 ROUND_DURATION = 250 * MS
-# before each step: the first actor, and those of two steps
+# The delay before each step: of the initial low-priority actor, and after each change point.
 DELAY_BY_LEVEL = (4 * MS, 100 * MS, 20 * MS)
 MAX_DEPTH = len(DELAY_BY_LEVEL)
-HOLD_LABEL = "hold"  # what these choices are called
-FRACTION_RESOLUTION = 10**6  # how many shares there are from 0 to 1
-MAX_REPORTED_DELAYS = 5  # holds that were given, of which a reader is told
+HOLD_LABEL = "hold"  # The label of the choices that select change points.
+FRACTION_RESOLUTION = 10**6  # The number of distinct results of `choose_fraction`.
+MAX_REPORTED_DELAYS = 5
 
 
 class SeededScheduler:
-    """Choices come from the `seed`; or they are `given`, and all others are 0. `choices` are those
-    that were not 0, in their order. `now` is the world's time."""
+    """Makes random scheduling choices, or replays recorded ones.
+
+    Args:
+        seed: The seed of the random choices.
+        now: Returns the simulated time.
+        depth: The bug depth for PCT. 0 disables the search.
+        replayed: The choices to replay, by name. All others are then 0.
+
+    Attributes:
+        choices: The nonzero choices made so far, by name and in order.
+        delays_actors: Whether `step_delay` can return a delay.
+    """
 
     def __init__(
         self,
@@ -52,22 +67,26 @@ class SeededScheduler:
         self._origin: Nanos | None = None
         self._end: float = 0
         self._round = 0
-        self._choice_counts = Counter[str]()  # of this round's choices
-        # of this round, and for how long each is held
+        self._choice_counts = Counter[str]()  # By label, in this round.
+        # The delay of each actor that has taken a step in this round.
         self._actor_delays: dict[Hashable, Nanos] = {}
         self._steps = 0
-        self._change_points: list[int] = []  # the first actor's place, and the steps; from 1
-        self._round_maxima = (1, 1)  # actors and steps of a round
-        self._searched_rounds = 0  # rounds that had no more than were reckoned with
+        # The number of the low-priority actor, then step numbers. All start at 1.
+        self._change_points: list[int] = []
+        self._round_maxima = (1, 1)  # The most actors and steps in any round so far.
+        self._searched_rounds = 0  # Rounds that did not exceed the earlier maxima.
         self._delay_messages: list[str] = []
 
     def start_rounds(self, origin: Nanos, duration: float = float("inf")) -> None:
-        """Rounds begin at this moment, before which all is round 0. Actors are held only while it
-        `duration` (ns), so that a system has peace to recover."""
+        """Start round 1 at `origin`. All earlier choices belong to round 0.
+
+        Actors are delayed only for `duration` nanoseconds, so that the system can recover
+        afterwards.
+        """
         self._origin, self._end = origin, origin + duration
 
     def choose(self, label: str, bound: int) -> int:
-        """A number from 0 on. One that is given may be any."""
+        """Return a random integer in [0, bound), or the replayed choice, which may be larger."""
         self._update_round()
         self._choice_counts[label] += 1
         name = f"{self._round} {label} {self._choice_counts[label]}"
@@ -80,11 +99,11 @@ class SeededScheduler:
         return choice
 
     def choose_jitter(self, label: str, bound: int) -> int:
-        """As `choose`, for what differs a little all the time. A search has no need of that."""
+        """Choose a minor timing variation, like `choose`. It is 0 during a PCT search."""
         return self.choose(label, 0 if self._depth else bound)
 
     def choose_fraction(self, label: str) -> float:
-        """As `random.random`, for a fault that strikes where that is small."""
+        """Return a value in [0, 1). Choice 0 gives the largest, which causes no fault."""
         return (
             1
             - (self.choose(label, FRACTION_RESOLUTION) % FRACTION_RESOLUTION + 1)
@@ -92,7 +111,10 @@ class SeededScheduler:
         )
 
     def step_delay(self, actor: Hashable, describe_actor: Callable[[], str]) -> Nanos:
-        """An actor is about to take a step: for how long it is held first. `describe_actor` describes it."""
+        """Count a step of `actor`, and return how long to delay it first.
+
+        `describe_actor` returns the actor's description for the notes of a replayed run.
+        """
         if not self.delays_actors or self._origin is None or self._now() >= self._end:
             return 0
         self._update_round()
@@ -112,25 +134,28 @@ class SeededScheduler:
         if levels and self._replayed and len(self._delay_messages) < MAX_REPORTED_DELAYS:
             at = format_duration(self._now() - self._origin)
             self._delay_messages.append(
-                f"at {at} {describe_actor()} was held for {format_duration(delay)}"
+                f"at {at}, {describe_actor()} was delayed by {format_duration(delay)}"
             )
         return delay
 
     def notes(self) -> list[RunNote]:
-        """What a reader of the run should know."""
+        """Return notes on the replayed delays, or on the coverage of the search."""
         if self._replayed is not None or not self._depth:
             return [RunNote(NoteCode.SCHEDULE_DELAY, message) for message in self._delay_messages]
         actors, steps = self._round_maxima
         odds = actors * steps ** (self._depth - 1)
         message = (
-            f"orders were searched to depth {self._depth}: in each of {self._searched_rounds} rounds, a "
-            f"race of that depth had a chance of at least 1 in {odds:,} to show"
+            f"interleavings were searched to depth {self._depth}: in each of "
+            f"{self._searched_rounds} rounds, the probability of exposing a race of that depth "
+            f"was at least 1 in {odds:,}"
         )
         return [RunNote(NoteCode.SCHEDULE_SEARCH, message)]
 
     def _choose_change_point(self, level: int) -> int:
-        """The actor or step at which one is lowered in this round: any of as many as there have
-        been in a round."""
+        """Choose the actor (level 0) or the step at which a priority is lowered in this round.
+
+        The choice counts from 1 up to the maximum of earlier rounds. 0 means none.
+        """
         name = f"{self._round} {HOLD_LABEL} {level}"
         if self._replayed is not None:
             point = self._replayed.get(name, 0)

@@ -1,8 +1,11 @@
-"""Programs of a simulated world must not leave it in silence: those that open a socket of the real
-machine end by SIGSYS, be it in a library's C code or in a child that is not simulated.
+"""Keep simulated programs off the real network with a seccomp filter.
 
-The rule is set for one thread, from which they are all started, and is inherited by whatever they
-start. Linux allows that without any rights."""
+A process that opens a real network socket is killed by SIGSYS, whether the call comes from a
+library's C code or from a child that is not simulated.
+
+The filter is installed in the thread that starts the program, and all descendants inherit it. This
+requires no privileges.
+"""
 
 from __future__ import annotations
 
@@ -18,13 +21,13 @@ from typing import Any
 
 from weaklink.harness.drivers.live.hosts.libc import LIBC
 
-SIGSYS_EXIT_CODE = -signal.SIGSYS  # the code of who tried
-# as the protocol of a Unix socket: those by which the world hears its processes
+SIGSYS_EXIT_CODE = -signal.SIGSYS
+# The protocol number that marks a Unix socket as allowed. Guests use it to reach the simulator.
 ALLOWED_PROTOCOL = 1
-# of personality(2): none at random; only tell
+# Arguments of personality(2).
 ADDR_NO_RANDOMIZE, QUERY_PERSONALITY = (0x0040000, 0xFFFFFFFF)
 
-# Numbers of Linux: by machine, that of the architecture and those of seccomp(2) and socket(2).
+# By machine: the audit architecture, and the system call numbers of seccomp(2) and socket(2).
 _SYSCALLS_BY_MACHINE = {"x86_64": (0xC000003E, 317, 41), "aarch64": (0xC00000B7, 277, 198)}
 _PR_SET_NO_NEW_PRIVS, _SET_MODE_FILTER, _FLAG_SPEC_ALLOW = 38, 1, 4
 _LOAD, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x15, 0x06
@@ -32,20 +35,23 @@ _ALLOW, _TRAP, _DENY = 0x7FFF0000, 0x00030000, 0x00050000 | 13  # EACCES
 
 
 def popen(*args: Any, **kwargs: Any) -> subprocess.Popen[bytes]:
-    """subprocess.Popen, of a program that is confined. Raises OSError."""
+    """Call `subprocess.Popen` with the seccomp filter installed and ASLR disabled."""
     with ThreadPoolExecutor(1, "confined", _install_filter) as executor:
         start: Callable[..., subprocess.Popen[bytes]] = subprocess.Popen
         return executor.submit(start, *args, **kwargs).result()
 
 
 def _install_filter() -> None:
-    """Set the rules for this thread and all that it starts. Their memory is at the same addresses
-    each time, too: programs make names of them, and Python's sets an order."""
+    """Install the filter and disable ASLR, for this thread and the processes that it starts.
+
+    Addresses must be reproducible, because programs derive names from them and they determine the
+    order of Python's sets.
+    """
     LIBC.personality(LIBC.personality(QUERY_PERSONALITY) | ADDR_NO_RANDOMIZE)
     if platform.machine() not in _SYSCALLS_BY_MACHINE:
         return
     audit_arch, sys_seccomp, sys_socket = _SYSCALLS_BY_MACHINE[platform.machine()]
-    instructions = [  # what is done, with which value, and how many steps are left out if so, and if not
+    instructions = [  # BPF: (opcode, operand, jump if true, jump if false).
         (_LOAD, 4, 0, 0),
         (_JUMP_IF_EQUAL, audit_arch, 0, 8),
         (_LOAD, 0, 0, 0),

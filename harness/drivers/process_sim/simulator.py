@@ -49,13 +49,19 @@ class ProcessSimulator:
     """Runs real processes on simulated hosts. The creator must call `close`.
 
     Args:
-        names: The hosts. Clients run on the host CLIENTS.
-        date: The initial value of the wall clocks.
-        depth: Passed to `SeededScheduler`, as is `choices`.
+        seed: The seed of all randomness.
+        host_names: The initial hosts. Clients run on the host CLIENTS.
+        latency: The minimum delay of a message between hosts.
+        jitter: The maximum random delay that is added to the latency.
+        fsync: The typical duration of a sync.
+        start_time: The initial value of the wall clocks.
+        depth: The bug depth for `SeededScheduler`.
+        choices: The scheduling choices to replay, or None for random ones.
 
     Attributes:
-        shim_path: The path of the libc shim, or "" if it could not be built. `shim_error` then says why.
-        on_process_exit: Called with each process that has ended.
+        shim_path: The path of the libc shim, or "" if it could not be built.
+        shim_error: Why the shim could not be built.
+        on_process_exit: Called with each process that has exited.
         extra_handlers: Handlers of additional requests, by name.
         notes: An ordered set of remarks for the user.
     """
@@ -93,7 +99,7 @@ class ProcessSimulator:
             self.notes[
                 RunNote(NoteCode.PARTIAL_SIMULATION, f"{PARTIAL_SIMULATION_MESSAGE}: {error}")
             ] = None
-        # Otherwise the first process differs from others.
+        # Otherwise the first guest would compile these modules, and have a different memory layout.
         compileall.compile_dir(GUEST_DIR, quiet=2)
         self.turns = 0
         self.should_stop = False
@@ -103,21 +109,21 @@ class ProcessSimulator:
         self._requests = GuestRequests(self)
         self._handlers = {**self._requests.handlers, **self.network.handlers}
         self._workspace = SimulationWorkspace()
-        self._reaper = ReaperProcess()  # for children that are not simulated
+        self._reaper = ReaperProcess()  # For children that are not simulated.
         self.directory = self._workspace.path
         self._acceptor = GuestAcceptor(self, self._workspace, seed, fsync)
 
     def call_at(self, when: Nanos, callback: Callable[..., None], *args: Any) -> None:
-        """Schedule the call `do(*args)`."""
+        """Schedule `callback(*args)` at the simulated time `when`."""
         self._event_count += 1
         heapq.heappush(self._queue, (when, self._event_count, callback, args))
 
     def run(self) -> None:
-        """Process events until `is_over` is set. Raise InfrastructureError if no event is left."""
+        """Process events until `should_stop` is set. Raise InfrastructureError on deadlock."""
         while not self.should_stop:
             if not self._queue:
                 raise InfrastructureError(
-                    "everybody in the simulated world waits for somebody else",
+                    "the simulation is deadlocked: all processes are blocked with nothing pending",
                     code=ErrorCode.SIMULATION_DEADLOCK,
                 )
             when, _, callback, args = heapq.heappop(self._queue)
@@ -135,7 +141,7 @@ class ProcessSimulator:
         self.processes.clear()
 
     def close(self) -> None:
-        """Kill every process, and remove `folder`."""
+        """Kill every process, and remove the workspace directory."""
         self.kill_all()
         self._reaper.close()
         self._requests.restore_terminal()
@@ -186,8 +192,8 @@ class ProcessSimulator:
         """Start a program on a host.
 
         Raises:
-            InfrastructureError: If the program cannot be started or simulated. The default `process_class`
-                requires a Python program.
+            InfrastructureError: If the program cannot be started or simulated. The default
+                `process_class` requires a Python program.
         """
         if process_class is GuestProcess and (flags := ISOLATING_FLAGS.search(" ".join(command))):
             raise InfrastructureError(

@@ -36,12 +36,12 @@ class SimulationWorkspace:
         self._listener.settimeout(ACCEPT_TIMEOUT_S)
 
     def accept(self) -> tuple[int, socket.socket] | None:
-        """Return the number and the connection of the next guest, or None after a short wait."""
+        """Return the next guest's simulated PID and connection, or None after a short wait."""
         try:
             connection, _ = self._listener.accept()
         except TimeoutError:
             return None
-        if not (pid_bytes := connection.recv(4)):  # the guest ended during its start-up
+        if not (pid_bytes := connection.recv(4)):  # The guest exited during startup.
             connection.close()
             return None
         return int.from_bytes(pid_bytes, "little"), connection

@@ -84,16 +84,18 @@ def test_host_added_later_becomes_resolvable() -> None:
 def test_run_raises_when_stop_condition_is_missing_or_never_met() -> None:
     with weaklink.simulation() as world:
         server = world.start(serve, 8000, host="a")
-        with pytest.raises(InfrastructureError, match="serve has not ended within 600 s"):
+        with pytest.raises(InfrastructureError, match="serve did not exit within 600 s"):
             world.run(until=server)
-        with pytest.raises(InfrastructureError, match=r"`until` has not come true within 3 s"):
+        with pytest.raises(
+            InfrastructureError, match=r"`until` condition did not become true within 3 s"
+        ):
             world.run(3, until=lambda: False)
-        with pytest.raises(UserError, match=r"say `for_` how long, or `until` what"):
+        with pytest.raises(UserError, match=r"requires a duration \(`for_`\), a condition"):
             world.run()
 
 
 def test_non_importable_function_is_rejected() -> None:
-    with weaklink.simulation() as world, pytest.raises(UserError, match="at the top of its file"):
+    with weaklink.simulation() as world, pytest.raises(UserError, match="at module level"):
         world.start(lambda: None, host="a")
 
 
@@ -101,7 +103,7 @@ def test_breakpoint_without_terminal_prints_notice_and_continues() -> None:
     with weaklink.simulation() as world:
         program = world.start([sys.executable, "-c", "breakpoint(); print('on')"], host="a")
         world.run(until=program)
-        assert re.fullmatch(r"breakpoint\(\): .* no terminal .*\non\n", program.output)
+        assert re.fullmatch(r"breakpoint\(\) was ignored, .* no terminal\non\n", program.output)
 
 
 FAILING_TEST_SOURCE = """
@@ -119,8 +121,8 @@ def test_failure_reports_seed_and_reproduce_command(tmp_path: Path) -> None:
     (tmp_path / "test_store.py").write_text(FAILING_TEST_SOURCE)
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "test_store.py"]
     output = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True).stdout
-    assert "a simulated world with seed 7; again: pytest test_store.py::test_store" in output
-    assert " on a ended with code 1:" in output and "half" in output and "EOFError" in output
+    assert "of simulated time with seed 7; reproduce: pytest test_store.py::test_store" in output
+    assert " on a exited with code 1:" in output and "half" in output and "EOFError" in output
 
 
 def test_all_programs_are_killed_when_a_test_fails() -> None:
@@ -132,7 +134,7 @@ def test_all_programs_are_killed_when_a_test_fails() -> None:
         assert program.exit_code is None
         raise ZeroDivisionError
     assert program.exit_code == -9 and program.output == ""
-    assert "serve on a runs:" in raised.value.__notes__[0]
+    assert "serve on a is running:" in raised.value.__notes__[0]
 
 
 def test_documented_test_fails_until_the_service_is_fixed(tmp_path: Path) -> None:

@@ -191,7 +191,7 @@ open("old", "a").write(", new"), os.unlink("gone"), subprocess.run(["cat", "old"
     assert Path(f"{result.folder}/elsewhere/{tmp_path}/old").read_text() == "old, new"
     listed_paths = f"n1/mine, ~/.mine of n1, {tmp_path}/db, {tmp_path}/gone, {tmp_path}/old"
     assert any(
-        note.message.endswith(f"gone in the next run: {listed_paths}") for note in result.notes
+        note.message.endswith(f"discarded after the run: {listed_paths}") for note in result.notes
     )
 
 

@@ -69,7 +69,7 @@ def test_race_is_hit_with_the_stated_probability(depth: int) -> None:
 
     odds = ACTORS * (ACTORS * STEPS) ** (depth - 1)
     interleavings, [note] = sample_interleavings(1, depth, 30 * odds)
-    assert f"1 in {odds} " in note
+    assert note.endswith(f"1 in {odds}")
     assert count_hits(interleavings) >= 20  # of 30 that the chance promises on average
     assert count_hits(sample_interleavings(1, 0, 100)[0]) == 0
 
@@ -144,7 +144,7 @@ def test_search_finds_thread_race_and_its_choices_reproduce_it(tmp_path: Path) -
     count, world = next(run for run in runs if run[0] < 20)
     replayed_count, replayed = run_counter_program(tmp_path, 99, choices=world.scheduler.choices)
     assert (replayed_count, replayed.trace_hash()) == (count, world.trace_hash())
-    assert any("a thread of n1 was held" in note.message for note in replayed.scheduler.notes())
+    assert any("a thread of n1 was delayed" in note.message for note in replayed.scheduler.notes())
     assert run_counter_program(tmp_path, 99, choices={})[0] == 20
 
 

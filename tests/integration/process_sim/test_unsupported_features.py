@@ -50,8 +50,11 @@ def test_a_child_that_is_not_python_may_run_but_has_no_network(tmp_path: Path) -
 @pytest.mark.parametrize(
     ("command", "message"),
     [
-        (["bash", "-c", BASH_OPEN_SOCKET], "opened a socket before any Python began: only Python"),
-        (["false"], "ended with code 1 before any Python began: only Python"),
+        (
+            ["bash", "-c", BASH_OPEN_SOCKET],
+            "opened a socket before starting a Python interpreter: only Python",
+        ),
+        (["false"], "exited with code 1 before starting a Python interpreter: only Python"),
         ([sys.executable, "-I", "-c", ""], "is started with -I: only Python"),
         (["sh", "-c", "cd . && python3 -u -sE app.py"], "is started with -sE: only Python"),
     ],
@@ -66,18 +69,18 @@ def test_a_node_that_is_not_python_has_to_run_live(
 def test_python_options_that_bypass_the_simulation_are_rejected(tmp_path: Path) -> None:
     source = "import subprocess, sys; subprocess.run([sys.executable, '-Es', '-c', ''])"
     output, _ = simulate_python(tmp_path, source)
-    assert "python -Es cannot be simulated: leave out -I, -E and -S" in output
+    assert "python -Es cannot be simulated: remove the options -I, -E and -S" in output
 
 
 def test_external_addresses_are_rejected_and_noted(tmp_path: Path) -> None:
     connect = "import socket; socket.create_connection(('{}', 443))"
     output, notes = simulate_python(tmp_path, connect.format("192.0.2.1"))
-    assert "192.0.2.1:443 is outside the simulated world, which has n1" in output
-    assert notes == ["n1: 192.0.2.1:443 is outside the simulated world, which has n1"]
+    assert "192.0.2.1:443 is outside the simulated network; the hosts are n1" in output
+    assert notes == ["n1: 192.0.2.1:443 is outside the simulated network; the hosts are n1"]
     output, notes = simulate_python(tmp_path, connect.format("example.org"))
-    assert "example.org is not in the simulated world, which has n1" in output
+    assert "example.org is not a simulated host; the hosts are n1" in output
     output, _ = simulate_python(tmp_path, "import socket; socket.socket(socket.AF_INET6)")
-    assert "a simulated world has no IPv6; use 127.0.0.1" in output
+    assert "IPv6 is not simulated; use an IPv4 address such as 127.0.0.1" in output
 
 
 def test_a_shell_may_start_one_python_after_another(tmp_path: Path) -> None:

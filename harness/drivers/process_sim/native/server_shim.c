@@ -1,12 +1,12 @@
-/* Below a real server that stands beside the simulated world (LD_PRELOAD): its clock, its timers, its
- * chance and its TCP are the world's (harness/drivers/process_sim/native_server.py).
+/* An LD_PRELOAD shim for native servers. It redirects their clock, timers, randomness and TCP
+ * connections to the simulator (harness/drivers/process_sim/native_server.py).
  *
- * The file `page` in the folder WEAKLINK_BESIDE is shared with the world. It has the time, and for
- * each process when what it waits for is over: who would wait for a time waits for ever, until the
- * world has come to that moment and sends SIGNAL (or SIGALRM for an interval timer).
+ * The file `page` in the directory $WEAKLINK_SERVER_SHIM is shared with the simulator. It holds
+ * the time, and the deadlines of each process. A timed wait blocks indefinitely, until the
+ * simulator reaches the deadline and sends WAKE_SIGNAL, or SIGALRM for an interval timer.
  *
- * Where the server listens at an address and a port, it listens at a Unix socket in that folder, which
- * is called after them; who connects there has bound its own end to a name of the same kind. */
+ * A listening TCP socket is replaced by a Unix socket in that directory, named ADDRESS:PORT.
+ * Each client binds its end to a name of the same form. */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <dlfcn.h>
@@ -38,179 +38,184 @@
 
 #define SECOND INT64_C(1000000000)
 #define MS INT64_C(1000000)
-#define SLOTS 1000
-#define SIGNAL (SIGRTMIN + 7)
-#define BOOTED (100000 * SECOND) /* what monotonic clocks show when the world begins */
+#define SLOT_COUNT 1000
+#define WAKE_SIGNAL (SIGRTMIN + 7)
+#define MONOTONIC_BASE_NS (100000 * SECOND) /* The initial value of monotonic clocks. */
 
 static struct page {
-    volatile int64_t now, wall; /* the time, and how far the wall clock is ahead */
-    volatile int64_t is_free;   /* the next one who has waited may go on */
-    volatile int64_t used;      /* slots */
-    volatile int64_t is_kept;   /* what is synced, in case that power is cut */
-    volatile int64_t reads;     /* of the wall clock */
-    volatile int64_t steps;     /* who takes the last of these is held; 0: nobody */
-    volatile int64_t held;      /* for so long */
-    struct { volatile int64_t pid, wait, alarm, asks; } slot[SLOTS];
+    volatile int64_t now, wall_offset; /* Simulated time, and the wall clock's offset. */
+    volatile int64_t is_free;   /* The next process to wake needs no turn. */
+    volatile int64_t used_slots;      /* The number of slots in use. */
+    volatile int64_t track_syncs;   /* Whether to list synced files. */
+    volatile int64_t clock_reads;     /* Reads of the wall clock. */
+    volatile int64_t steps;     /* Steps until a process is suspended. 0: never. */
+    volatile int64_t suspend_ns;      /* The length of that suspension. */
+    struct { volatile int64_t pid, wake_at, alarm_at, wants_turn; } slots[SLOT_COUNT];
 } *page;
-static char folder[PATH_MAX];
-static int mine, owner; /* the slot of this process, and its number when it took that */
-static uint64_t chance;
-static __thread int is_at_work; /* on a request, and it is its turn */
+static char shim_dir[PATH_MAX];
+static int slot_index, slot_pid; /* This process's slot, and the PID that claimed it. */
+static uint64_t rng_state;
+static __thread int in_request; /* It is processing a request, and has the turn. */
 
-static void nothing(int number) { (void)number; }
+static void ignore_signal(int signum) { (void)signum; }
 
-__attribute__((constructor)) static void begin(void) {
-    const char *seed = getenv("WEAKLINK_CHANCE"), *world = getenv("WEAKLINK_PARENT");
-    const char *given = getenv("WEAKLINK_BESIDE");
+__attribute__((constructor)) static void initialize(void) {
+    const char *seed = getenv("WEAKLINK_RANDOM"), *parent = getenv("WEAKLINK_PARENT");
+    const char *directory = getenv("WEAKLINK_SERVER_SHIM");
     char path[PATH_MAX + 8];
-    if (!given) return;
-    strncpy(folder, given, sizeof folder - 1); /* Redis writes its title over its environment */
-    if (world && getppid() == atoi(world)) prctl(PR_SET_PDEATHSIG, SIGKILL);
-    snprintf(path, sizeof path, "%s/page", folder);
+    if (!directory) return;
+    strncpy(shim_dir, directory, sizeof shim_dir - 1); /* Redis overwrites its environment. */
+    if (parent && getppid() == atoi(parent)) prctl(PR_SET_PDEATHSIG, SIGKILL);
+    snprintf(path, sizeof path, "%s/page", shim_dir);
     int fd = open(path, O_RDWR | O_CLOEXEC);
     if (fd < 0) return;
-    void *at = mmap(NULL, sizeof *page, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    void *mapping = mmap(NULL, sizeof *page, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     close(fd);
-    if (at == MAP_FAILED) return;
-    page = at;
-    chance = seed ? strtoull(seed, NULL, 10) : 0;
-    struct sigaction action = {.sa_handler = nothing};
-    sigaction(SIGNAL, &action, NULL);
+    if (mapping == MAP_FAILED) return;
+    page = mapping;
+    rng_state = seed ? strtoull(seed, NULL, 10) : 0;
+    struct sigaction action = {.sa_handler = ignore_signal};
+    sigaction(WAKE_SIGNAL, &action, NULL);
 }
 
-/* The slot of this process: one that was forked takes its own, and other chances. */
-static int slot(void) {
-    int me = getpid();
-    if (owner == me) return mine;
-    for (mine = 0; page->slot[mine].pid != me; mine++) {
-        if (mine == SLOTS - 1) abort();
-        if (__sync_bool_compare_and_swap(&page->slot[mine].pid, 0, me)) break;
+/* Return this process's slot. A forked child claims a new slot and gets a new random stream. */
+static int get_slot(void) {
+    int pid = getpid();
+    if (slot_pid == pid) return slot_index;
+    for (slot_index = 0; page->slots[slot_index].pid != pid; slot_index++) {
+        if (slot_index == SLOT_COUNT - 1) abort();
+        if (__sync_bool_compare_and_swap(&page->slots[slot_index].pid, 0, pid)) break;
     }
-    for (int64_t used = page->used; used <= mine; used = page->used)
-        __sync_bool_compare_and_swap(&page->used, used, mine + 1);
-    owner = me;
-    page->slot[mine].wait = page->slot[mine].alarm = page->slot[mine].asks = 0;
-    chance = (chance + me) * UINT64_C(6364136223846793005) + UINT64_C(1442695040888963407);
-    return mine;
+    for (int64_t used = page->used_slots; used <= slot_index; used = page->used_slots)
+        __sync_bool_compare_and_swap(&page->used_slots, used, slot_index + 1);
+    slot_pid = pid;
+    page->slots[slot_index].wake_at = page->slots[slot_index].alarm_at =
+        page->slots[slot_index].wants_turn = 0;
+    rng_state = (rng_state + pid) * UINT64_C(6364136223846793005) + UINT64_C(1442695040888963407);
+    return slot_index;
 }
 
 /* Clocks */
 
-int clock_gettime(clockid_t id, struct timespec *at) {
+int clock_gettime(clockid_t id, struct timespec *out) {
     if (!page || id == CLOCK_PROCESS_CPUTIME_ID || id == CLOCK_THREAD_CPUTIME_ID)
-        return syscall(SYS_clock_gettime, id, at);
+        return syscall(SYS_clock_gettime, id, out);
     int is_wall = id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE;
-    page->reads += is_wall;
-    int64_t ns = page->now + (is_wall ? page->wall : BOOTED);
-    at->tv_sec = ns / SECOND;
-    at->tv_nsec = ns % SECOND;
+    page->clock_reads += is_wall;
+    int64_t ns = page->now + (is_wall ? page->wall_offset : MONOTONIC_BASE_NS);
+    out->tv_sec = ns / SECOND;
+    out->tv_nsec = ns % SECOND;
     return 0;
 }
 
-int gettimeofday(struct timeval *restrict at, void *restrict zone) {
+int gettimeofday(struct timeval *restrict out, void *restrict zone) {
     struct timespec now;
     (void)zone;
     clock_gettime(CLOCK_REALTIME, &now);
-    at->tv_sec = now.tv_sec;
-    at->tv_usec = now.tv_nsec / 1000;
+    out->tv_sec = now.tv_sec;
+    out->tv_usec = now.tv_nsec / 1000;
     return 0;
 }
 
-time_t time(time_t *at) {
+time_t time(time_t *out) {
     struct timespec now;
     clock_gettime(CLOCK_REALTIME, &now);
-    if (at) *at = now.tv_sec;
+    if (out) *out = now.tv_sec;
     return now.tv_sec;
 }
 
-/* Waiting, until something happens or the time has come */
+/* Blocking calls */
 
-/* One process goes on at a time, or what they do to each other would differ from run to run: who has
- * waited asks for its turn, which the world gives it when all others sleep. The first one after the
- * world itself has done something need not ask. */
-static void ask(void) {
-    int own = slot(), error = errno;
-    if (syscall(SYS_gettid) != owner || __sync_bool_compare_and_swap(&page->is_free, 1, 0)) return;
-    sigset_t all_but_ours;
-    pthread_sigmask(SIG_BLOCK, NULL, &all_but_ours);
-    sigdelset(&all_but_ours, SIGNAL);
-    page->slot[own].asks = 1;
-    while (page->slot[own].asks) syscall(SYS_ppoll, NULL, 0, NULL, &all_but_ours, 8);
-    errno = error;
+/* Wait for this process's turn. Only one process runs at a time, or their interactions would
+ * vary between runs. After a blocking call, a process requests its turn, and the simulator
+ * grants it when all others are asleep. The first process to wake after an action of the
+ * simulator continues without a request. */
+static void wait_for_turn(void) {
+    int own_slot = get_slot(), saved_errno = errno;
+    if (syscall(SYS_gettid) != slot_pid || __sync_bool_compare_and_swap(&page->is_free, 1, 0))
+        return;
+    sigset_t mask;
+    pthread_sigmask(SIG_BLOCK, NULL, &mask);
+    sigdelset(&mask, WAKE_SIGNAL);
+    page->slots[own_slot].wants_turn = 1;
+    while (page->slots[own_slot].wants_turn) syscall(SYS_ppoll, NULL, 0, NULL, &mask, 8);
+    errno = saved_errno;
 }
 
 #define WAIT(ns, call) ({ \
-    int64_t span = (ns), due = page->now + span; \
-    int own = slot(), was_at_work = is_at_work; \
-    is_at_work = 0; \
-    if (span >= 0) page->slot[own].wait = due; \
+    int64_t wait_ns = (ns), deadline = page->now + wait_ns; \
+    int own_slot = get_slot(), was_in_request = in_request; \
+    in_request = 0; \
+    if (wait_ns >= 0) page->slots[own_slot].wake_at = deadline; \
     long result = (call); \
-    if (span >= 0 && result < 0 && errno == EINTR && page->now >= due) result = 0; \
-    page->slot[own].wait = 0; \
-    ask(); \
-    is_at_work = was_at_work; \
+    if (wait_ns >= 0 && result < 0 && errno == EINTR && page->now >= deadline) result = 0; \
+    page->slots[own_slot].wake_at = 0; \
+    wait_for_turn(); \
+    in_request = was_in_request; \
     result; })
 
 int epoll_wait(int fd, struct epoll_event *events, int size, int ms) {
-    int found = syscall(SYS_epoll_pwait, fd, events, size, page ? 0 : ms, NULL, 8);
-    if (!page || found || !ms) return found;
+    int ready = syscall(SYS_epoll_pwait, fd, events, size, page ? 0 : ms, NULL, 8);
+    if (!page || ready || !ms) return ready;
     return WAIT(ms * MS, syscall(SYS_epoll_pwait, fd, events, size, -1, NULL, 8));
 }
 
 int poll(struct pollfd *fds, nfds_t size, int ms) {
-    struct timespec limit = {0};
-    if (!page && ms > 0) limit = (struct timespec){ms / 1000, ms % 1000 * MS};
-    int found = syscall(SYS_ppoll, fds, size, page || ms >= 0 ? &limit : NULL, NULL, 8);
-    if (!page || found || !ms) return found;
+    struct timespec timeout = {0};
+    if (!page && ms > 0) timeout = (struct timespec){ms / 1000, ms % 1000 * MS};
+    int ready = syscall(SYS_ppoll, fds, size, page || ms >= 0 ? &timeout : NULL, NULL, 8);
+    if (!page || ready || !ms) return ready;
     return WAIT(ms * MS, syscall(SYS_ppoll, fds, size, NULL, NULL, 8));
 }
 
-int __poll_chk(struct pollfd *fds, nfds_t size, int ms, size_t room) {
-    (void)room;
+int __poll_chk(struct pollfd *fds, nfds_t size, int ms, size_t capacity) {
+    (void)capacity;
     return poll(fds, size, ms);
 }
 
-int select(int size, fd_set *restrict in, fd_set *restrict out, fd_set *restrict odd,
-           struct timeval *restrict limit) {
-    fd_set *sets[] = {in, out, odd}, before[3];
-    struct timespec none = {0};
-    int64_t ns = limit ? limit->tv_sec * SECOND + limit->tv_usec * 1000 : -1;
-    if (!page && ns > 0) none = (struct timespec){ns / SECOND, ns % SECOND};
+int select(int size, fd_set *restrict in, fd_set *restrict out, fd_set *restrict except,
+           struct timeval *restrict timeout) {
+    fd_set *sets[] = {in, out, except}, before[3];
+    struct timespec immediate = {0};
+    int64_t ns = timeout ? timeout->tv_sec * SECOND + timeout->tv_usec * 1000 : -1;
+    if (!page && ns > 0) immediate = (struct timespec){ns / SECOND, ns % SECOND};
     for (int i = 0; i < 3; i++)
         if (sets[i]) before[i] = *sets[i];
-    int found = syscall(SYS_pselect6, size, in, out, odd, page || limit ? &none : NULL, NULL);
-    if (!page || found || !ns) return found;
+    int ready = syscall(SYS_pselect6, size, in, out, except,
+                        page || timeout ? &immediate : NULL, NULL);
+    if (!page || ready || !ns) return ready;
     for (int i = 0; i < 3; i++)
         if (sets[i]) *sets[i] = before[i];
-    found = WAIT(ns, syscall(SYS_pselect6, size, in, out, odd, NULL, NULL));
-    for (int i = 0; i < 3 && !found; i++) /* else they are as they were */
+    ready = WAIT(ns, syscall(SYS_pselect6, size, in, out, except, NULL, NULL));
+    for (int i = 0; i < 3 && !ready; i++) /* An interrupted call leaves the sets unchanged. */
         if (sets[i]) FD_ZERO(sets[i]);
-    return found;
+    return ready;
 }
 
-int nanosleep(const struct timespec *span, struct timespec *left) {
-    if (!page) return syscall(SYS_nanosleep, span, left);
-    if (left) *left = (struct timespec){0};
-    int64_t ns = span->tv_sec * SECOND + span->tv_nsec;
+int nanosleep(const struct timespec *duration, struct timespec *remaining) {
+    if (!page) return syscall(SYS_nanosleep, duration, remaining);
+    if (remaining) *remaining = (struct timespec){0};
+    int64_t ns = duration->tv_sec * SECOND + duration->tv_nsec;
     return ns ? WAIT(ns, syscall(SYS_ppoll, NULL, 0, NULL, NULL, 8)) : 0;
 }
 
-int clock_nanosleep(clockid_t id, int flags, const struct timespec *span, struct timespec *left) {
+int clock_nanosleep(clockid_t id, int flags, const struct timespec *duration,
+                    struct timespec *remaining) {
     struct timespec now = {0};
     if (flags & TIMER_ABSTIME) clock_gettime(id, &now);
-    int64_t ns = (span->tv_sec - now.tv_sec) * SECOND + span->tv_nsec - now.tv_nsec;
+    int64_t ns = (duration->tv_sec - now.tv_sec) * SECOND + duration->tv_nsec - now.tv_nsec;
     struct timespec rest = {ns / SECOND, ns % SECOND};
-    return ns > 0 && nanosleep(&rest, left) ? errno : 0;
+    return ns > 0 && nanosleep(&rest, remaining) ? errno : 0;
 }
 
 int usleep(useconds_t us) {
-    struct timespec span = {us / 1000000, us % 1000000 * 1000};
-    return nanosleep(&span, NULL);
+    struct timespec duration = {us / 1000000, us % 1000000 * 1000};
+    return nanosleep(&duration, NULL);
 }
 
 unsigned sleep(unsigned seconds) {
-    struct timespec span = {seconds, 0};
-    return nanosleep(&span, NULL) ? 1 : 0;
+    struct timespec duration = {seconds, 0};
+    return nanosleep(&duration, NULL) ? 1 : 0;
 }
 
 int sem_wait(sem_t *semaphore) {
@@ -224,17 +229,17 @@ pid_t fork(void) {
     static pid_t (*real)(void);
     if (!real) real = dlsym(RTLD_NEXT, "fork");
     pid_t child = real();
-    if (!child && page) ask();
+    if (!child && page) wait_for_turn();
     return child;
 }
 
-/* Threads that tidy up now and then (those of jemalloc) do so when they are asked. */
+/* Background threads, such as jemalloc's, never time out. They run only when signaled. */
 int pthread_cond_timedwait(pthread_cond_t *restrict cond, pthread_mutex_t *restrict mutex,
-                           const struct timespec *restrict until) {
+                           const struct timespec *restrict deadline) {
     static int (*real)(pthread_cond_t *, pthread_mutex_t *, const struct timespec *);
     if (page) return pthread_cond_wait(cond, mutex);
     if (!real) real = dlsym(RTLD_NEXT, "pthread_cond_timedwait");
-    return real(cond, mutex, until);
+    return real(cond, mutex, deadline);
 }
 
 int setitimer(__itimer_which_t which, const struct itimerval *restrict new,
@@ -242,72 +247,75 @@ int setitimer(__itimer_which_t which, const struct itimerval *restrict new,
     if (!page || which != ITIMER_REAL) return syscall(SYS_setitimer, which, new, old);
     int64_t ns = new->it_value.tv_sec * SECOND + new->it_value.tv_usec * 1000;
     if (old) *old = (struct itimerval){0};
-    page->slot[slot()].alarm = ns ? page->now + ns : 0;
+    page->slots[get_slot()].alarm_at = ns ? page->now + ns : 0;
     return 0;
 }
 
-/* Being held. A busy machine takes the processor away from a process in the middle of a statement, and
- * others go on. Here that can happen at each step of the work on a request. A step is a copy that the
- * program itself makes into its own memory, of which there are hundreds in a statement. Copies of
- * libraries do not count: how many there are may depend on the processor. Nor do those into shared
- * memory: others may wait for their end without ever sleeping. But after one of these the server has
- * changed something that others see, such as a row or its lock. So the next step counts for more. */
+/* Suspension. On a busy machine, a process can be descheduled in the middle of a statement while
+ * others continue. Here that can happen at each step of a request.
+ *
+ * A step is a memcpy by the executable into its private memory; a statement has hundreds. Copies
+ * by libraries do not count, because their number may depend on the CPU. Copies into shared
+ * memory do not count either, because other processes may spin until they finish. However, such
+ * a copy has changed something that others see, such as a row or its lock, so the next step has
+ * a higher weight. */
 
-enum { AFTER_A_CHANGE = 100 };
+enum { SHARED_WRITE_WEIGHT = 100 };
 
-ssize_t recv(int fd, void *into, size_t size, int flags) {
-    ssize_t got = syscall(SYS_recvfrom, fd, into, size, flags, NULL, NULL);
-    is_at_work = page && got > 0;
-    return got;
+ssize_t recv(int fd, void *buf, size_t size, int flags) {
+    ssize_t received = syscall(SYS_recvfrom, fd, buf, size, flags, NULL, NULL);
+    in_request = page && received > 0;
+    return received;
 }
 
-static int is_own(const void *at) { /* the program lies before its heap, all else elsewhere */
-    static uintptr_t first;
-    if (!first) first = getauxval(AT_PHDR);
-    return (uintptr_t)at >= first && at < sbrk(0);
+static int is_private(const void *address) { /* The executable or its heap, which follows it. */
+    static uintptr_t start;
+    if (!start) start = getauxval(AT_PHDR);
+    return (uintptr_t)address >= start && address < sbrk(0);
 }
 
-static void hold(void) {
-    int error = errno;
-    sigset_t all_but_ours; /* who does not run hears of signals later */
-    sigfillset(&all_but_ours);
-    sigdelset(&all_but_ours, SIGNAL);
-    WAIT(page->held, syscall(SYS_ppoll, NULL, 0, NULL, &all_but_ours, 8));
-    errno = error;
+static void suspend(void) {
+    int saved_errno = errno;
+    sigset_t mask; /* A suspended process handles other signals later. */
+    sigfillset(&mask);
+    sigdelset(&mask, WAKE_SIGNAL);
+    WAIT(page->suspend_ns, syscall(SYS_ppoll, NULL, 0, NULL, &mask, 8));
+    errno = saved_errno;
 }
 
-static void step(const void *to) {
-    static int64_t counts = 1;
-    if (!is_own(to)) {
-        if (to < __builtin_frame_address(0)) counts = AFTER_A_CHANGE; /* it is not the stack */
+static void count_step(const void *dest) {
+    static int64_t weight = 1;
+    if (!is_private(dest)) {
+        if (dest < __builtin_frame_address(0)) weight = SHARED_WRITE_WEIGHT; /* Not the stack. */
         return;
     }
-    page->steps = page->steps > counts ? page->steps - counts : 0;
-    counts = 1;
-    if (!page->steps) hold();
+    page->steps = page->steps > weight ? page->steps - weight : 0;
+    weight = 1;
+    if (!page->steps) suspend();
 }
 
-void *memcpy(void *to, const void *from, size_t size) {
-    static void *(*volatile move)(void *, const void *, size_t) = memmove; /* or it is made memcpy */
-    if (is_at_work && page->steps && is_own(__builtin_return_address(0))) step(to);
-    return move(to, from, size);
+void *memcpy(void *dest, const void *src, size_t size) {
+    /* Without volatile, the compiler would turn this call back into memcpy. */
+    static void *(*volatile move)(void *, const void *, size_t) = memmove;
+    if (in_request && page->steps && is_private(__builtin_return_address(0))) count_step(dest);
+    return move(dest, src, size);
 }
 
-/* Chance */
+/* Randomness */
 
-static void fill(unsigned char *bytes, size_t size) {
-    slot();
+static void fill_random(unsigned char *bytes, size_t size) {
+    get_slot();
     while (size--) {
-        chance ^= chance << 13;
-        chance ^= chance >> 7;
-        chance ^= chance << 17;
-        *bytes++ = chance >> 24;
+        rng_state ^= rng_state << 13;
+        rng_state ^= rng_state >> 7;
+        rng_state ^= rng_state << 17;
+        *bytes++ = rng_state >> 24;
     }
 }
 
 ssize_t getrandom(void *bytes, size_t size, unsigned flags) {
     if (!page) return syscall(SYS_getrandom, bytes, size, flags);
-    fill(bytes, size);
+    fill_random(bytes, size);
     return size;
 }
 
@@ -315,14 +323,14 @@ int RAND_bytes(unsigned char *bytes, int size) { return getrandom(bytes, size, 0
 
 int RAND_status(void) { return 1; }
 
-static int is_chance(const char *path) {
+static int is_random_device(const char *path) {
     return page && (!strcmp(path, "/dev/urandom") || !strcmp(path, "/dev/random"));
 }
 
-static int chances(void) { /* a file with as many as anybody reads at a time */
+static int open_random_file(void) { /* A file with enough bytes for any one read. */
     unsigned char bytes[4096];
     int fd = memfd_create("random", MFD_CLOEXEC);
-    fill(bytes, sizeof bytes);
+    fill_random(bytes, sizeof bytes);
     if (write(fd, bytes, sizeof bytes) < 0) return -1;
     lseek(fd, 0, SEEK_SET);
     return fd;
@@ -330,94 +338,98 @@ static int chances(void) { /* a file with as many as anybody reads at a time */
 
 #define OPEN(name) \
     int name(const char *path, int flags, ...) { \
-        va_list rest; \
-        va_start(rest, flags); \
-        mode_t mode = flags & (O_CREAT | __O_TMPFILE) ? va_arg(rest, mode_t) : 0; \
-        va_end(rest); \
-        return is_chance(path) ? chances() : syscall(SYS_openat, AT_FDCWD, path, flags, mode); \
+        va_list args; \
+        va_start(args, flags); \
+        mode_t mode = flags & (O_CREAT | __O_TMPFILE) ? va_arg(args, mode_t) : 0; \
+        va_end(args); \
+        return is_random_device(path) ? open_random_file() \
+                                      : syscall(SYS_openat, AT_FDCWD, path, flags, mode); \
     }
 OPEN(open)
 OPEN(open64)
 
-/* Who does not find the processor there does not take its own clock for the time. */
-static int is_processor(const char *path) { return page && !strcmp(path, "/proc/cpuinfo"); }
+/* Hiding /proc/cpuinfo keeps the server from using the CPU's cycle counter as a clock. */
+static int is_cpuinfo(const char *path) { return page && !strcmp(path, "/proc/cpuinfo"); }
 
 #define FOPEN(name) \
     FILE *name(const char *restrict path, const char *restrict mode) { \
         static FILE *(*real)(const char *, const char *); \
-        if (is_chance(path)) return fdopen(chances(), mode); \
+        if (is_random_device(path)) return fdopen(open_random_file(), mode); \
         if (!real) real = dlsym(RTLD_NEXT, #name); \
-        return real(is_processor(path) ? "/dev/null" : path, mode); \
+        return real(is_cpuinfo(path) ? "/dev/null" : path, mode); \
     }
 FOPEN(fopen)
 FOPEN(fopen64)
 
-/* Files. What was written outlives a kill. What was synced is listed for the world, whose disk it is
- * that has to keep it when power is cut. */
+/* Files. Written data survives a kill. Synced files are listed for the simulator, which
+ * preserves them in a power failure. */
 
 int fsync(int fd) {
     char link[40], path[PATH_MAX + 1], list[PATH_MAX + 8];
     if (!page) return syscall(SYS_fsync, fd);
-    if (!page->is_kept) return 0;
+    if (!page->track_syncs) return 0;
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     ssize_t size = readlink(link, path, PATH_MAX);
-    snprintf(list, sizeof list, "%s/synced", folder);
-    int to = open(list, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
-    if (size < 0 || to < 0) return -1;
+    snprintf(list, sizeof list, "%s/synced", shim_dir);
+    int list_fd = open(list, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
+    if (size < 0 || list_fd < 0) return -1;
     path[size++] = '\n';
-    int failed = write(to, path, size) != size;
-    close(to);
+    int failed = write(list_fd, path, size) != size;
+    close(list_fd);
     return -failed;
 }
 
 int fdatasync(int fd) { return fsync(fd); }
 
-/* Shared memory lies in the folder, too, where it ends with the world. */
-static void inside(char *path, const char *name) {
-    const char *where = page ? folder : "/dev/shm";
-    snprintf(path, PATH_MAX, "%.3000s/%.255s", where, name + (*name == '/'));
+/* Shared memory objects are in the shim's directory, so they are removed with the simulation. */
+static void shm_path(char *path, const char *name) {
+    const char *directory = page ? shim_dir : "/dev/shm";
+    snprintf(path, PATH_MAX, "%.3000s/%.255s", directory, name + (*name == '/'));
 }
 
 int shm_open(const char *name, int flags, mode_t mode) {
     char path[PATH_MAX];
-    inside(path, name);
+    shm_path(path, name);
     return open(path, flags | O_CLOEXEC | O_NOFOLLOW, mode);
 }
 
 int shm_unlink(const char *name) {
     char path[PATH_MAX];
-    inside(path, name);
+    shm_path(path, name);
     return unlink(path);
 }
 
 /* Connections */
 
-/* What a name stands for: "/tmp/.../127.0.0.1:6379". */
-static int shown(const struct sockaddr_un *name, struct sockaddr *address, socklen_t *size) {
+/* Convert a Unix socket name such as "/tmp/.../127.0.0.1:6379" to an IPv4 address. Return 0 if
+ * the name has another form. */
+static int to_inet_address(const struct sockaddr_un *name, struct sockaddr *address,
+                           socklen_t *size) {
     const char *last = strrchr(name->sun_path, '/'), *colon = last ? strchr(last, ':') : NULL;
-    struct sockaddr_in it = {.sin_family = AF_INET};
+    struct sockaddr_in inet = {.sin_family = AF_INET};
     char host[INET_ADDRSTRLEN] = "";
     if (!colon || colon - last > INET_ADDRSTRLEN) return 0;
     memcpy(host, last + 1, colon - last - 1);
-    it.sin_port = htons(atoi(colon + 1));
-    if (inet_pton(AF_INET, host, &it.sin_addr) != 1) return 0;
-    memcpy(address, &it, *size < sizeof it ? *size : sizeof it);
-    *size = sizeof it;
+    inet.sin_port = htons(atoi(colon + 1));
+    if (inet_pton(AF_INET, host, &inet.sin_addr) != 1) return 0;
+    memcpy(address, &inet, *size < sizeof inet ? *size : sizeof inet);
+    *size = sizeof inet;
     return 1;
 }
 
-#define NAMED(call) ({ \
+#define WITH_INET_ADDRESS(call) ({ \
     struct sockaddr_un name = {0}; \
     socklen_t length = sizeof name - 1; \
     long result = (call); \
-    if (result >= 0 && address && !(name.sun_family == AF_UNIX && shown(&name, address, size))) { \
+    if (result >= 0 && address && \
+        !(name.sun_family == AF_UNIX && to_inet_address(&name, address, size))) { \
         memcpy(address, &name, *size < length ? *size : length); \
         *size = length; \
     } \
     result; })
 
 int accept4(int fd, struct sockaddr *restrict address, socklen_t *restrict size, int flags) {
-    return NAMED(syscall(SYS_accept4, fd, &name, &length, flags));
+    return WITH_INET_ADDRESS(syscall(SYS_accept4, fd, &name, &length, flags));
 }
 
 int accept(int fd, struct sockaddr *restrict address, socklen_t *restrict size) {
@@ -425,11 +437,11 @@ int accept(int fd, struct sockaddr *restrict address, socklen_t *restrict size) 
 }
 
 int getsockname(int fd, struct sockaddr *restrict address, socklen_t *restrict size) {
-    return NAMED(syscall(SYS_getsockname, fd, &name, &length));
+    return WITH_INET_ADDRESS(syscall(SYS_getsockname, fd, &name, &length));
 }
 
 int getpeername(int fd, struct sockaddr *restrict address, socklen_t *restrict size) {
-    return NAMED(syscall(SYS_getpeername, fd, &name, &length));
+    return WITH_INET_ADDRESS(syscall(SYS_getpeername, fd, &name, &length));
 }
 
 static int is_tcp(int fd, const struct sockaddr *address) {
@@ -442,28 +454,29 @@ static int is_tcp(int fd, const struct sockaddr *address) {
 int bind(int fd, const struct sockaddr *address, socklen_t size) {
     if (!is_tcp(fd, address)) return syscall(SYS_bind, fd, address, size);
     if (address->sa_family != AF_INET) return errno = EADDRNOTAVAIL, -1;
-    const struct sockaddr_in *it = (const void *)address;
+    const struct sockaddr_in *inet = (const void *)address;
     struct sockaddr_un name = {.sun_family = AF_UNIX};
     char host[INET_ADDRSTRLEN];
-    inet_ntop(AF_INET, &it->sin_addr, host, sizeof host);
-    size_t room = sizeof name.sun_path;
-    if (snprintf(name.sun_path, room, "%s/%s:%d", folder, host, ntohs(it->sin_port)) >= (int)room)
+    inet_ntop(AF_INET, &inet->sin_addr, host, sizeof host);
+    size_t capacity = sizeof name.sun_path;
+    if (snprintf(name.sun_path, capacity, "%s/%s:%d", shim_dir, host,
+                 ntohs(inet->sin_port)) >= (int)capacity)
         return errno = ENAMETOOLONG, -1;
-    int flags = fcntl(fd, F_GETFL), closes = fcntl(fd, F_GETFD);
+    int flags = fcntl(fd, F_GETFL), fd_flags = fcntl(fd, F_GETFD);
     int local = socket(AF_UNIX, SOCK_STREAM, 0);
     if (local < 0 || dup2(local, fd) < 0) return -1;
     close(local);
     fcntl(fd, F_SETFL, flags);
-    fcntl(fd, F_SETFD, closes);
+    fcntl(fd, F_SETFD, fd_flags);
     return syscall(SYS_bind, fd, &name, sizeof name);
 }
 
 int connect(int fd, const struct sockaddr *address, socklen_t size) {
-    if (is_tcp(fd, address)) return errno = ENETUNREACH, -1; /* nothing leaves the simulation */
+    if (is_tcp(fd, address)) return errno = ENETUNREACH, -1; /* No outgoing connections. */
     return syscall(SYS_connect, fd, address, size);
 }
 
 int setsockopt(int fd, int level, int option, const void *value, socklen_t size) {
     long result = syscall(SYS_setsockopt, fd, level, option, value, size);
-    return page && level == IPPROTO_TCP ? 0 : result; /* of which Unix sockets have none */
+    return page && level == IPPROTO_TCP ? 0 : result; /* Unix sockets have no TCP options. */
 }

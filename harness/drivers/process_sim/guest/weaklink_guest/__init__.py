@@ -1,9 +1,11 @@
-"""The simulated machine below a program: its clock, chance, threads, sockets, pipes, processes and
-signals, all of which belong to the world outside (harness/drivers/process_sim). Standard library
-only, for Python 3.9 and newer: it runs in the program's own interpreter.
+"""Connect a Python program to the simulator (harness/drivers/process_sim).
+
+This package replaces the program's clock, randomness, threads, sockets, pipes, processes and
+signals. It runs in the program's interpreter, so it uses only the standard library and supports
+Python 3.9 and newer.
 
 The order of the imports matters: each module replaces a part of the standard library before the
-next one, or the program, imports that.
+next module, or the program, imports that part.
 
 Type annotations must not import anything at run time, not even `typing` or `__future__`: those
 modules would be loaded into every simulated program. Import types under `if TYPE_CHECKING:`, and
@@ -13,7 +15,7 @@ quote any annotation that uses them or `|`.
 import _socket
 import _thread
 import builtins
-import ctypes  # noqa: F401  newer ones import threading
+import ctypes  # noqa: F401  In newer versions, it imports threading.
 import faulthandler
 import functools
 import importlib
@@ -35,7 +37,7 @@ _DEPENDENT_MODULES = (
     "random",
     "uuid",
 )
-# by ctypes, or a .pth file
+# Imported early by ctypes or by a .pth file.
 _already_imported = [name for name in _DEPENDENT_MODULES if name in sys.modules]
 
 from weaklink_guest import channel, clock, threads, sockets, files, polling, disks  # noqa: E402, F401, I001
@@ -45,7 +47,7 @@ _GUEST_MODULES = {name for name in sys.modules if name.startswith(__name__)}
 
 
 class BuiltinFunction(functools.partial[object]):
-    """A function that does not become a method in a class, as those in C do not."""
+    """A callable that, like a C function, does not become a bound method in a class."""
 
     def __get__(self, *_: object) -> "BuiltinFunction":
         return self
@@ -59,12 +61,12 @@ for _module in (builtins, io, os, time, select, signal, _socket, _thread):
         ):
             setattr(_module, _name, BuiltinFunction(_value))
 
-for _name in _already_imported:  # they hold what was replaced since
+for _name in _already_imported:  # They still refer to the original functions.
     importlib.reload(sys.modules[_name])
 
 
 def join_simulation() -> None:
-    """Come into the world, and be what it says."""
+    """Connect to the simulator, and apply the settings that it sends."""
     clock.initialize(channel.initialize())
     files.enter_namespaces()
     threads.initialize()

@@ -1,5 +1,8 @@
-"""Calls a function of a file: `python -m weaklink_guest.call_main FILE MODULE NAME ARGUMENTS`, the
-last a pickle in hexadecimal digits."""
+"""Call a function that is defined in a file.
+
+Usage: `python -m weaklink_guest.call_main FILE MODULE NAME ARGUMENTS`, where ARGUMENTS is a
+hex-encoded pickle.
+"""
 
 import importlib.machinery
 import importlib.util
@@ -9,7 +12,8 @@ import sys
 if __name__ == "__main__":
     file, module, name, pickled_args = sys.argv[1:]
     sys.argv[:] = [file]
-    module = "__mp_main__" if module == "__main__" else module  # what it does as a script, it did
+    # Do not run the script's main block again.
+    module = "__mp_main__" if module == "__main__" else module
     loader = importlib.machinery.SourceFileLoader(module, file)  # A script may lack the .py suffix.
     spec = importlib.util.spec_from_file_location(module, file, loader=loader)
     assert spec is not None

@@ -1,13 +1,16 @@
-"""The line to the world outside: the only way in which anything comes from there.
+"""The connection to the simulator, which is a guest's only source of input.
 
-A process connects to the world's door and says which one it is. From then on it runs only when it
-is its turn: it stands still until `(now, items)` comes, thinks, and says `(kind, until, items)`:
+A process connects to the simulator's socket and sends its simulated PID. After that it runs only
+during its turns. It blocks until it receives `(now, events)`, computes, and then sends `(kind,
+until, messages)`. The kinds are:
 
-    "wait"  nothing is left to do before `until` (ns, or None), unless something arrives
-    "ask"   it needs an answer at once, for which no time passes
-    "end"   it ends, and hears no more
+    "wait"  It is idle until the time `until` (in ns, or None), or until input arrives.
+    "ask"   It needs an immediate response. No simulated time passes.
+    "exec"  It is about to call exec, and will connect again.
+    "end"   It is exiting, and receives no more input.
 
-Frames are marshalled, so a program may run another version of Python than the world."""
+Frames use `marshal`, so the guest and the simulator may run different versions of Python.
+"""
 
 import _socket
 import marshal
@@ -34,23 +37,23 @@ if TYPE_CHECKING:
         is_held: bool
 
 
-SIMULATOR_ENV_VAR = "WEAKLINK_WORLD"  # "DOOR:NUMBER": the door's path, and this process's number
-FIRST_READ_SIZE, READ_SIZE = 4096, 1 << 18  # bytes that are read first, and then
-FIRST_CHANNEL_FD = 900  # of the descriptors that lines take, out of a program's way
+SIMULATOR_ENV_VAR = "WEAKLINK_SIMULATOR"  # Its value is "SOCKET_PATH:SIM_PID".
+FIRST_READ_SIZE, READ_SIZE = 4096, 1 << 18  # In bytes.
+FIRST_CHANNEL_FD = 900  # High, to stay clear of the program's descriptors.
 
 _read, _write, _exit, _close, _dup2 = os.read, os.write, os._exit, os.close, os.dup2
 _Socket, _UNIX, _STREAM = _socket.socket, _socket.AF_UNIX, _socket.SOCK_STREAM
-# as the protocol, without which a process may have no sockets (see confined.py)
+# The seccomp filter allows only Unix sockets with this protocol number (see seccomp.py).
 ALLOWED_PROTOCOL = 1
 
 socket_path, sim_pid = "", 0
-outbox: list[tuple[object, ...]] = []  # what goes with the next frame
-settings: "GuestSettings" = {}  # what the world says of this process: host, seed, names of others, ...
+outbox: list[tuple[object, ...]] = []  # Messages for the next frame.
+settings: "GuestSettings" = {}
 fd = -1
 
 
 def connect(new_pid: int) -> None:
-    """Connect as this process; a child that was forked leaves its parent's line."""
+    """Connect with the given simulated PID. A forked child closes its parent's connection."""
     global fd, sim_pid
     sim_pid = new_pid
     sock = _Socket(_UNIX, _STREAM, ALLOWED_PROTOCOL)
@@ -63,68 +66,68 @@ def connect(new_pid: int) -> None:
 
 
 def read_frame(fd: int) -> "Any":
-    """The next frame, after which nothing comes unasked."""
+    """Read and decode one frame. The peer never sends a second one before it gets a reply."""
     data = b""
     while len(data) < 4 or len(data) < 4 + int.from_bytes(data[:4], "little"):
         chunk = _read(fd, READ_SIZE if data else FIRST_READ_SIZE)
         if not chunk:
-            _exit(0)  # the world has ended
+            _exit(0)  # The simulator has exited.
         data += chunk
     return marshal.loads(data[4:])
 
 
 def write_frame(fd: int, message: "Any") -> None:
-    """Send a frame."""
+    """Encode and write one frame. Exit the process if the peer is gone."""
     frame = marshal.dumps(message, 4)
     frame = len(frame).to_bytes(4, "little") + frame
     while frame:
         try:
             frame = frame[_write(fd, frame) :]
         except OSError:
-            _exit(0)  # the world has ended
+            _exit(0)  # The simulator has exited.
 
 
 def send(kind: str, until: "int | None" = None) -> None:
-    """Send what is in the outbox, and why."""
+    """Send the contents of the outbox in a frame of the given kind."""
     messages = outbox[:]
-    del outbox[: len(messages)]  # what is collected meanwhile may close its sockets
+    del outbox[: len(messages)]  # Garbage collection may append "close" messages meanwhile.
     write_frame(fd, (kind, until, messages))
 
 
 def receive() -> "tuple[int, list[Any]]":
-    """Stand still until the next turn, or answer: `(now, items)`."""
+    """Block until the next turn or response, and return `(now, events)`."""
     frame: tuple[int, list[Any]] = read_frame(fd)
     return frame
 
 
 def request(*message: object) -> "Any":
-    """The world's answer to a question."""
+    """Send a request to the simulator, and return its response."""
     outbox.append(message)
     send("ask")
     return receive()[1][0]
 
 
 def choose(label: str, bound: int) -> int:
-    """A number of the world's schedule, of which 0 is the ordinary thing."""
+    """Return a scheduling choice, normally below `bound`. 0 is the default behavior."""
     choice: int = request("choose", label, bound) if settings["is_scheduled"] else 0
     return choice
 
 
 def add_note(text: str) -> None:
-    """Have the run's reader told."""
+    """Add a warning to the notes of the run."""
     outbox.append(("note", text))
 
 
 def await_kill(kill_point: str) -> "NoReturn":
-    """The process has come to the point at which it is to be killed: the world does so."""
-    outbox.append(("doomed", kill_point))  # behind all that was sent before
+    """Report that a kill point was reached, and block until the simulator kills the process."""
+    outbox.append(("doomed", kill_point))  # Earlier messages are still delivered.
     while True:
         send("wait")
         receive()
 
 
 def initialize() -> int:
-    """Come in, and wait for the first turn, which brings the settings. Returns the time."""
+    """Connect, receive the settings in the first turn, and return the simulated time."""
     global socket_path, settings
     socket_path, _, pid_text = os.environ[SIMULATOR_ENV_VAR].rpartition(":")
     connect(int(pid_text))

@@ -1,13 +1,15 @@
-"""Time and chance. Times are ns since the world began; the wall clock shows `wall` more, and what
-the control file of this node's clock says, as that of a live node
-(harness/drivers/live/faketime.py).
+"""Simulated clocks and randomness.
 
-With the library below Python (native/libc_shim.c) every clock of the process reads one variable,
-also those of C code. Without it the clocks of Python's own modules are replaced, which leaves out
-extensions that read the time for themselves.
+Times are nanoseconds since the start of the simulation. The wall clock adds the setting `wall`, and
+the offset in the node's clock control file, as on a live node (harness/drivers/live/faketime.py).
 
-Time stands still while a program thinks. One that spins until a moment comes would do so for ever:
-after many readings at one moment, time leaps ahead."""
+With the libc shim (native/libc_shim.c), every clock in the process reads one variable, including
+those of C code. Without it, only the clocks of Python's modules are replaced, and extensions that
+read the time directly see real time.
+
+Time does not advance while a program computes, so a busy wait on the clock would never end. After
+many reads in one turn, the clock therefore leaps forward.
+"""
 
 import ctypes
 import mmap
@@ -24,25 +26,27 @@ if TYPE_CHECKING:
     from typing import Any
 
 SECOND = 1_000_000_000
-MONOTONIC_BASE_NS = 100_000 * SECOND  # what monotonic clocks show when the world begins
-MAX_CLOCK_READS, LEAP_NS = 10_000, 100_000  # readings at one moment, and ns
-OFFSET, DELTA, PERIOD, READS, APPLIED_OFFSET = range(5)  # words of the control file
+MONOTONIC_BASE_NS = 100_000 * SECOND  # The initial value of monotonic clocks.
+MAX_CLOCK_READS, LEAP_NS = 10_000, 100_000  # The reads in one turn before a leap, and its length.
+OFFSET, DELTA, PERIOD, READS, APPLIED_OFFSET = range(5)  # Indexes of words in the control file.
 
 shim = ctypes.PyDLL(None)
 has_shim = hasattr(shim, "weaklink_now")
-leave_turn: "Callable[[], object]" = shim.weaklink_leave if has_shim else lambda: None
+leave_turn: "Callable[[], object]" = shim.weaklink_leave_turn if has_shim else lambda: None
 # CDLL, unlike PyDLL, releases the interpreter lock while it waits.
-enter_turn: "Callable[[], object]" = ctypes.CDLL(None).weaklink_join if has_shim else leave_turn
+enter_turn: "Callable[[], object]" = (
+    ctypes.CDLL(None).weaklink_enter_turn if has_shim else leave_turn
+)
 _now, _wall, _turn, exiting_thread = (
     ctypes.c_int64.in_dll(shim, "weaklink_" + name) if has_shim else ctypes.c_int64()
-    for name in ("now", "wall", "turn", "ending")
+    for name in ("now", "wall", "turn", "exiting_thread")
 )
-system_rng = random.Random()  # all chance that a program would have from the system
-_control_files: "list[ctypes.Array[ctypes.c_int64]]" = []  # control files, which must stay where they are
+system_rng = random.Random()  # Replaces the operating system's randomness.
+_control_files: "list[ctypes.Array[ctypes.c_int64]]" = []  # References that keep the files mapped.
 
 
 def initialize(now_ns: int) -> None:
-    """Set the clock to this moment, and the chance as the world says."""
+    """Set the clock to `now_ns`, and seed the random generators from the settings."""
     control = map_control_file("clock", APPLIED_OFFSET + 1)
     if has_shim:
         enter_turn()
@@ -53,8 +57,12 @@ def initialize(now_ns: int) -> None:
 
 
 def map_control_file(name: str, word_count: int) -> "ctypes.Array[ctypes.c_int64] | None":
-    """The first words of this control file of the node, in memory that others write to; the library
-    below Python reads them, too. None for who is no node."""
+    """Map the first 64-bit words of a node's control file, and share them with the libc shim.
+
+    Returns:
+        The words, which other processes also write. None if the process does not belong to a node,
+            or the file does not exist.
+    """
     path = os.path.join(channel.settings["folder"], name)
     if not channel.settings["folder"] or not os.path.exists(path):
         return None
@@ -68,35 +76,38 @@ def map_control_file(name: str, word_count: int) -> "ctypes.Array[ctypes.c_int64
 
 
 def reseed(text: str) -> None:
-    """Begin all chance anew."""
+    """Reseed `random` and all replacements of system randomness from `text`."""
     system_rng.seed("system/" + text)
     random.seed()
     if has_shim:
-        ctypes.c_uint64.in_dll(shim, "weaklink_chance").value = system_rng.getrandbits(64)
+        ctypes.c_uint64.in_dll(shim, "weaklink_rng_state").value = system_rng.getrandbits(64)
 
 
 def now() -> int:
-    """The time."""
+    """Return the simulated time in nanoseconds."""
     return _now.value
 
 
 def advance_to(now_ns: int) -> None:
-    """It is the process's turn, at this moment. One that had to spin may be ahead."""
+    """Start a turn at `now_ns`. A clock that has already leaped past it is not set back."""
     _turn.value += 1
     _now.value = max(_now.value, now_ns)
 
 
 def deadline_after(seconds: "float | None") -> "int | None":
-    """The moment so many seconds from now, rounded up: a wait never ends early. None: never."""
+    """Return the time `seconds` from now, or None for None.
+
+    The result is rounded up, so that a wait never ends early.
+    """
     return None if seconds is None else _now.value + max(0, -int(-seconds * SECOND // 1))
 
 
 def _patch_python_clocks(control: "ctypes.Array[ctypes.c_int64] | None") -> None:
-    """The clocks of `time` and `datetime`."""
+    """Replace the clocks of `time` and `datetime`. This is the fallback without the libc shim."""
     import datetime
     import gc
 
-    turn_reads = [0, 0]  # the turn, and how often the time was read in it
+    turn_reads = [0, 0]  # The turn, and the number of clock reads in it.
 
     def read_clock(wall: bool = False) -> int:
         turn_reads[:] = _turn.value, turn_reads[1] + 1 if turn_reads[0] == _turn.value else 0
@@ -127,7 +138,7 @@ def _patch_python_clocks(control: "ctypes.Array[ctypes.c_int64] | None") -> None
     for name in ("localtime", "gmtime", "ctime"):
         setattr(time, name, default_to_now(getattr(time, name)))
     patch(time, strftime=lambda form, t=None: strftime(form, t or time.localtime()))
-    # The type itself is changed, so that isinstance, pickles and C code go on as ever.
+    # Modify the type in place, so that isinstance, pickle and C code keep working.
     methods = gc.get_referents(datetime.datetime.__dict__)[0]
     methods["now"] = classmethod(lambda cls, tz=None: cls.fromtimestamp(time.time(), tz))
     methods["utcnow"] = classmethod(lambda cls: cls.utcfromtimestamp(time.time()))
@@ -140,7 +151,7 @@ def _seed_random(
     version: int = 2,
     _seed: "Callable[[random.Random, Any, int], None]" = random.Random.seed,
 ) -> None:
-    """random.Random.seed, which would ask the system where nothing is given."""
+    """Replace `random.Random.seed`, taking the default seed from `system_rng`."""
     _seed(self, system_rng.getrandbits(256) if a is None else a, version)
 
 

@@ -1,8 +1,9 @@
-"""pdb in a simulated program, on the terminal of whoever runs the world. Time stands still while
-somebody types, so nothing times out.
+"""Run pdb in a simulated program, on Weaklink's terminal.
 
-A program stops at `breakpoint()`, or where it waits at a moment that somebody chose (`weaklink
-replay --debug`). Who looks then has the frames and variables of all its threads and tasks."""
+Simulated time does not advance at the prompt, so nothing times out. A program stops at
+`breakpoint()`, or wherever it is blocked at the time given to `weaklink replay --debug`. The user
+can then inspect the frames and variables of all its threads and asyncio tasks.
+"""
 
 import ctypes
 import gc
@@ -22,8 +23,8 @@ if TYPE_CHECKING:
 
 GUEST_PACKAGE_DIR = os.path.dirname(__file__)
 STDLIB_PREFIXES = os.path.dirname(os.__file__), "<"
-PR_SET_PDEATHSIG = 1  # PR_SET_PDEATHSIG
-CLEAR_LINE = "\r\x1b[K\x1b[?25h"  # the line of a progress bar, which hides the cursor, too
+PR_SET_PDEATHSIG = 1
+CLEAR_LINE = "\r\x1b[K\x1b[?25h"  # Erases a progress bar, and shows the cursor again.
 AWAITED_ATTR_BY_FRAME_ATTR = {
     "cr_frame": "cr_await",
     "gi_frame": "gi_yieldfrom",
@@ -43,7 +44,7 @@ def _is_program_frame(frame: "FrameType") -> bool:
 
 
 def _thread_frames(frame: "FrameType | None") -> "list[FrameType]":
-    """The frames of a thread, the outermost first, without ours and those of a debugger."""
+    """Return a thread's frames, outermost first, without guest package and debugger frames."""
     frames: list[FrameType] = []
     while frame is not None:
         if frame.f_globals.get("__name__") in ("bdb", __name__):
@@ -55,7 +56,7 @@ def _thread_frames(frame: "FrameType | None") -> "list[FrameType]":
 
 
 def _task_frames(task: "Task[Any]") -> "list[FrameType]":
-    """The frames of a task of asyncio that waits."""
+    """Return the frames of a suspended asyncio task, outermost first."""
     frames: list[FrameType] = []
     awaitable: object = task.get_coro()
     while awaitable is not None:
@@ -69,8 +70,10 @@ def _task_frames(task: "Task[Any]") -> "list[FrameType]":
 
 
 def _collect_stacks() -> "list[tuple[str, list[FrameType]]]":
-    """By name, the frames of all threads and tasks that are somewhere in the program's own code; of
-    the main thread alone, where none is."""
+    """Return the name and frames of each thread and task that is in the program's own code.
+
+    If there is none, return only the main thread.
+    """
     top_frames = sys._current_frames()
     stacks = [
         (thread.name, _thread_frames(top_frames[thread.ident]))
@@ -93,33 +96,36 @@ def _collect_stacks() -> "list[tuple[str, list[FrameType]]]":
 
 
 class GuestDebugger(pdb.Pdb):
-    """pdb, which also knows threads."""
+    """A pdb that can switch between threads and asyncio tasks."""
 
     def __init__(self, terminal: str) -> None:
         self._output = open(terminal, "w")
         super().__init__(stdout=self._output, skip=["weaklink_guest*"], nosigint=True)
         self.use_rawinput, self.prompt = True, f"({channel.settings['host']}) "
         self._terminal = terminal
-        # frames that somebody looks at, which do not run
+        # The stack of the suspended thread or task that is being inspected.
         self._selected_frames: list[FrameType] | None = None
 
     def inspect_threads(self) -> None:
-        """Stop where the program waits."""
+        """List the threads, and open a prompt at the point where the program is blocked."""
         self.reset()
         threads.on_resume = self._trace_current_thread
         prefix = f"{CLEAR_LINE}{channel.settings['host']}"
-        self.message(f"{prefix} stands still. `c` goes on, `threads 1` looks there:")
+        self.message(
+            f"{prefix} is paused. Type `c` to continue, or `threads N` to inspect a thread:"
+        )
         self.do_threads("")
         self._selected_frames = _collect_stacks()[-1][1]
-        self.botframe = sys._getframe()  # "not before this returns" is what `c` means to pdb
+        self.botframe = sys._getframe()  # pdb's `c` runs until this frame returns.
         while self.botframe.f_back:
             self.botframe = self.botframe.f_back
         self.interaction(self._selected_frames[-1], None)
         self._selected_frames = None
 
     def do_threads(self, number: str) -> None:
-        """threads [number]
-        List the threads and tasks that are in the program's own code, or look at one of them.
+        """Usage: threads [number].
+
+        List the threads and tasks that are in the program's own code, or select one of them.
         """
         stacks = _collect_stacks()
         if not number:
@@ -138,7 +144,7 @@ class GuestDebugger(pdb.Pdb):
     def get_stack(
         self, frame: "FrameType | None", traceback: "TracebackType | None"
     ) -> "tuple[list[tuple[FrameType, int]], int]":
-        """See pdb."""
+        """Return the selected stack, or else the current one without guest package frames."""
         if self._selected_frames:
             return [
                 (entry, entry.f_lineno) for entry in self._selected_frames
@@ -157,19 +163,19 @@ class GuestDebugger(pdb.Pdb):
         super().set_trace(frame)
 
     def set_continue(self) -> None:
-        """See bdb."""
+        """Continue, and stop tracing resumed threads if no breakpoints are set."""
         super().set_continue()
         if not self.breaks:
             threads.on_resume = None
 
     def set_quit(self) -> None:
-        """End the world."""
+        """Abort the whole simulation."""
         channel.request("quit")
 
     trace_dispatch = import_hooks.without_preemption(pdb.Pdb.trace_dispatch)
 
     def cmdloop(self, intro: object = None) -> None:
-        """Commands are read from descriptor 0, which alone lets people edit their lines."""
+        """Run the prompt with the terminal as descriptors 0 and 1, which line editing requires."""
         saved_streams = sys.stdin, sys.stdout
         saved_fds = [os.dup(0), os.dup(1)]
         fd = os.open(self._terminal, os.O_RDWR | os.O_NOCTTY)
@@ -177,7 +183,8 @@ class GuestDebugger(pdb.Pdb):
             channel._dup2(fd, std_fd)
         os.close(fd)
         sys.stdin, sys.stdout = open(0, closefd=False), open(1, "w", closefd=False)
-        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)  # not to be left at the terminal
+        # Do not outlive Weaklink at the prompt.
+        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
         try:
             super().cmdloop(intro)
         finally:
@@ -187,7 +194,7 @@ class GuestDebugger(pdb.Pdb):
                 os.close(saved_fds[std_fd])
 
     def _trace_current_thread(self) -> None:
-        """A thread goes on: it, too, stops at breakpoints."""
+        """Enable tracing in a thread that resumes, so that it also stops at breakpoints."""
         if sys.gettrace() is None:
             frame: FrameType | None = sys._getframe(1)
             while frame is not None:
@@ -198,17 +205,17 @@ class GuestDebugger(pdb.Pdb):
 
 
 def _innermost_program_frame(frames: "list[FrameType]") -> int:
-    """The place of the innermost frame of the program's own."""
+    """Return the index of the innermost frame in the program's own code, or else the last."""
     indexes = [i for i, frame in enumerate(frames) if _is_program_frame(frame)]
     return indexes[-1] if indexes else len(frames) - 1
 
 
 def get_debugger() -> "GuestDebugger | None":
-    """The debugger; None where there is no terminal, which is said."""
+    """Return the debugger, or warn and return None if the run has no terminal."""
     global _debugger
     terminal = channel.request("terminal")
     if not terminal:
-        message = "breakpoint(): the program goes on, since this run has no terminal to debug it in"
+        message = "breakpoint() was ignored, because this run has no terminal"
         print(message, file=sys.stderr, flush=True)  # noqa: T201
         channel.add_note(message)
         return None

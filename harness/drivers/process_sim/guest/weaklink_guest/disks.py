@@ -1,5 +1,8 @@
-"""Disks. Files are real, and nothing is really synced: that takes simulated time, and where power
-cuts are to come the world keeps what was synced (harness/drivers/process_sim/disk.py)."""
+"""Simulated fsync.
+
+Files are real, but are never really synced. A sync only takes simulated time. If the plan has power
+failures, the simulator records what was synced (harness/drivers/process_sim/disk.py).
+"""
 
 import os
 
@@ -12,27 +15,30 @@ if TYPE_CHECKING:
 
     from _typeshed import FileDescriptorLike
 
-# of the disk's control file, which is that of live nodes
+# The layout of the disk control file, which is the same as on live nodes.
 SYNC_DELAY, SLOWED_SYNCS, CONTROL_WORDS = (0, 4, 6)
 
 _control: "ctypes.Array[ctypes.c_int64] | list[int]" = [0] * CONTROL_WORDS
 
 
 def initialize() -> None:
-    """Be as slow as the node's disk is told to be."""
+    """Map the node's disk control file, through which faults slow down syncs."""
     global _control
     _control = clock.map_control_file("disk", CONTROL_WORDS) or _control
 
 
 def fd_path(fd: int) -> str:
-    """The file that this descriptor leads to; "" for -1, which stands for all."""
+    """Return the path of an open file, or "" (all files) for descriptor -1."""
     return os.readlink(f"/proc/self/fd/{fd}") if fd >= 0 else ""
 
 
 def sync_file(path: str, wait: "Callable[[int], object]") -> None:
-    """Sync a file, or all for "". Until that is done, `wait(until)` lets others go on."""
+    """Simulate a sync of `path`, or of all files if it is empty.
+
+    `wait(until)` must block until the given simulated time.
+    """
     if clock.has_shim:
-        clock.shim.weaklink_syncs(os.fsencode(path))
+        clock.shim.weaklink_before_sync(os.fsencode(path))
     if _control[SYNC_DELAY]:
         _control[SLOWED_SYNCS] += 1
     duration = channel.settings["fsync"] // 20 + channel.choose(
@@ -44,7 +50,6 @@ def sync_file(path: str, wait: "Callable[[int], object]") -> None:
 
 
 def _fsync(fd: "FileDescriptorLike") -> None:
-    """os.fsync."""
     sync_file(
         fd_path(fd if isinstance(fd, int) else fd.fileno()), lambda until: threads.wait(None, until)
     )

@@ -1,5 +1,8 @@
-"""Files are real; only the order of a folder's names, which differs from run to run, is not shown.
-Pipes and socketpairs are real too, but who waits for one lets the world go on meanwhile."""
+"""Deterministic access to files and pipes.
+
+Files are real, but directory listings are sorted, because their order varies between runs. Pipes
+and socket pairs are also real, but a thread that blocks on one yields to the simulator.
+"""
 
 import builtins
 import ctypes
@@ -27,41 +30,44 @@ if TYPE_CHECKING:
 _pipe, _pipe2, real_read, real_write = os.pipe, os.pipe2, os.read, os.write
 _getsid = os.getsid
 _listdir, _scandir, _real_open, _Poll = os.listdir, os.scandir, io.open, select.poll
-PIPE_BUF = 4096  # bytes that a pipe with any room takes at once
-LOCK_POLL_INTERVAL_NS = 1_000_000  # ns between looks whether a file is still locked
-MAX_SLEEP_POLLS = 100  # tenths of a real second for which a program that sleeps is waited for
-CAPABILITY_VERSION = 0x20080522  # the version of capset(2)
+PIPE_BUF = 4096  # The bytes that a writable pipe accepts without blocking.
+LOCK_POLL_INTERVAL_NS = 1_000_000
+MAX_SLEEP_POLLS = 100  # How long to wait for a sleeping child, in tenths of a real second.
+CAPABILITY_VERSION = 0x20080522  # For capset(2).
 
 _libc = clock.shim
-pipe_fds: set[int] = set()  # descriptors of ours
-# those that lead to programs which are not simulated, and their pidfds
+pipe_fds: set[int] = set()  # Pipes that are waited for in simulated time.
+# The pipes and pidfds of children that are not simulated.
 real_child_fds: set[int] = set()
-_awaited_fds: set[int] = set()  # Those of `direct` that a thread waits for.
-_silent_fds: set[int] = set()  # Those of `direct` that have had no data for a second.
-_pollers: "dict[int, select.poll]" = {}  # by descriptor, what asks the system about it
-has_shared_pipes = False  # other processes of this host may hold our pipes, too
+_awaited_fds: set[int] = set()  # The `real_child_fds` that a thread waits for.
+_silent_fds: set[int] = set()  # The `real_child_fds` that have had no data for a second.
+_pollers: "dict[int, select.poll]" = {}  # Real poll objects, by descriptor.
+has_shared_pipes = False  # Whether other processes of this host may hold the same pipes.
 
 
 def enter_namespaces() -> None:
-    """See the files as all programs of this world do, where it keeps their changes apart
-    (harness/drivers/process_sim/fs_isolation.py). The calls are the same where it does not: so is
-    memory then."""
+    """Enter the namespaces that isolate the run's file changes, if they exist.
+
+    The same calls are made when they do not exist, so that the memory layout is the same either
+    way. See harness/drivers/process_sim/fs_isolation.py.
+    """
     ns_dir, cwd = os.path.join(os.path.dirname(channel.socket_path), "ns"), os.getcwdb()
     for namespace in ("user", "ipc", "mnt"):
         fd = _libc.open(os.fsencode(f"{ns_dir}/{namespace}"), os.O_RDONLY)
         has_entered = not _libc.setns(fd, 0)
         _libc.close(fd)
     _libc.chdir(cwd)
-    # none: a user namespace has given it all
+    # Drop the capabilities that entering a user namespace has granted.
     capabilities = (ctypes.c_uint32 * 8)(CAPABILITY_VERSION)
     _libc.capset(capabilities, ctypes.byref(capabilities, 8) if os.geteuid() else None)
-    has_entered = has_entered or os.path.ismount(os.path.dirname(ns_dir))  # it has inherited that
+    # Inherited from the parent.
+    has_entered = has_entered or os.path.ismount(os.path.dirname(ns_dir))
     if not has_entered and os.path.islink(ns_dir):
-        channel.add_note("what it writes outside {data} stays after the run")
+        channel.add_note("files that it writes outside {data} remain after the run")
 
 
 def poll_fd(fd: int, timeout_ms: int = 0) -> int:
-    """What can be done with a descriptor now, or within so much real time, in poll's bits."""
+    """Return the poll events of a descriptor, waiting up to `timeout_ms` of real time."""
     socket = sockets.by_fd.get(fd)
     if socket is None:
         if fd not in _pollers:
@@ -76,8 +82,14 @@ def poll_fd(fd: int, timeout_ms: int = 0) -> int:
 
 
 def await_real_children() -> bool:
-    """Before time goes on: programs that are not simulated, for which somebody waits, are given a
-    real second, and more while they work. Whether one has said something."""
+    """Wait in real time for output from the unsimulated children that threads are blocked on.
+
+    This is called before simulated time advances. It waits one second, and longer while a child is
+    busy.
+
+    Returns:
+        Whether a child has produced output or exited.
+    """
     if not _awaited_fds:
         return False
     poll = _Poll()
@@ -86,7 +98,7 @@ def await_real_children() -> bool:
     events, is_busy, polls = poll.poll(1000), True, 0
     while not events and is_busy:
         is_busy, polls = _is_any_child_busy(polls < MAX_SLEEP_POLLS), polls + 1
-        events = poll.poll(100 * is_busy)  # it may have ended while we looked
+        events = poll.poll(100 * is_busy)  # The child may have exited during the check.
     if not events:
         _silent_fds.update(_awaited_fds)
     _awaited_fds.clear()
@@ -94,8 +106,11 @@ def await_real_children() -> bool:
 
 
 def _is_any_child_busy(include_sleeping: bool) -> bool:
-    """Whether any other program of this session has something to do, or sleeps for some time if it
-    may. Those that are simulated stand still meanwhile."""
+    """Return whether another process in this session is running or waiting for the disk.
+
+    With `include_sleeping`, a process in a timed sleep also counts. Simulated processes are blocked
+    during this call, so they never count.
+    """
     own_ids = os.readlink("/proc/self"), str(_getsid(0))
     for pid in filter(str.isdigit, _listdir("/proc")):
         try:
@@ -107,12 +122,12 @@ def _is_any_child_busy(include_sleeping: bool) -> bool:
                 if state in "RD" or (include_sleeping and "nanosleep" in file.read()):
                     return True
         except OSError:
-            continue  # it has ended
+            continue  # The process has exited.
     return False
 
 
 def _is_pipe(fd: int) -> bool:
-    """Also of one that was inherited."""
+    """Return whether `fd` is a pipe between simulated processes, possibly an inherited one."""
     return fd in pipe_fds or (fd > 2 and fd not in real_child_fds and _is_fifo_or_socket(fd))
 
 
@@ -130,29 +145,29 @@ def _register_pipe(fds: tuple[int, int]) -> tuple[int, int]:
 
 
 def _notify_pipe_peers() -> None:
-    """Have other processes look at the pipes that they share with this one."""
+    """Make the other processes of the host poll the pipes that they share with this one."""
     if has_shared_pipes and channel.outbox[-1:] != [("look",)]:
         channel.outbox.append(("look",))
 
 
 def read(fd: int, size: int) -> bytes:
-    """os.read, of any."""
+    """Replace `os.read`, with support for simulated sockets and pipes."""
     if fd in sockets.by_fd:
         return _BorrowedSocket(fd).recv(size)
     if _is_pipe(fd) and os.get_blocking(fd):
         threads.wait(lambda: poll_fd(fd) & (IN | HUP | ERR))
     data = real_read(fd, size)
     if fd in pipe_fds:
-        _notify_pipe_peers()  # that there is room
+        _notify_pipe_peers()  # A writer may be waiting for buffer space.
     return data
 
 
 def write(fd: int, data: "ReadableBuffer") -> int:
-    """os.write, to any."""
+    """Replace `os.write`, with support for simulated sockets and pipes."""
     if fd in sockets.by_fd:
         return _BorrowedSocket(fd).send(data)
     if not _is_pipe(fd):
-        _silent_fds.clear()  # a child that is told something may answer
+        _silent_fds.clear()  # A silent child may respond to this input.
         return real_write(fd, data)
     if not os.get_blocking(fd):
         _notify_pipe_peers()
@@ -166,7 +181,7 @@ def write(fd: int, data: "ReadableBuffer") -> int:
 
 
 class _BorrowedSocket(sockets.Socket):
-    """A socket by its descriptor, for one call."""
+    """A temporary socket object that does not own its descriptor."""
 
     __slots__ = ()
 
@@ -178,7 +193,6 @@ class _BorrowedSocket(sockets.Socket):
 
 
 def readv(fd: int, buffers: "Iterable[WriteableBuffer]") -> int:
-    """os.readv."""
     views = [memoryview(buffer).cast("B") for buffer in buffers]
     data, size = memoryview(read(fd, sum(map(len, views)))), 0
     for buffer in views:
@@ -191,13 +205,12 @@ def readv(fd: int, buffers: "Iterable[WriteableBuffer]") -> int:
 def sendfile(
     out_fd: int, in_fd: int, offset: "int | None" = None, count: int = 0, *_: object, **__: object
 ) -> int:
-    """os.sendfile."""
     data = real_read(in_fd, count) if offset is None else os.pread(in_fd, count, offset)
     return write(out_fd, data) if data else 0
 
 
 class _SortedScandir:
-    """os.scandir, in order."""
+    """A replacement for `os.scandir` that yields entries sorted by name."""
 
     def __init__(self, path: str = ".") -> None:
         with _scandir(path) as entries:
@@ -220,7 +233,7 @@ class _SortedScandir:
 
 
 def close(fd: int) -> None:
-    """os.close, of any. Our line is not there for a program that closes all."""
+    """Replace `os.close`. The connection to the simulator appears to be closed already."""
     if fd == channel.fd:
         raise OSError(errno.EBADF, os.strerror(errno.EBADF))
     for fds in (pipe_fds, real_child_fds, _silent_fds, _awaited_fds):
@@ -230,7 +243,7 @@ def close(fd: int) -> None:
 
 
 def closerange(low: int, high: int) -> None:
-    """os.closerange: a daemon closes all that it does not know; our line stays."""
+    """Replace `os.closerange`, which daemons call, keeping the connection to the simulator."""
     for fd in map(int, _listdir("/proc/self/fd")):
         if low <= fd < high and fd != channel.fd:
             try:
@@ -240,7 +253,7 @@ def closerange(low: int, high: int) -> None:
 
 
 def _wrap_file_lock(lock: "Callable[..., T]") -> "Callable[..., T]":
-    """flock or lockf: who waits for a lock lets the others go on, of whom one has it."""
+    """Wrap `flock` or `lockf` to poll instead of blocking, so that the lock's holder can run."""
 
     def lock_by_polling(fd: "FileDescriptorLike", operation: int, *rest: int) -> "T":
         while True:
@@ -255,7 +268,7 @@ def _wrap_file_lock(lock: "Callable[..., T]") -> "Callable[..., T]":
 
 
 class _PipeIO(io.RawIOBase):
-    """io.FileIO, of a pipe."""
+    """A replacement for `io.FileIO` on pipes and simulated sockets."""
 
     def __init__(self, fd: int, mode: str, closefd: bool) -> None:
         self._fd, self._closefd, self.mode, self.name = fd, closefd, mode, fd
@@ -292,8 +305,8 @@ def open_file(
     closefd: bool = True,
     opener: "Callable[[str, int], int] | None" = None,
 ) -> "IO[Any] | io.IOBase":
-    """open, of any."""
-    if isinstance(file, str) and file.startswith(f"/proc/{channel.sim_pid}/"):  # as psutil does
+    """Replace `open`, with support for simulated sockets, pipes and PIDs."""
+    if isinstance(file, str) and file.startswith(f"/proc/{channel.sim_pid}/"):  # psutil does this.
         file = "/proc/self/" + file.split("/", 3)[3]
     if not isinstance(file, int) or not (file in sockets.by_fd or _is_pipe(file)):
         return _real_open(file, mode, buffering, encoding, errors, newline, closefd, opener)
@@ -307,8 +320,7 @@ def open_file(
 
 
 def wrap_std_streams() -> None:
-    """Where who started this program holds the other ends of its standard files, they are pipes of
-    ours."""
+    """Make the standard streams wait in simulated time if they are pipes to the parent."""
     for fd, name, mode in ((0, "stdin", "r"), (1, "stdout", "w"), (2, "stderr", "w")):
         original = getattr(sys, name)
         if original is None or not _is_fifo_or_socket(fd):

@@ -1,16 +1,18 @@
-"""A template: a process that has imported what a program begins with, and of which each start of
-that program is a fork (harness/drivers/process_sim/fork_server.py has the other end, on descriptor
-0).
+"""The fork server: a process that preloads a program's imports, and forks for each start.
 
-A program must not be able to tell. So a template has only installed modules, and of these only such
-as import alike in every process. One that looks at its host's name, its arguments or the plan's
-variables, that draws a number, prints, or leaves a thread or a file open, is *particular*. Each
-process imports it for itself, and all that needs it. To find out which, we import and watch."""
+It communicates over descriptor 0 with harness/drivers/process_sim/fork_server.py.
+
+Preloading must be invisible to the program. The server therefore loads only installed modules whose
+import has the same effect in every process. A module is *process-specific* if its import reads the
+host name, the arguments or the plan's environment variables, uses randomness, prints, or leaves a
+thread running or a file open. Each process imports such modules itself, along with all modules that
+depend on them. They are detected by monitoring a trial import.
+"""
 
 import sys
 
 if not getattr(sys.flags, "safe_path", False):
-    del sys.path[0]  # this file's folder
+    del sys.path[0]  # The directory of this file.
 
 import builtins
 import ctypes
@@ -37,16 +39,18 @@ if TYPE_CHECKING:
     from _typeshed import FileDescriptorOrPath
 
 APPEND_FLAGS = os.O_WRONLY | os.O_APPEND | os.O_CREAT
-MAX_IMPORT_ROUNDS = 3  # of leaving out what is particular, before nothing is imported
-UNAME_SAFE_MODULES = ("platform", "sysconfig", "ctypes", "ctypes.util")  # by os.uname, not the host
+MAX_IMPORT_ROUNDS = 3  # Attempts to exclude process-specific modules, before preloading nothing.
+# These call os.uname, but not for the host name.
+UNAME_SAFE_MODULES = ("platform", "sysconfig", "ctypes", "ctypes.util")
 
 
 def _reset_original_dir(process: "ModuleType") -> None:
-    """What multiprocessing notes of its process. The key is one that all may have."""
+    """Update the working directory that multiprocessing recorded. Its authkey may be shared."""
     patch(process, ORIGINAL_DIR=os.getcwd())
 
 
-# Particular modules that nearly everybody needs, and what makes them right in a new process.
+# Widely used process-specific modules that are preloaded anyway, and how to repair each after a
+# fork.
 POST_FORK_FIXES: "dict[str, Callable[[ModuleType], None]]" = {
     "multiprocessing.process": _reset_original_dir,
     "billiard.process": _reset_original_dir,
@@ -55,11 +59,18 @@ POST_FORK_FIXES: "dict[str, Callable[[ModuleType], None]]" = {
 
 
 class PreloadAborted(BaseException):
-    """An import cannot go on without a world, or without the program."""
+    """An import needs the simulator or one of the program's own modules."""
 
 
 class ImportMonitor:
-    """Imports modules, and finds out which are `process_specific`, and what each `dependencies`."""
+    """Imports modules and detects which of them are process-specific.
+
+    Attributes:
+        process_specific: The names of these modules. "" stands for the import statements
+            themselves.
+        dependencies: The modules that each loaded module imports.
+        has_compiled: Whether a module had to be compiled to bytecode.
+    """
 
     def __init__(self, withheld_variables: list[str]) -> None:
         self.process_specific: set[str] = set()
@@ -68,16 +79,16 @@ class ImportMonitor:
         self._withheld_variables = withheld_variables
         self._import_stack: list[str] = []
         self._patches: list[tuple[object, str, object]] = []
-        self._access_count = ctypes.c_int64.in_dll(clock.shim, "weaklink_looks")
+        self._access_count = ctypes.c_int64.in_dll(clock.shim, "weaklink_access_count")
         self._last_snapshot: tuple[object, ...] = ()
 
     def run_imports(self, statements: list[str]) -> bool:
-        """Carry out these imports. Whether they would do the same in any process."""
+        """Execute import statements, and return whether none was process-specific."""
         self._install_hooks()
         try:
             for statement in statements:
                 exec(statement, {"before_main": _import_before_main})
-        except BaseException:  # which the program is to meet itself, if it does
+        except BaseException:  # The program will get the error from its own import.
             self.process_specific |= {"", *(self.dependencies.keys() - sys.modules.keys())}
         self._attribute_side_effects()
         for owner, name, original in self._patches:
@@ -85,7 +96,7 @@ class ImportMonitor:
         return not self.process_specific
 
     def shareable_modules(self) -> list[str]:
-        """The modules that are not particular and need none that is, in their order."""
+        """Return, in import order, the modules that do not depend on a process-specific one."""
         excluded = set(self.process_specific)
         while (
             dependents := {
@@ -125,7 +136,7 @@ class ImportMonitor:
         self._variables_buffer = ctypes.create_string_buffer(
             os.fsencode(f"={'='.join(self._withheld_variables)}=")
         )
-        ctypes.c_void_p.in_dll(clock.shim, "weaklink_watched").value = ctypes.addressof(
+        ctypes.c_void_p.in_dll(clock.shim, "weaklink_withheld_variables").value = ctypes.addressof(
             self._variables_buffer
         )
         self._last_snapshot = self._snapshot()
@@ -143,7 +154,7 @@ class ImportMonitor:
         name: str,
         should_count: "Callable[..., object]" = lambda *_, **__: True,
     ) -> None:
-        """Who calls this has looked at its process."""
+        """Count calls of `owner.name` as accesses to process-specific state."""
         function = getattr(owner, name)
 
         def wrapper(*args: object, **kwargs: object) -> object:
@@ -152,7 +163,7 @@ class ImportMonitor:
 
         self._patch(owner, name, wrapper if isinstance(owner, type) else BuiltinFunction(wrapper))
         for supported in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks):
-            if function in supported:  # which shutil asks when it is imported
+            if function in supported:  # shutil checks these sets when it is imported.
                 supported.add(getattr(owner, name))
 
     def _wrap_import(self, real_import: "Callable[..., ModuleType]") -> "Callable[..., ModuleType]":
@@ -197,11 +208,11 @@ class ImportMonitor:
         return tracked_load
 
     def _attribute_side_effects(self) -> None:
-        """What has changed since the last time was done by the module that is being imported."""
-        threads.begin_turn(clock.now())  # or many modules would be taken for one loop that spins
+        """Mark the module being imported as process-specific if the snapshot has changed."""
+        threads.begin_turn(clock.now())  # Otherwise many imports would look like one busy loop.
         before, self._last_snapshot = self._last_snapshot, self._snapshot()
         name = self._import_stack[-1] if self._import_stack else ""
-        # of which each world has one
+        # Weaklink's modules are exempt, because each simulation has only one controller.
         is_weaklink = "".join(self._import_stack).startswith("weaklink.")
         if self._last_snapshot != before and name not in POST_FORK_FIXES and not is_weaklink:
             self.process_specific.add(name)
@@ -221,11 +232,11 @@ class ImportMonitor:
 
 
 class _PlaceholderArgv(list[str]):
-    """sys.argv, before anybody knows it."""
+    """A stand-in for `sys.argv` during preloading, which lets accesses be counted."""
 
 
 class _PlaceholderSettings(dict[str, object]):
-    """What the world says of a process, before there is one."""
+    """A stand-in for the guest settings during preloading. Missing keys read as ""."""
 
     def __missing__(self, name: str) -> str:
         return ""
@@ -247,9 +258,14 @@ def _import_before_main(name: str) -> None:
 def _preload_modules(
     statements: list[str], withheld_variables: list[str]
 ) -> tuple[list[str], bool]:
-    """Import as much of it as can be. A child tries. If all was well, it goes on as the template.
-    Else it says what is worth trying next. Returns the names of the modules, and whether it had
-    to compile some."""
+    """Preload as many of the imports as can be shared between processes.
+
+    A child process tries the imports. If none is process-specific, that child becomes the fork
+    server. Otherwise it reports the shareable modules, and a new child tries only those.
+
+    Returns:
+        The names of the loaded modules, and whether any had to be compiled.
+    """
     for _ in range(MAX_IMPORT_ROUNDS):
         read_fd, write_fd = files._pipe()
         if not (child := clock.shim.fork()):
@@ -271,29 +287,29 @@ def _preload_modules(
 
 
 def _serve_forks() -> "Any":
-    """Returns in each fork, with what it is to be."""
+    """Preload modules and serve requests. Return only in children, with their launch arguments."""
     wall, statements, withheld_variables = channel.read_frame(0)
     patch(channel, settings=_PlaceholderSettings(wall=wall, seed="template", is_scheduled=False))
     sys.argv = _PlaceholderArgv([""])
     clock.initialize(0)
-    os.environ.setdefault("PYTHONUSERBASE", site.getuserbase())  # else sysconfig asks for $HOME
+    os.environ.setdefault("PYTHONUSERBASE", site.getuserbase())  # Otherwise sysconfig reads $HOME.
     channel.write_frame(0, _preload_modules(statements, withheld_variables))
-    ctypes.c_void_p.in_dll(clock.shim, "weaklink_watched").value = None
-    gc.freeze()  # else each fork copies all that the collector looks at
-    size = clock.shim.weaklink_serve()
-    return marshal.loads((ctypes.c_char * size).in_dll(clock.shim, "weaklink_order").raw)
+    ctypes.c_void_p.in_dll(clock.shim, "weaklink_withheld_variables").value = None
+    gc.freeze()  # Otherwise each child copies every page that the collector touches.
+    size = clock.shim.weaklink_serve_forks()
+    return marshal.loads((ctypes.c_char * size).in_dll(clock.shim, "weaklink_fork_request").raw)
 
 
 def _set_up_child(
     mode: str, target: str, argv: list[str], environment: dict[str, str], cwd: str, log: str
 ) -> None:
-    """Take the surroundings that a new process would have."""
+    """Set up the descriptors, directory, environment, argv and path of a forked child."""
     for fd, (path, flags) in enumerate([(os.devnull, os.O_RDWR), *[(log, APPEND_FLAGS)] * 2]):
         new_fd = os.open(path, flags)
         channel._dup2(new_fd, fd)
         channel._close(new_fd)
     os.chdir(cwd)
-    for name in os.environ.keys() - {"LC_CTYPE"}:  # which Python sets, where there is no locale
+    for name in os.environ.keys() - {"LC_CTYPE"}:  # Python sets it if there is no locale.
         del os.environ[name]
     os.environ.update(environment)
     sys.argv[:] = argv
@@ -311,7 +327,7 @@ def _set_up_child(
 
 
 def _run_main(mode: str, target: str) -> None:
-    """As `python -m WHAT`, `python -c WHAT` or `python WHAT` would."""
+    """Run the program like `python -m TARGET`, `python -c TARGET` or `python TARGET`."""
     main = sys.modules["__main__"] = type(sys)("__main__")
     patch(main, __builtins__=builtins)
     if sys.version_info < (3, 14):
@@ -330,13 +346,13 @@ def _run_main(mode: str, target: str) -> None:
         raise
     except BaseException as error:
         assert error.__traceback__ is not None
-        error.__traceback__ = error.__traceback__.tb_next  # without this function
+        error.__traceback__ = error.__traceback__.tb_next  # Hide this function.
         sys.excepthook(type(error), error, error.__traceback__)
         sys.exit(1)
 
 
 if __name__ == "__main__":
-    _server_module = sys.modules["__main__"]  # which must not be forgotten while it runs
+    _server_module = sys.modules["__main__"]  # Keep this module alive when `__main__` is replaced.
     _launch_args = _serve_forks()
     _set_up_child(*_launch_args)
     _run_main(*_launch_args[:2])

@@ -1,5 +1,8 @@
-"""Modules that a program imports later: some are changed then, some hidden, and some are known
-for sockets of their own in C, which nobody can simulate: the world names them if one is opened."""
+"""Hooks for the modules that a program imports.
+
+Some modules are patched and some are hidden. Others are known to open sockets in C code that cannot
+be simulated, and are reported to the simulator so that its error message can name them.
+"""
 
 import importlib._bootstrap_external as _loading
 import os
@@ -19,10 +22,10 @@ if TYPE_CHECKING:
     P = ParamSpec("P")
     T = TypeVar("T")
 
-_WEAKLINK_DIR = os.path.abspath(__file__).rpartition("/harness/")[0]  # the folder of weaklink
-# as if they were not installed: who uses them can do without
+_WEAKLINK_DIR = os.path.abspath(__file__).rpartition("/harness/")[0]
+# Optional accelerators that appear not to be installed.
 HIDDEN_MODULES = {"uvloop", "_billiard"}
-NATIVE_SOCKET_MODULES = {  # and what can be used instead
+NATIVE_SOCKET_MODULES = {  # Each with its suggested alternatives.
     "grpc": "grpclib",
     "MySQLdb": "PyMySQL",
     "pycurl": "httpx or requests",
@@ -33,7 +36,7 @@ NATIVE_SOCKET_MODULES = {  # and what can be used instead
 
 
 def _patch_uuid(uuid: "ModuleType") -> None:
-    """C code would ask the machine."""
+    """Disable the parts of `uuid` that read the real machine's state."""
     patch(uuid, _generate_time_safe=None, _UuidCreate=None, getnode=lambda: 0x02_00_00_00_00_01)
 
 
@@ -42,7 +45,7 @@ def _patch_pdb(pdb: "ModuleType") -> None:
 
 
 def _patch_forkserver(module: "ModuleType") -> None:
-    """The server is sent descriptors by a socket; to spawn does the same work."""
+    """Make the forkserver start method use spawn, because it would pass descriptors by socket."""
     from multiprocessing import popen_spawn_posix
 
     patch(module, Popen=popen_spawn_posix.Popen)
@@ -57,14 +60,14 @@ MODULE_PATCHES: "dict[str, Callable[[ModuleType], None]]" = {
 
 
 class PatchingFinder:
-    """Finds these modules before anybody else does."""
+    """The first finder on `sys.meta_path`. It hides, reports or patches the modules above."""
 
     @staticmethod
     def find_spec(
         name: str, path: "Sequence[str] | None" = None, target: "ModuleType | None" = None
     ) -> "machinery.ModuleSpec | None":
         if name in HIDDEN_MODULES:
-            message = f"No module named {name!r} (it is hidden in a simulated world)"
+            message = f"No module named {name!r} (Weaklink hides it in simulations)"
             raise ModuleNotFoundError(message, name=name)
         if name in NATIVE_SOCKET_MODULES and machinery.PathFinder.find_spec(name):
             channel.request("suspect", name, NATIVE_SOCKET_MODULES[name])
@@ -84,7 +87,7 @@ class PatchingFinder:
 
 
 def without_preemption(function: "Callable[P, T]") -> "Callable[P, T]":
-    """Who debugs takes locks, too, which must not change the run."""
+    """Disable preemption during `function`, so that the debugger's locks do not alter the run."""
 
     def wrapper(*args: "P.args", **kwargs: "P.kwargs") -> "T":
         threads.preemption_disabled += 1
@@ -98,8 +101,8 @@ def without_preemption(function: "Callable[P, T]") -> "Callable[P, T]":
 
 @without_preemption
 def _breakpoint_hook(*_: object, **__: object) -> None:
-    """breakpoint()."""
-    from weaklink_guest import debugging  # which takes time to import
+    """Start the debugger at the caller of `breakpoint()`."""
+    from weaklink_guest import debugging  # Slow to import.
 
     if debugger := debugging.get_debugger():
         debugger.set_trace(sys._getframe(2))
@@ -107,7 +110,7 @@ def _breakpoint_hook(*_: object, **__: object) -> None:
 
 @without_preemption
 def _on_debug_request() -> None:
-    """The world wants somebody to look at the program."""
+    """Open the debugger at the simulator's request."""
     from weaklink_guest import debugging
 
     if debugger := debugging.get_debugger():
@@ -121,22 +124,25 @@ _real_cache_from_source, _INSTALLED_PREFIXES = (
 
 
 def is_installed(path: str) -> bool:
-    """Whether a module is of Python, of a package or ours, and none of the program's own."""
+    """Return whether a file belongs to Python, an installed package or Weaklink."""
     return path.startswith(_INSTALLED_PREFIXES) or "-packages/" in path
 
 
 def _cache_from_source(path: str, *args: "Any", **kwargs: "Any") -> str:
-    """Where the compiled module is. The program's own are compiled each time: whether that was done
-    before would decide where its objects are in memory, and the order of sets with it."""
+    """Return the path of a module's cached bytecode, for installed modules only.
+
+    The program's own modules are compiled on every import. Otherwise the state of the cache would
+    affect object addresses, and thus the order of sets.
+    """
     if is_installed(path):
         return _real_cache_from_source(path, *args, **kwargs)
-    raise NotImplementedError  # which the import system takes for "nowhere"
+    raise NotImplementedError  # The import system treats this as "no cache".
 
 
 def _list_for_import(
     path: str, _listdir: "Callable[[str], list[str]]" = posix.listdir
 ) -> list[str]:
-    """What the import system sees of a folder."""
+    """List a directory for the import system: sorted, and without `__pycache__`."""
     return sorted(name for name in _listdir(path) if name != "__pycache__")
 
 

@@ -1,8 +1,8 @@
-"""What C code asks of the system, as the library below Python (native/libc_shim.c) hands it on: its
-sleeps, its syncs, and its sockets, which are simulated as Python's are.
+"""Handle the sleeps, syncs and socket calls of C code, which native/libc_shim.c forwards.
 
-While it sleeps or syncs, which is short, the whole process stands still: C code may hold locks of
-its own then, of which not all can be seen."""
+Its sockets are simulated in the same way as Python's. A sleep or sync is short, and blocks the
+whole process, because the C code may hold locks that the simulator cannot see.
+"""
 
 import ctypes
 import errno
@@ -16,14 +16,17 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-POLLFD = struct.Struct("ihh")  # a descriptor, what is waited for, and what has come
-REPEATED_SLEEP_NS = 1_000_000  # ns between two sleeps that are in a row
-_last_sleep_end: dict[threads.GuestThread, int] = {}  # by thread, when its last sleep ended
-_sockets: dict[int, sockets.Socket] = {}  # sockets of C code, by descriptor
+POLLFD = struct.Struct("ihh")  # struct pollfd: fd, events, revents.
+REPEATED_SLEEP_NS = 1_000_000  # A sleep that starts this soon after the last one is a repeat.
+_last_sleep_end: dict[threads.GuestThread, int] = {}
+_sockets: dict[int, sockets.Socket] = {}  # The sockets of C code, by descriptor.
 
 
 def _sleep(fd: int, data: int, duration_ns: int, extra: int) -> None:
-    """Who sleeps again and again may wait for another thread, as SQLite does for a lock."""
+    """Block the process, or only this thread if it sleeps repeatedly.
+
+    Repeated sleeps suggest that it waits for another thread, as SQLite does for a lock.
+    """
     is_repeated, until = (
         clock.now() - _last_sleep_end.get(threads.current, -REPEATED_SLEEP_NS) < REPEATED_SLEEP_NS,
         clock.now() + duration_ns,
@@ -52,9 +55,8 @@ def _msync(fd: int, address: int, size: int, is_python_thread: int) -> None:
 def _sync_file(file: str, is_python_thread: int) -> None:
     if is_python_thread:
         disks.sync_file(file, threads.block_process)
-    elif channel.settings[
-        "is_kept"
-    ]:  # a thread of C code's own has no turn: the world hears of it later
+    elif channel.settings["is_kept"]:
+        # A thread that C code started has no turns, so the sync goes out with the next frame.
         channel.outbox.append(("sync", file))
 
 
@@ -63,21 +65,23 @@ def _on_kill_point(*_: int) -> None:
 
 
 def arm_kill_point(countdown: int) -> None:
-    """Be killed before so many changes and syncs of files; 0 for never. Nothing waits there, so no
-    other kill would come."""
+    """Have the process killed just before its `countdown`th file change or sync. 0 disarms.
+
+    A process never blocks at these points, so an ordinary kill could not hit them.
+    """
     if clock.has_shim:
-        ctypes.c_int64.in_dll(clock.shim, "weaklink_doom").value = countdown
+        ctypes.c_int64.in_dll(clock.shim, "weaklink_kill_countdown").value = countdown
 
 
 def _on_file_changed(fd: int, path: int, size: int, is_new: int) -> None:
-    """A file in the node's data has changed, or its log for no path. A fault may wait for that."""
+    """Report a change to a data file, or to the log if `size` is 0. Pause if a trigger fires."""
     name = os.fsdecode(ctypes.string_at(path, size)) if size else ""
     if pause_ns := channel.request("changed", channel.settings["host"], name, bool(is_new)):
         threads.block_process(clock.now() + pause_ns)
 
 
 def _wait_for_mutex(fd: int, mutex: int, size: int, extra: int) -> None:
-    """Another thread holds this lock, and waits for the world."""
+    """Wait for a pthread mutex whose owner is blocked in the simulator."""
     threads.wait(lambda: not ctypes.c_int.from_address(mutex).value)
 
 
@@ -147,19 +151,20 @@ def _write_sockaddr(buffer: int, address: str, port: int) -> None:
 
 
 def _resolve_host(fd: int, data: int, size: int, capacity: int) -> None:
-    """The address of a host, in place of its name."""
+    """Replace the host name in the buffer `data` with its IP address."""
     address = sockets.resolve_host(ctypes.string_at(data, size)).encode() + b"\0"
     ctypes.memmove(data, address, min(len(address), capacity))
 
 
-_HANDLERS: "tuple[Callable[..., int | None], ...]" = (  # in the order of libc_shim.c
+_HANDLERS: "tuple[Callable[..., int | None], ...]" = (  # In the order of the enum in libc_shim.c.
     _sleep, _sync, _msync, _on_kill_point, _on_file_changed, _wait_for_mutex,
-    _socket, _connect, _send, _recv, _shutdown, _poll, _close, _getsockopt, _getsockname, _getpeername, _resolve_host,
+    _socket, _connect, _send, _recv, _shutdown, _poll, _close,
+    _getsockopt, _getsockname, _getpeername, _resolve_host,
 )  # fmt: skip
 
 
 def _dispatch(call_id: int, *args: int) -> int:
-    """Do what C code asks for. An errno is answered as a negative number."""
+    """Handle a call from the libc shim. Return its result, or a negated errno."""
     try:
         return _HANDLERS[call_id](*args) or 0
     except OSError as error:
@@ -167,7 +172,7 @@ def _dispatch(call_id: int, *args: int) -> int:
 
 
 def uninstall() -> None:
-    """Python is about to end, and can be asked no more."""
+    """Stop receiving calls from the libc shim, because the interpreter is about to exit."""
     if clock.has_shim:
         _callback_slot.value = None
         for sock in _sockets.values():
@@ -175,16 +180,18 @@ def uninstall() -> None:
 
 
 def initialize() -> None:
-    """Say which files are the node's data, and whether faults wait for its log and for these."""
+    """Tell the libc shim the node's data directory, and which changes triggers watch."""
     if clock.has_shim and channel.settings["folder"]:
         data_dir = os.fsencode(os.path.realpath(channel.settings["folder"] + "/data"))
-        (ctypes.c_char * 4096).in_dll(clock.shim, "weaklink_data").value = data_dir
-        (ctypes.c_int * 2).in_dll(clock.shim, "weaklink_tells")[:] = [*channel.settings["watched"]]
+        (ctypes.c_char * 4096).in_dll(clock.shim, "weaklink_data_dir").value = data_dir
+        (ctypes.c_int * 2).in_dll(clock.shim, "weaklink_watch_flags")[:] = [
+            *channel.settings["watched"]
+        ]
 
 
 if clock.has_shim:
     _long, _int = ctypes.c_long, ctypes.c_int
     _callback = ctypes.CFUNCTYPE(_long, _int, _int, ctypes.c_void_p, _long, _long)(_dispatch)
-    _callback_slot = ctypes.c_void_p.in_dll(clock.shim, "weaklink_call")
+    _callback_slot = ctypes.c_void_p.in_dll(clock.shim, "weaklink_callback")
     _callback_slot.value = ctypes.cast(_callback, ctypes.c_void_p).value
 sockets.event_handlers["doom"] = arm_kill_point

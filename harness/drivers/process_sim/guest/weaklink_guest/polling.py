@@ -1,4 +1,4 @@
-"""Waiting for several descriptors at a time: select, poll and epoll."""
+"""Simulated select, poll and epoll."""
 
 import os
 import select as real
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from _typeshed import FileDescriptorLike
 
-ALWAYS_REPORTED = ERR | HUP | real.POLLNVAL  # are told unasked
+ALWAYS_REPORTED = ERR | HUP | real.POLLNVAL  # Even if they are not in the mask.
 ONESHOT, EDGE_TRIGGERED = real.EPOLLONESHOT, real.EPOLLET
 
 
@@ -34,12 +34,12 @@ def _is_open(fd: int) -> bool:
 
 
 class Poll:
-    """select.poll."""
+    """A replacement for `select.poll`."""
 
-    timeout_units_per_s = 1000  # of a timeout, in a second
+    timeout_units_per_s = 1000
 
     def __init__(self, *_: object, **__: object) -> None:
-        self._masks: dict[int, int] = {}  # masks, by descriptor
+        self._masks: dict[int, int] = {}  # By descriptor.
         self.closed = False
 
     def register(self, fd: "FileDescriptorLike", eventmask: int = IN | OUT | real.POLLPRI) -> None:
@@ -54,7 +54,7 @@ class Poll:
         del self._masks[_to_fd(fd)]
 
     def _ready_events(self) -> list[tuple[int, int]]:
-        """What can be done now: pairs of a descriptor and its bits."""
+        """Return `(fd, events)` for each descriptor that is ready now."""
         poll_fd, masks = files.poll_fd, self._masks.items()
         return [
             (fd, bits) for fd, mask in masks if (bits := poll_fd(fd) & (mask | ALWAYS_REPORTED))
@@ -72,15 +72,17 @@ class Poll:
 
 
 class Epoll(Poll):
-    """select.epoll. It forgets what is closed, and may tell of changes alone, or once."""
+    """A replacement for `select.epoll`, with edge-triggered and one-shot modes."""
 
     timeout_units_per_s = 1
 
     def __init__(self, *_: object, **__: object) -> None:
         super().__init__()
-        self._generations: dict[int, int | None] = {}  # by descriptor, which of its lives is meant
-        self._seen_close_count = 0  # of all descriptors, when it last looked
-        self._last_reported: dict[int, tuple[int, int]] = {}  # by descriptor, of what
+        # By descriptor: its close generation when it was registered.
+        self._generations: dict[int, int | None] = {}
+        self._seen_close_count = 0  # `sockets.close_count` at the last check.
+        # By descriptor: its last reported `_edge_state`.
+        self._last_reported: dict[int, tuple[int, int]] = {}
 
     def _forget_closed(self) -> None:
         if self._seen_close_count == sockets.close_count:
@@ -157,8 +159,7 @@ def select(
     others: "Iterable[Any]",
     timeout: "float | None" = None,
 ) -> "tuple[list[Any], list[Any], list[Any]]":
-    """select.select."""
-
+    """Replace `select.select`. Exceptional conditions are never reported."""
     if not all(_is_open(_to_fd(file)) for file in (*readers, *writers)):
         raise OSError(9, "Bad file descriptor")
 

@@ -1,8 +1,10 @@
-"""Processes of this host: their numbers, forks and ends.
+"""Simulated PIDs, forks, child processes and exits.
 
-A forked child, and one that runs Python, is a process of the same host with a line of its own; of
-what they share, sockets that listen and connections, the world is told. Any other child is real,
-and time stands still while somebody waits for it."""
+A forked child, or a child that runs Python, becomes another simulated process on the same host,
+with its own connection to the simulator. The simulator is informed of the ports and connections
+that it inherits. Any other child is a *real child*: it is not simulated, and simulated time stops
+while the program waits for it.
+"""
 
 import _posixsubprocess
 import ast
@@ -29,34 +31,35 @@ if TYPE_CHECKING:
 _fork, _waitpid, _kill, _killpg, _exit = os.fork, os.waitpid, os.kill, os.killpg, os._exit
 _execve, _spawn, _waitid = os.execve, os.posix_spawn, os.waitid
 _fork_exec = _posixsubprocess.fork_exec
-SYS_PIDFD_OPEN = 434  # the number of that call, which conda's Python lacks
+SYS_PIDFD_OPEN = 434  # conda's Python lacks os.pidfd_open.
 INHERITED_SOCKETS_VAR, PRELOAD_VAR = "WEAKLINK_SOCKETS", "LD_PRELOAD"
 GUEST_DIR = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 LAUNCHERS = (b"env", b"sh", b"bash", b"dash", b"nice", b"nohup", b"timeout", b"setsid")
-SHELL_SEPARATORS = bytes.maketrans(b"\"';&|()`", b" " * 8)  # of words, to a shell
-STDLIB_HELPERS = ("uname", "file", "ldconfig", "gcc", "ld", "objdump")  # by Python's own modules
-# bytes that these may say at once, and F_SETPIPE_SZ
+SHELL_SEPARATORS = bytes.maketrans(b"\"';&|()`", b" " * 8)  # Maps shell punctuation to spaces.
+# Run by the standard library.
+STDLIB_HELPERS = ("uname", "file", "ldconfig", "gcc", "ld", "objdump")
+# The pipe is enlarged so that a helper can write all its output without blocking.
 HELPER_PIPE_BYTES, F_SETPIPE_SZ = (1 << 20, 1031)
-HELPER_TIMEOUT_MS = 30_000  # for one of these to end
-# variables that children who are real do not get
+HELPER_TIMEOUT_MS = 30_000
+# Environment variables that real children must not inherit.
 SIMULATOR_VARS = (channel.SIMULATOR_ENV_VAR, INHERITED_SOCKETS_VAR, PRELOAD_VAR)
 
-_simulator_env: dict[str, str] = {}  # these, as they were given
-_real_pids: dict[int, int] = {}  # real numbers, by those of the world
-_real_children: dict[int, tuple[str, int]] = {}  # by number, the program and its pidfd
+_simulator_env: dict[str, str] = {}  # The original values of SIMULATOR_VARS.
+_real_pids: dict[int, int] = {}  # By simulated PID.
+_real_children: dict[int, tuple[str, int]] = {}  # By PID: the program's name and its pidfd.
 _zombies: list[int] = []
-# The threads that are in `fork`, and the number of the child once it has one.
+# The threads that are in `fork`, each with the child's simulated PID once it is known.
 _forking: "dict[threads.GuestThread, int | None]" = {}
 parent_pid = 0
 
 
 def initialize() -> None:
-    """Take over what was left to this process by who has started it."""
+    """Set up the environment variables, pipes and sockets inherited from the parent."""
     global parent_pid
     _simulator_env.update(
         {name: os.environ.pop(name) for name in SIMULATOR_VARS if name in os.environ}
     )
-    # what it writes there is its own, as on a new machine
+    # Use a private home directory, as on a new machine.
     if os.environ.pop("WEAKLINK_HOME", None):
         if site.ENABLE_USER_SITE:
             os.environ.setdefault("PYTHONUSERBASE", site.getuserbase())
@@ -70,7 +73,7 @@ def initialize() -> None:
 
 
 def fork() -> int:
-    """os.fork. The child waits for its first turn."""
+    """Replace `os.fork`, returning a simulated PID. The child blocks until its first turn."""
     thread = threads.current
     _forking[thread] = None
     try:
@@ -81,15 +84,18 @@ def fork() -> int:
             threads.preemption_disabled -= 1
     if not real_pid:
         return 0
-    assert sim_pid is not None  # `_announce` has run.
+    assert sim_pid is not None  # `_before_fork` has run.
     _real_pids[sim_pid] = real_pid
     channel.outbox.append(("started", sim_pid, real_pid))
     return sim_pid
 
 
 def _before_fork() -> None:
-    """Just before a fork. Others' hooks have run by now, since they may wait for a lock. From here
-    on no thread is held: the world expects the child at the end of this turn."""
+    """Register the child with the simulator, just before the fork.
+
+    Other at-fork hooks have already run, because they may wait for locks. Preemption is disabled
+    from here on, because the simulator expects the child at the end of this turn.
+    """
     if threads.current not in _forking:
         return
     sim_pid = _forking[threads.current] = channel.request("fork")
@@ -100,8 +106,10 @@ def _before_fork() -> None:
 
 
 def _after_fork_in_child() -> None:
-    """In a child, which has its parent's memory and one thread. Others' hooks run after this, since
-    they may start threads."""
+    """Connect a forked child to the simulator, and wait for its first turn.
+
+    Other at-fork hooks run after this one, because they may start threads.
+    """
     global parent_pid
     if not (sim_pid := _forking.get(threads.current)):
         return
@@ -122,8 +130,13 @@ def _after_fork_in_child() -> None:
 
 
 def _runs_python(argv: list[bytes], paths: list[bytes], depth: int = 2) -> bool:
-    """Whether a command runs Python: by itself, as a script that names it, or by way of a shell or
-    its kind that is told to start such a one."""
+    """Guess whether a command runs Python: directly, by shebang, or through a shell or launcher.
+
+    Args:
+        argv: The command line.
+        paths: The candidate paths of the executable.
+        depth: How many levels of nested scripts to follow.
+    """
     path = next((path for path in paths if os.path.isfile(path)), b"")
     if os.path.basename(path).startswith(b"python"):
         return True
@@ -137,7 +150,7 @@ def _runs_python(argv: list[bytes], paths: list[bytes], depth: int = 2) -> bool:
 
 
 def _script_commands(path: bytes) -> list[bytes]:
-    """The lines by which a script may start something: its first, and the commands of a shell."""
+    """Return a script's shebang, followed by its commands if it is a shell script."""
     try:
         with open(path, "rb") as script:
             first, *rest = script.read(1 << 16).split(b"\n")
@@ -152,34 +165,37 @@ def _script_commands(path: bytes) -> list[bytes]:
 def _register_real_child(
     pid: int, path: "StrOrBytesPath", pipe_in: int = -1, pipe_out: int = -1
 ) -> None:
-    """Take note of a child that is not simulated. Time goes on once it has ended, or rests. One
-    that Python asks ends before anything else happens, so that its speed cannot change the run."""
+    """Track a child that is not simulated.
+
+    Simulated time resumes when the child exits or becomes idle. A helper of the standard library is
+    awaited immediately, so that its speed cannot affect the run.
+    """
     pidfd = clock.shim.syscall(SYS_PIDFD_OPEN, pid, 0)
     program, _ = _real_children[pid] = os.path.basename(os.fsdecode(path)), pidfd
     files.real_child_fds.add(pidfd)
     if program in STDLIB_HELPERS and pipe_in < 0:
-        with suppress(OSError):  # there is no such pipe
+        with suppress(OSError):  # There may be no such pipe.
             fcntl.fcntl(pipe_out, F_SETPIPE_SZ, HELPER_PIPE_BYTES)
         files.poll_fd(pidfd, HELPER_TIMEOUT_MS)
     else:
-        channel.add_note(f"its child {program} is not simulated")
+        channel.add_note(f"its child process {program} is not simulated")
         files.poll_fd(pidfd)
 
 
 def _check_python_options(argv: list[bytes]) -> None:
-    """Raises OSError for options by which Python would not find what simulates it."""
+    """Raise OSError if an interpreter option would prevent the guest package from loading."""
     for arg in argv[1:] if b"python" in os.path.basename(argv[0]) else ():
         if arg[:1] != b"-" or arg[1:2] in (b"c", b"m", b"-"):
             return
         if set(arg[1:]) & set(b"IES"):
-            message = f"python {arg.decode()} cannot be simulated: leave out -I, -E and -S"
+            message = f"python {arg.decode()} cannot be simulated: remove the options -I, -E and -S"
             raise OSError(errno.ENOTSUP, message)
 
 
 def _simulated_fork_exec(*arguments: "Any") -> int:
-    """_posixsubprocess.fork_exec: a child that runs Python joins the world."""
+    """Replace `_posixsubprocess.fork_exec`, so that Python children join the simulation."""
     args = list(arguments)
-    files.real_child_fds.add(args[12])  # subprocess waits here for the exec, which is real
+    files.real_child_fds.add(args[12])  # subprocess waits on this pipe for the real exec.
     argv = [os.fsencode(arg) for arg in args[0]]
     if not _runs_python(argv, [os.fsencode(path) for path in args[1]]):
         files.real_child_fds.update(fd for fd in (args[7], args[8], args[10]) if fd >= 0)
@@ -210,7 +226,7 @@ def _simulated_fork_exec(*arguments: "Any") -> int:
 def _add_simulator_env(
     environment: dict[bytes, bytes], sim_pid: int, inherited: "dict[int, sockets.SocketState]"
 ) -> dict[bytes, bytes]:
-    """The environment for a Python that comes in as this process, with these sockets."""
+    """Return `environment` with the variables that a new interpreter needs to join as `sim_pid`."""
     path = environment.get(b"PYTHONPATH", b"").split(b":")
     guest_dir = os.fsencode(GUEST_DIR)
     simulator_env = {
@@ -230,11 +246,14 @@ def _add_simulator_env(
 def execve(
     path: "StrOrBytesPath", argv: "Sequence[StrOrBytesPath]", env: "Mapping[Any, Any]"
 ) -> "NoReturn":
-    """os.execve. Python comes in anew, as the same process; anything else is a child of this one
-    instead, which does nothing more."""
+    """Replace `os.execve`.
+
+    A new Python interpreter reconnects with the same simulated PID. Any other program runs as a
+    real child, and this process exits with its status.
+    """
     args = [os.fsencode(arg) for arg in argv]
     if not os.access(path, os.X_OK):
-        _execve(path, args, env)  # which says what is wrong
+        _execve(path, args, env)  # Raises the appropriate error.
     if not _runs_python(args, [os.fsencode(path)]):
         child = _spawn(path, args, env)
         _register_real_child(child, path)
@@ -253,7 +272,7 @@ def execve(
 
 
 def _on_real_child_exit(pid: int, status: int) -> None:
-    """A child that was not simulated has ended, maybe because it tried to open a socket."""
+    """Forget a real child, and report it if it was killed for opening a socket."""
     program, pidfd = _real_children.pop(pid)
     files.close(pidfd)
     if os.WTERMSIG(status) == signal.SIGSYS or os.WEXITSTATUS(status) == 128 + signal.SIGSYS:
@@ -261,14 +280,14 @@ def _on_real_child_exit(pid: int, status: int) -> None:
 
 
 def _await_real_child(pid: int, options: int) -> None:
-    """Let others go on until a child that is not simulated has ended."""
+    """Block this thread until a real child exits, unless `options` has WNOHANG."""
     pidfd = _real_children[pid][1]
     if not files.poll_fd(pidfd) and not options & os.WNOHANG:
         threads.wait(lambda: files.poll_fd(pidfd))
 
 
 def waitpid(pid: int, options: int) -> tuple[int, int]:
-    """os.waitpid."""
+    """Replace `os.waitpid`, for both simulated and real children."""
     if pid in _real_children:
         _await_real_child(pid, options)
         result = _waitpid(pid, options)
@@ -294,12 +313,11 @@ def waitpid(pid: int, options: int) -> tuple[int, int]:
 
 
 def _wait4(pid: int, options: int) -> "tuple[int, int, resource.struct_rusage]":
-    """os.wait4."""
     return (*waitpid(pid, options), resource.getrusage(resource.RUSAGE_CHILDREN))
 
 
 def waitid(kind: int, pid: int, options: int) -> "os.waitid_result | None":
-    """os.waitid, of one child."""
+    """Replace `os.waitid`. Only P_PID is simulated."""
     if kind == os.P_PID and pid in _real_children:
         _await_real_child(pid, options)
     if kind != os.P_PID or pid not in _real_pids:
@@ -322,8 +340,7 @@ def _on_child_exit(sim_pid: int) -> None:
 
 
 def kill(pid: int, signum: int) -> None:
-    """os.kill, of this host's processes. Numbers here are not the machine's, where others have
-    them."""
+    """Replace `os.kill`. Simulated PIDs are never passed to the kernel."""
     if pid in (channel.sim_pid, 0):
         if signum:
             signals.raise_signal(signum)
@@ -336,18 +353,17 @@ def kill(pid: int, signum: int) -> None:
 
 
 def killpg(group: int, signum: int) -> None:
-    """os.killpg. Each process leads a group, of those that it has started."""
+    """Replace `os.killpg`. Each simulated process leads a group of its descendants."""
     if group in _real_children:
         try:
             _killpg(group, signum)
-        except ProcessLookupError:  # it leads none
+        except ProcessLookupError:  # It is not a group leader.
             _kill(group, signum)
     elif not channel.request("kill", group or channel.sim_pid, int(signum), True):
         raise ProcessLookupError(3, "No such process")
 
 
 def _system(command: "StrOrBytesPath") -> int:
-    """os.system."""
     import subprocess
 
     code = subprocess.call(command, shell=True)
@@ -362,13 +378,13 @@ def _notify_exit() -> None:
 
 
 def _exit_process(status: int) -> "NoReturn":
-    """os._exit."""
+    """Replace `os._exit`, notifying the simulator first."""
     _notify_exit()
     _exit(status)
 
 
 sockets.event_handlers["child"] = _on_child_exit
-# the first are nearest to the fork
+# The hooks that are registered first run closest to the fork.
 os.register_at_fork(before=_before_fork, after_in_child=_after_fork_in_child)
 os.fork, os.waitpid, os.kill, os.killpg, os._exit = fork, waitpid, kill, killpg, _exit_process
 
@@ -379,12 +395,12 @@ os.execv = lambda path, words: execve(path, words, os.environ)
 os.getpid, os.getppid = lambda: channel.sim_pid, lambda: parent_pid
 os.getpgrp, os.getpgid = os.getpid, lambda pid: pid or channel.sim_pid
 os.getsid = os.getpgid
-vars(os).pop("pidfd_open", None)  # asyncio then waits for children by a thread
-del os.posix_spawn, os.posix_spawnp  # and subprocess uses fork_exec
+vars(os).pop("pidfd_open", None)  # asyncio then waits for children in a thread.
+del os.posix_spawn, os.posix_spawnp  # subprocess then uses fork_exec.
 _posixsubprocess.fork_exec = _simulated_fork_exec
 atexit.register(_notify_exit)
 
-# What differs from machine to machine, and from minute to minute, is not shown.
+# Hide values that vary between machines or over time.
 os.cpu_count = lambda: 4
 os.sched_getaffinity = lambda pid: {0, 1, 2, 3}
 os.times = lambda: os.times_result((0.0, 0.0, 0.0, 0.0, time.monotonic()))

@@ -1,6 +1,8 @@
-"""The locks and queues of multiprocessing stand on semaphores of the system, for which a process
-would wait out of our sight. Here a semaphore is a named pipe with as many bytes in it as may still
-come in: it can be waited for, and shared."""
+"""Simulated semaphores, on which the locks and queues of multiprocessing are built.
+
+Waiting on a system semaphore would be invisible to the simulator. Here a semaphore is a named pipe
+that holds one byte per permit, so it can be polled and shared between processes.
+"""
 
 import _multiprocessing  # type: ignore[import-not-found]
 import array
@@ -21,9 +23,9 @@ def _fifo_path(name: str) -> str:
 
 
 class SemLock:
-    """_multiprocessing.SemLock."""
+    """A replacement for `_multiprocessing.SemLock`."""
 
-    SEM_VALUE_MAX = 2**15  # what a pipe has room for
+    SEM_VALUE_MAX = 2**15  # Fits in a pipe's buffer.
     name: "str | None"
     _owner: "int | None"
 
@@ -38,7 +40,7 @@ class SemLock:
 
     def _open_fifo(self, kind: int, maxvalue: int, name: str) -> None:
         self.kind, self.maxvalue, self.name = kind, maxvalue, name
-        self._hold_count, self._owner = 0, None  # by this process
+        self._hold_count, self._owner = 0, None  # Within this process.
         self.handle = os.open(_fifo_path(name), os.O_RDWR | os.O_NONBLOCK)
         files.pipe_fds.add(self.handle)
 
@@ -108,7 +110,6 @@ class SemLock:
 
 
 def sem_unlink(name: str) -> None:
-    """_multiprocessing.sem_unlink."""
     os.unlink(_fifo_path(name))
 
 

@@ -1,5 +1,7 @@
-"""Signals: they come from this host's processes, and from timers. The main thread handles them
-where it waits."""
+"""Simulated signals, from timers and from processes on the same host.
+
+The main thread handles them when it blocks.
+"""
 
 import os
 import signal
@@ -14,22 +16,21 @@ if TYPE_CHECKING:
 _IGNORED_BY_DEFAULT = (signal.SIGCHLD, signal.SIGWINCH, signal.SIGCONT, signal.SIGURG)
 _kill, _getpid, _real_sigmask = os.kill, os.getpid, signal.pthread_sigmask
 _wakeup_fd = -1
-# when it rings, and seconds until it does so again
+# The deadline, and the repeat interval in seconds.
 _timer: "tuple[int | None, float]" = (None, 0.0)
-_sigwait_set: set[int] = set()  # by sigwait: they are not handled
-_sigwait_queue: list[int] = []  # of these
-_blocked_pending: dict[int, None] = {}  # those that came while the main thread had blocked them
+_sigwait_set: set[int] = set()  # Signals that `sigwait` consumes instead of a handler.
+_sigwait_queue: list[int] = []
+_blocked_pending: dict[int, None] = {}  # An ordered set of signals that arrived while blocked.
 
 
 def _set_wakeup_fd(fd: int, *, warn_on_full_buffer: bool = True) -> int:
-    """signal.set_wakeup_fd."""
     global _wakeup_fd
     previous, _wakeup_fd = _wakeup_fd, fd
     return previous
 
 
 def _handle_signal(signum: int) -> None:
-    """Do in the main thread what the program wants done at a signal."""
+    """Run a signal's handler or default action. Called in the main thread."""
     if signum in _sigwait_set:
         _sigwait_queue.append(signum)
         return
@@ -52,28 +53,27 @@ def _handle_signal(signum: int) -> None:
 
 
 def raise_signal(signum: int) -> None:
-    """Have this process get a signal."""
+    """Send a signal to this process."""
     threads.pending_signals.append(int(signum))
     if threads.current is threads.main:
         threads.wait()
 
 
 def _redeliver_blocked() -> None:
-    """Have the signals come again that were held."""
+    """Raise the signals that arrived while they were blocked."""
     for signum in list(_blocked_pending):
         del _blocked_pending[signum]
         raise_signal(signum)
 
 
 def _sigmask(how: int, mask: "Iterable[int]") -> "set[int | signal.Signals]":
-    """signal.pthread_sigmask."""
     previous = _real_sigmask(how, mask)
     _redeliver_blocked()
     return previous
 
 
 def _setitimer(which: int, seconds: float, interval: float = 0.0) -> tuple[float, float]:
-    """signal.setitimer; of its clocks there is one."""
+    """Replace `signal.setitimer`. There is only one timer, so `which` is ignored."""
     global _timer
     previous = _getitimer()
     _timer = clock.deadline_after(seconds) if seconds else None, interval
@@ -83,7 +83,7 @@ def _setitimer(which: int, seconds: float, interval: float = 0.0) -> tuple[float
 
 
 def _run_timer(timer: "tuple[int | None, float]") -> None:
-    """Ring, unless another timer has taken this one's place."""
+    """Raise SIGALRM at the timer's deadline, unless the timer is replaced first."""
     global _timer
     if threads.wait(lambda: _timer is not timer, timer[0]):
         return
@@ -94,24 +94,20 @@ def _run_timer(timer: "tuple[int | None, float]") -> None:
 
 
 def _getitimer(which: int = signal.ITIMER_REAL) -> tuple[float, float]:
-    """signal.getitimer."""
     deadline, interval = _timer
     return (deadline - clock.now()) / clock.SECOND if deadline else 0.0, interval
 
 
 def _alarm(seconds: int) -> int:
-    """signal.alarm."""
     return -int(-_setitimer(signal.ITIMER_REAL, seconds)[0] // 1)
 
 
 def _pause() -> None:
-    """signal.pause."""
     handled = threads.handled_signal_count
     threads.wait(lambda: threads.handled_signal_count != handled)
 
 
 def _sigwait(sigset: "Iterable[int]") -> "signal.Signals":
-    """signal.sigwait."""
     _sigwait_set.update(sigset)
     _redeliver_blocked()
     threads.wait(lambda: bool(_sigwait_queue))

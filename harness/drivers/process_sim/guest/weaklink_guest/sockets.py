@@ -1,8 +1,11 @@
-"""Sockets. Each has a real descriptor (of /dev/null), so that numbers, dup, close and inheritance
-are the system's own. Socketpairs are real, and waited for as pipes are (files.py).
+"""Simulated sockets.
 
-A connection is what TCP gives a program: in order, nothing lost. Its ends have numbers, of which
-one is the other with the last bit changed."""
+Each socket has a real descriptor of /dev/null, so that the kernel handles numbering, dup, close and
+inheritance. Socket pairs are real, and are waited for like pipes (files.py).
+
+A connection is reliable and ordered, like TCP. The IDs of its two endpoints differ only in the
+lowest bit.
+"""
 
 import _socket as real
 import errno
@@ -31,23 +34,23 @@ if TYPE_CHECKING:
 _open, _close, _dup, _socketpair = os.open, os.close, os.dup, real.socketpair
 _RealSocket, _dup2 = real.socket, os.dup2
 STREAM, DATAGRAM, LISTENING, PAIR = "stream", "datagram", "listening", "pair"
-BUFFER_SIZE = 256 * 1024  # bytes that are sent and not yet read, after which `send` waits
-MAX_DATAGRAM_SIZE = 65507  # bytes of a packet
+BUFFER_SIZE = 256 * 1024  # `send` blocks when this many bytes are unread by the peer.
+MAX_DATAGRAM_SIZE = 65507
 IN, OUT, ERR, HUP, RDHUP = (
     select.POLLIN, select.POLLOUT, select.POLLERR, select.POLLHUP, select.EPOLLRDHUP,
 )  # fmt: skip
 
-by_fd: "dict[int, SocketState]" = {}  # not those of pairs
-# when each descriptor was last closed, by `closings`: epoll forgets it then
+by_fd: "dict[int, SocketState]" = {}  # Excludes socket pairs.
+# By descriptor: `close_count` when it was last closed. epoll uses this to drop closed descriptors.
 close_generations: dict[int, int] = {}
 close_count = 0
-bound: "dict[tuple[str, PortOrPath], SocketState]" = {}  # by kind and port
-endpoints: "dict[int, SocketState]" = {}  # of connections, by number
+bound: "dict[tuple[str, PortOrPath], SocketState]" = {}  # By kind and port.
+endpoints: "dict[int, SocketState]" = {}  # By endpoint ID.
 _connection_count = 0
 
 
 class SocketState:
-    """What descriptors stand for: of a connection its end, with what has come and was not read."""
+    """The kernel-side state of a socket, which duplicated descriptors share."""
 
     def __init__(
         self,
@@ -67,19 +70,20 @@ class SocketState:
         self.recv_buffer = bytearray()
         self.datagrams: deque[tuple[bytes, SocketAddress]] = deque()
         self.is_bound = self.is_connecting = False
-        self.is_open = endpoint_id is not None  # and neither reset nor ended from both sides
-        self.is_read_closed = self.is_write_closed = False  # nothing more is read, or sent
-        self.is_connect_reported = True  # of how its connecting went
-        self.has_peer_closed = False  # the other end sends no more
+        # Connected, and neither reset nor closed by both sides.
+        self.is_open = endpoint_id is not None
+        self.is_read_closed = self.is_write_closed = False
+        self.is_connect_reported = True  # Whether `connect` has reported its outcome.
+        self.has_peer_closed = False  # The peer will send no more data.
         self.error = 0
-        self.pending_connections = 0  # connections that wait to be accepted
-        self.unacked_bytes = 0  # bytes that the other end has not read
-        self.event_count = 0  # what has come: epoll tells of changes
+        self.pending_connections = 0  # Waiting to be accepted.
+        self.unacked_bytes = 0  # Sent, but not yet read by the peer.
+        self.event_count = 0  # Lets edge-triggered epoll detect new input.
         self.options: dict[tuple[int, int], int | bytes | None] = {}
-        self.fd_count = 1  # of descriptors
+        self.fd_count = 1
 
     def poll_events(self) -> int:
-        """What can be done with it now, in poll's bits."""
+        """Return the current readiness as a mask of poll events."""
         if self.kind == LISTENING:
             return IN if self.pending_connections else 0
         if self.kind == DATAGRAM:
@@ -96,12 +100,12 @@ class SocketState:
         return events | (ERR if self.error else 0)
 
     def port_key(self) -> "tuple[str, PortOrPath]":
-        """Its kind and port."""
+        """Return `(kind, port)`, the socket's key in `bound`."""
         assert self.local is not None
         return DATAGRAM if self.kind == DATAGRAM else STREAM, self.local[1]
 
     def to_tuple(self) -> tuple[object, ...]:
-        """What another program needs to go on with it."""
+        """Return the arguments, after `fd`, with which `restore_inherited` rebuilds this state."""
         connection = self.local, self.peer, self.endpoint_id
         return (
             self.kind,
@@ -136,7 +140,7 @@ def restore_inherited(
     data: bytes,
     pending_connections: int,
 ) -> None:
-    """Go on with a descriptor of the program that has started this one."""
+    """Rebuild the state of a socket that was inherited across exec."""
     state = by_fd[fd] = SocketState(kind, family, local, peer, endpoint_id)
     state.is_bound, state.recv_buffer, state.pending_connections = (
         is_bound,
@@ -150,13 +154,13 @@ def restore_inherited(
 
 
 def allocate_fd(state: "SocketState") -> int:
-    """A new descriptor for it."""
+    """Open a new descriptor that refers to `state`."""
     fd = _open("/dev/null", os.O_RDWR | os.O_CLOEXEC)
     by_fd[fd] = state
     return fd
 
 
-# What comes from the world
+# Events from the simulator
 
 
 def _on_data(state: "SocketState", data: bytes) -> None:
@@ -171,7 +175,7 @@ def _on_datagram(port: int, source: "SocketAddress", data: bytes) -> None:
 
 
 def _on_port_unreachable(port: int, target_port: int) -> None:
-    """Nobody is at the port that a packet went to."""
+    """Record that a datagram was sent to a port that is not bound."""
     state = bound.get((DATAGRAM, port))
     if state and state.peer and state.peer[1] == target_port:
         state.error = errno.ECONNREFUSED
@@ -191,7 +195,7 @@ def _on_connected(state: "SocketState") -> None:
 def _on_eof(state: "SocketState", is_closed: bool) -> None:
     state.is_read_closed = state.has_peer_closed = True
     if is_closed and state.family == real.AF_UNIX:
-        state.is_write_closed = True  # here, who sends knows at once that nobody reads
+        state.is_write_closed = True  # On a Unix socket, writes fail as soon as the peer closes.
     state.is_open = not state.is_write_closed
 
 
@@ -206,7 +210,7 @@ def _on_window_update(state: "SocketState", size: int) -> None:
     state.unacked_bytes -= size
 
 
-_sends_until_kill = 0  # after so many more the process is killed; 0: never
+_sends_until_kill = 0  # The process is killed after this many more sends. 0 means never.
 
 
 def _arm_kill_point(countdown: int) -> None:
@@ -221,7 +225,7 @@ def _count_send() -> None:
 
 
 def _endpoint_handler(handler: "Callable[..., None]") -> "Callable[..., None]":
-    """Of a connection, unless it was closed meanwhile."""
+    """Wrap a handler to take an endpoint ID, and to ignore endpoints that have been closed."""
 
     def handle(endpoint_id: int, *args: object) -> None:
         if endpoint_id in endpoints:
@@ -231,7 +235,7 @@ def _endpoint_handler(handler: "Callable[..., None]") -> "Callable[..., None]":
     return handle
 
 
-event_handlers: "dict[str, Callable[..., object]]" = {  # by name: what is done with it
+event_handlers: "dict[str, Callable[..., object]]" = {  # By event name.
     "data": _endpoint_handler(_on_data),
     "open": _endpoint_handler(_on_connected),
     "over": _endpoint_handler(_on_eof),
@@ -243,12 +247,12 @@ event_handlers: "dict[str, Callable[..., object]]" = {  # by name: what is done 
     "unheard": _on_port_unreachable,
     "host": lambda name, address: channel.settings["names"].update({name: address}),
     "signal": threads.pending_signals.append,
-    "look": lambda: None,  # at pipes that others have
+    "look": lambda: None,  # Only wakes the process, so that it polls shared pipes.
 }
 
 
 def dispatch_event(event: "tuple[Any, ...]") -> None:
-    """Take an item from the world."""
+    """Handle an event from the simulator."""
     event_handlers[event[0]](*event[1:])
 
 
@@ -259,7 +263,7 @@ threads.dispatch_event = dispatch_event
 
 
 def close(fd: int) -> None:
-    """os.close, of any."""
+    """Close any descriptor. Closing a socket's last one releases its connection and port."""
     global close_count
     state = by_fd.pop(fd, None)
     _close(fd)
@@ -278,7 +282,7 @@ def close(fd: int) -> None:
 
 
 def release_port(state: "SocketState") -> None:
-    """Give its port back, if it has one."""
+    """Release the socket's port, if it is bound."""
     if state.is_bound:
         state.is_bound = False
         if bound.get(state.port_key()) is state:
@@ -287,7 +291,7 @@ def release_port(state: "SocketState") -> None:
 
 
 def dup(fd: int) -> int:
-    """os.dup, of any."""
+    """Replace `os.dup`, with support for simulated sockets."""
     copy = _dup(fd)
     if fd in by_fd:
         by_fd[copy] = by_fd[fd]
@@ -296,7 +300,7 @@ def dup(fd: int) -> int:
 
 
 def dup2(fd: int, fd2: int, inheritable: bool = True) -> int:
-    """os.dup2, of any."""
+    """Replace `os.dup2`, with support for simulated sockets."""
     if fd2 != fd:
         if fd2 in by_fd:
             close(fd2)
@@ -314,8 +318,11 @@ patch(real, close=close, dup=dup)
 
 
 def resolve_host(name: "str | bytes | None") -> str:
-    """The address of a host. 127.0.0.1 is every host's own, and leads to whoever else listens at a
-    port that it does not use itself: see the world."""
+    """Return the IP address of a simulated host, or raise `gaierror` for an unknown name.
+
+    Local names resolve to 127.0.0.1. The simulator routes that address to another host if the port
+    is not bound locally (see network.py).
+    """
     name = name.decode() if isinstance(name, bytes) else name
     if not name or name in ("localhost", "0.0.0.0", "::", "::1") or name.startswith("127."):
         return "127.0.0.1"
@@ -323,22 +330,25 @@ def resolve_host(name: "str | bytes | None") -> str:
     if name.replace(".", "").isdigit() or name == "<broadcast>":
         return name
     message = (
-        f"{name} is not in the simulated world, which has {', '.join(channel.settings['names'])}"
+        f"{name} is not a simulated host; the hosts are {', '.join(channel.settings['names'])}"
     )
     channel.add_note(message)
     raise real.gaierror(real.EAI_NONAME, message)
 
 
 def resolve_target(address: "SocketAddress") -> tuple[str, int]:
-    """The address and the port that a program wants to reach. Raises OSError where that is
-    outside."""
+    """Return the IP address and port of a destination.
+
+    Raises:
+        OSError: If the destination is outside the simulation.
+    """
     host, port = resolve_host(address[0]), int(address[1])
     if host in ("127.0.0.1", "<broadcast>", *channel.settings["names"].values()) or host.endswith(
         ".255"
     ):
         return host, port
     names = ", ".join(channel.settings["names"])
-    message = f"{host}:{port} is outside the simulated world, which has {names}"
+    message = f"{host}:{port} is outside the simulated network; the hosts are {names}"
     channel.add_note(message)
     raise OSError(errno.ENETUNREACH, message)
 
@@ -348,7 +358,7 @@ def _os_error(code: int) -> OSError:
 
 
 class Socket:
-    """_socket.socket."""
+    """A replacement for `_socket.socket`."""
 
     __slots__ = ("_family", "_fd", "_proto", "_state", "_timeout", "_type")
     family = property(lambda self: self._family)
@@ -374,7 +384,9 @@ class Socket:
             if self._state.kind != PAIR:
                 type = real.SOCK_DGRAM if self._state.kind == DATAGRAM else real.SOCK_STREAM
         if family == real.AF_INET6:
-            raise OSError(errno.EAFNOSUPPORT, "a simulated world has no IPv6; use 127.0.0.1")
+            raise OSError(
+                errno.EAFNOSUPPORT, "IPv6 is not simulated; use an IPv4 address such as 127.0.0.1"
+            )
         if family not in (real.AF_INET, real.AF_UNIX):
             raise _os_error(errno.EAFNOSUPPORT)
         self._family, self._type = family, type & 0xF
@@ -399,11 +411,11 @@ class Socket:
             close(fd)
 
     def __del__(self) -> None:
-        if self._fd >= 0:  # else a subclass may not have been set up
+        if self._fd >= 0:  # A subclass may not have been fully initialized.
             self.close()
 
     def _open_state(self) -> "SocketState":
-        """What it stands for. Raises OSError where it is closed."""
+        """Return the socket's state, or raise OSError if it is closed."""
         if self._fd < 0:
             raise _os_error(errno.EBADF)
         return self._state
@@ -448,8 +460,10 @@ class Socket:
     # Waiting
 
     def _block_until(self, ready: "Callable[[], object]", code: int = errno.EAGAIN) -> None:
-        """Wait as the socket's timeout says. Raises OSError with this code where it waits for
-        nothing."""
+        """Block until `ready()` is true or the socket's timeout expires.
+
+        A non-blocking socket raises OSError with errno `code` instead of waiting.
+        """
         if ready():
             return
         if self._timeout == 0 or (self._timeout is None and not os.get_blocking(self._fd)):
@@ -463,7 +477,7 @@ class Socket:
         if error:
             raise _os_error(error)
 
-    # Names
+    # Addresses
 
     def bind(self, address: "Any") -> None:
         state = self._open_state()
@@ -473,7 +487,7 @@ class Socket:
         if self._family == real.AF_UNIX:
             host, port = address, _unix_socket_path(address)
             if isinstance(port, str):
-                # it leaves a file
+                # A real bind creates the socket file.
                 _RealSocket(real.AF_UNIX, real.SOCK_STREAM, channel.ALLOWED_PROTOCOL).bind(port)
         else:
             host, port = address[0], int(address[1])
@@ -523,7 +537,7 @@ class Socket:
                 raise _os_error(errno.EINVAL)
             state.pending_connections -= 1
             accepted = channel.request("accept", state.port_key()[1])
-            if accepted:  # else another process has it
+            if accepted:  # Otherwise another process accepted it first.
                 endpoint_id, peer = accepted
                 peer = tuple(peer)
                 endpoints[endpoint_id] = SocketState(
@@ -540,7 +554,7 @@ class Socket:
             target = (address, _unix_socket_path(address))
             if isinstance(target[1], str):
                 os.stat(target[1])
-        elif state.kind == DATAGRAM:  # nothing is sent yet: so programs learn their own address
+        elif state.kind == DATAGRAM:  # Sends nothing. Programs do this to find their own address.
             target = resolve_host(address[0]), int(address[1])
         else:
             target = resolve_target(address)
@@ -559,7 +573,7 @@ class Socket:
             raise _os_error(errno.EALREADY)
         self._block_until(lambda: not state.is_connecting, errno.EINPROGRESS)
         state.is_connect_reported = True
-        if not state.is_open:  # it may be tried again
+        if not state.is_open:  # Reset the state, so that the program can retry.
             if state.endpoint_id is not None:
                 endpoints.pop(state.endpoint_id, None)
             channel.outbox.append(("close", state.endpoint_id))
@@ -604,7 +618,7 @@ class Socket:
             real_socket.detach()
         elif state.kind == LISTENING:
             if how != real.SHUT_WR:
-                state.kind = STREAM  # who waits to accept hears of it
+                state.kind = STREAM  # Wakes threads that are blocked in accept.
                 release_port(state)
                 state.local = None
         elif not (state.is_open or (state.kind == DATAGRAM and state.peer)):
@@ -621,7 +635,7 @@ class Socket:
     # Data
 
     def _wait_readable(self, size: int, flags: int) -> None:
-        """Wait until there is something to read, or the end."""
+        """Block until data, an error or EOF is available."""
         state = self._open_state()
         if state.kind == LISTENING or (state.kind == STREAM and state.endpoint_id is None):
             raise _os_error(errno.ENOTCONN)
@@ -700,7 +714,7 @@ class Socket:
         return self._send_unbounded(bytes(memoryview(data).cast("B")[:BUFFER_SIZE]))
 
     def _send_unbounded(self, data: bytes) -> int:
-        """Send all of it, whether there is room or not."""
+        """Send all of `data`, even if the send buffer is full."""
         state = self._open_state()
         if state.kind == PAIR:
             files.write(self._fd, data)
@@ -726,7 +740,9 @@ class Socket:
         address: "SocketAddress | None" = None,
     ) -> int:
         if ancillary:
-            raise OSError(errno.ENOTSUP, "descriptors cannot be sent in a simulated world")
+            raise OSError(
+                errno.ENOTSUP, "passing file descriptors over a socket cannot be simulated"
+            )
         data = b"".join(buffers)
         return self.send(data) if address is None else self.sendto(data, address)
 
@@ -747,7 +763,7 @@ class Socket:
 
 
 def _unix_socket_path(address: "str | bytes") -> "str | bytes":
-    """A path, of which `address` may be a part. Names that begin with a zero are no files."""
+    """Return the absolute path of a Unix socket, or its abstract name as bytes."""
     path = os.fsdecode(address)
     return path.encode() if path.startswith("\0") else os.path.abspath(path)
 
@@ -755,7 +771,7 @@ def _unix_socket_path(address: "str | bytes") -> "str | bytes":
 def socketpair(
     family: "int | None" = None, type: int = real.SOCK_STREAM, proto: int = 0
 ) -> "tuple[Socket, ...]":
-    """_socket.socketpair."""
+    """Replace `_socket.socketpair`, wrapping a real pair of Unix sockets."""
     return tuple(
         Socket(real.AF_UNIX, type, proto, sock.detach())
         for sock in _socketpair(real.AF_UNIX, type & 0xF)
@@ -770,7 +786,7 @@ def getaddrinfo(
     proto: int = 0,
     flags: int = 0,
 ) -> list[tuple[int, int, int, str, tuple[str, int]]]:
-    """_socket.getaddrinfo: every name has one address, and none of IPv6."""
+    """Replace `_socket.getaddrinfo`. Every host has one IPv4 address and no IPv6 address."""
     if family == real.AF_INET6:
         raise real.gaierror(real.EAI_NONAME, "Name or service not known")
     host = host.decode() if isinstance(host, bytes) else host

@@ -1,8 +1,12 @@
-"""Threads: one runs at a time, and gives way where it waits. Which one goes on then is a choice of
-the world's schedule. Where that searches orders, a thread may also be held around each lock.
+"""Deterministic thread scheduling.
 
-The threads are real. Each stands at a gate, a real lock, until it is its turn; everything else that
-threads wait for, locks above all, is simulated."""
+One thread runs at a time, until it blocks. The simulator's scheduler chooses the next one. When it
+searches interleavings, it may also preempt a thread before a lock is acquired or after it is
+released.
+
+The threads are real. Each waits for its turn on a real lock, its *gate*. All other locks and waits
+are simulated.
+"""
 
 import _thread
 import gc
@@ -26,18 +30,21 @@ _RealLock, _start_real_thread, get_ident = (
     _thread.get_ident,
 )
 _real_native_id = _thread.get_native_id
-MAX_SPINS = 100  # looks in vain, before time passes
-# locks taken in a turn: who does that may wait for a variable to change
+MAX_SPINS = 100  # Unsuccessful non-blocking polls before time advances.
+# A thread that acquires more locks than this in one turn is assumed to be in a busy wait.
 MAX_ACQUIRES_PER_TURN = 10_000
-MAX_LEAP_NS = 10_000_000  # ns that pass at a time for who does so
+MAX_LEAP_NS = 10_000_000  # The longest single time step during a busy wait.
 GUEST_PACKAGE_DIR = os.path.dirname(__file__)
 STDLIB_PREFIXES = os.path.dirname(os.__file__), "<"
 _acquires_this_turn = 0
 
 
 class GuestThread:
-    """A thread, and what it waits for: until `ready()` is true, or until a moment. Neither: it can
-    go on."""
+    """A thread and its wait condition.
+
+    It is blocked until `ready()` is true or `deadline` has passed. If both are None, it is
+    runnable.
+    """
 
     __slots__ = (
         "deadline",
@@ -57,13 +64,13 @@ class GuestThread:
         self.ready: Callable[[], object] | None = None
         self.deadline: int | None = None
         self.is_preempted = False
-        self.just_polled = False  # just now, in vain
-        self.result: object = None  # what `ready` said last
+        self.just_polled = False  # `ready` has just returned false, so skip one call.
+        self.result: object = None  # The last result of `ready`.
         self.thread_id = GuestThread.count = GuestThread.count + 1
-        self.last_scheduled = 0  # how many switches there had been when it last went on
+        self.last_scheduled = 0  # The value of `_switch_count` when it last resumed.
 
     def is_runnable(self) -> object:
-        """Whether what it waits for has come, or a signal that the main thread has to handle."""
+        """Return a true value if the wait is over, or the main thread has a signal to handle."""
         if self.deadline is None and self.ready is None:
             return True
         self.result = None
@@ -81,13 +88,13 @@ def _unset(*_: object) -> "NoReturn":
 
 current = main = GuestThread()
 all_threads = [current]
-pending_signals: list[int] = []  # that have come, for the main thread
-handled_signal_count = 0  # how many it has handled
+pending_signals: list[int] = []  # For the main thread to handle.
+handled_signal_count = 0
 handle_signal: "Callable[[int], None]" = _unset  # Set by signals.py.
 # Set by sockets.py: handles simulator input.
 dispatch_event: "Callable[[tuple[Any, ...]], None]" = _unset
 await_real_children: "Callable[[], bool]" = _unset  # Set by files.py: waits for real children.
-preemption_disabled = 1  # for how many reasons the world is not told of steps
+preemption_disabled = 1  # A counter. Threads are preempted only while it is 0.
 _switch_count = 0
 # Set by debugging.py: traces the thread that resumes.
 on_resume: "Callable[[], None] | None" = None
@@ -101,8 +108,14 @@ if TYPE_CHECKING:
 
 
 def wait(ready: "Callable[[], object] | None" = None, deadline: "int | None" = None) -> object:
-    """Give way until `ready()` is true, and return what it says, or until it is that late. With
-    neither, the others have a turn. Signals are handled meanwhile."""
+    """Block this thread until `ready()` is true or the simulated time reaches `deadline`.
+
+    With neither argument, only yield to other threads. The main thread handles signals while it
+    waits.
+
+    Returns:
+        The last result of `ready()`, or False without `ready`.
+    """
     global handled_signal_count
     thread = current
     while True:
@@ -126,7 +139,7 @@ def wait(ready: "Callable[[], object] | None" = None, deadline: "int | None" = N
 
 
 def initialize() -> None:
-    """Take steps, if the world wants to know of them."""
+    """Enable preemption if the scheduler searches interleavings."""
     global preemption_disabled
     if channel.settings["is_held"] and channel.settings["is_scheduled"]:
         preemption_disabled = 0
@@ -134,14 +147,16 @@ def initialize() -> None:
 
 
 def _on_gc(phase: str, _: object) -> None:
-    """The collector may come in the middle of anything, also of a question to the world."""
+    """Disable preemption during garbage collection, which can interrupt a simulator request."""
     global preemption_disabled
     preemption_disabled += 1 if phase == "start" else -1
 
 
 def _preemption_point() -> None:
-    """A thread is about to take a lock, or has given one back: the world may hold it for a while.
-    No signal is handled meanwhile, as none is within a lock's own code."""
+    """Let the scheduler delay this thread before it acquires a lock, or after it releases one.
+
+    Signals are not handled during the delay, just as they are not inside a real lock's code.
+    """
     frame = sys._getframe(2)
     if len(all_threads) == 1 or frame.f_code.co_filename.startswith("<frozen importlib"):
         return
@@ -153,7 +168,7 @@ def _preemption_point() -> None:
 
 
 def _program_location(frame: "FrameType | None") -> str:
-    """The innermost line that is neither Python's own nor ours."""
+    """Describe the innermost line outside the standard library and this package, or return ""."""
     while frame is not None:
         file = frame.f_code.co_filename
         is_stdlib = file.startswith(STDLIB_PREFIXES) and "-packages/" not in file
@@ -163,12 +178,15 @@ def _program_location(frame: "FrameType | None") -> str:
     return ""
 
 
-_spin_state = [0, 0]  # the moment, and how often somebody looked in vain without waiting
+_spin_state = [0, 0]  # The current time, and the number of unsuccessful polls at that time.
 
 
 def record_spin() -> bool:
-    """Somebody looks again and again instead of waiting: let time pass for the others now and
-    then. Whether it has."""
+    """Count an unsuccessful non-blocking poll, and advance time after too many.
+
+    Returns:
+        Whether time has advanced.
+    """
     _spin_state[:] = clock.now(), _spin_state[1] + 1 if _spin_state[0] == clock.now() else 0
     if _spin_state[1] <= MAX_SPINS:
         return False
@@ -176,11 +194,11 @@ def record_spin() -> bool:
     return True
 
 
-_last_leap = [0, 0]  # the last one's end, and how long it took
+_last_leap = [0, 0]  # The end and the length of the last leap.
 
 
 def leap_forward() -> None:
-    """Let time pass for a thread that does not wait: the longer, the longer it goes on so."""
+    """Put a busy-waiting thread to sleep briefly. Consecutive leaps double in length."""
     is_consecutive = clock.now() - _last_leap[0] < clock.LEAP_NS
     length = (
         min(2 * _last_leap[1], MAX_LEAP_NS) if is_consecutive and _last_leap[1] else clock.LEAP_NS
@@ -190,8 +208,10 @@ def leap_forward() -> None:
 
 
 def _switch_thread(caller: "GuestThread | None") -> None:
-    """Let a thread go on that can. Where none can, the world goes on. Returns once it is the turn
-    of `caller` again, which is None for a thread that ends."""
+    """Switch to a runnable thread, yielding to the simulator while there is none.
+
+    This returns when `caller` is scheduled again. An exiting thread passes None, and does not wait.
+    """
     global current, _switch_count
     while True:
         runnable = [thread for thread in all_threads if thread.is_runnable()]
@@ -200,7 +220,7 @@ def _switch_thread(caller: "GuestThread | None") -> None:
         if not await_real_children():
             yield_to_simulator()
     index = 0
-    if len(runnable) > 1:  # ordinarily it is the turn of who has waited longest
+    if len(runnable) > 1:  # Choice 0 is the thread that has waited longest.
         runnable.sort(key=lambda thread: thread.last_scheduled)
         index = channel.choose("next", len(runnable)) % len(runnable)
     current = runnable[index]
@@ -219,15 +239,19 @@ def _wait_at_gate(gate: "_thread.LockType") -> None:
 
 
 def block_process(deadline: int) -> None:
-    """Let the world go on until then, but no thread of this process: C code waits, which may hold
-    what others of its threads would wait for."""
+    """Block all threads of this process until `deadline`.
+
+    This is for waits in C code, which may hold locks that other threads need.
+    """
     while clock.now() < deadline:
         yield_to_simulator(deadline)
 
 
 def yield_to_simulator(deadline: "int | None" = None) -> None:
-    """Stand still until the world has something for this process, or until this moment: that of the
-    first thread that waits for one, if none is given."""
+    """End this turn, and block until input arrives or `deadline` passes.
+
+    The default is the earliest deadline of any thread.
+    """
     deadlines = [thread.deadline for thread in all_threads if thread.deadline is not None]
     channel.send("wait", min(deadlines, default=None) if deadline is None else deadline)
     now, events = channel.receive()
@@ -237,7 +261,7 @@ def yield_to_simulator(deadline: "int | None" = None) -> None:
 
 
 def begin_turn(now: int) -> None:
-    """Nobody has spun yet, at this moment."""
+    """Advance the clock to `now`, and reset the busy-wait detection."""
     global _acquires_this_turn
     clock.advance_to(now)
     _acquires_this_turn = 0
@@ -249,7 +273,7 @@ def start_new_thread(
     kwargs: "dict[str, Any] | None" = None,
     **_: object,
 ) -> int:
-    """_thread.start_new_thread."""
+    """Replace `_thread.start_new_thread`. The new thread waits until it is scheduled."""
     thread, started = GuestThread(), _RealLock()
     all_threads.append(thread)
     started.acquire()
@@ -271,13 +295,13 @@ def start_new_thread(
             _switch_thread(None)
 
     ident = _start_real_thread(bootstrap, ())
-    # else both take memory at once, and addresses (id, sets) differ by chance
+    # Otherwise both threads allocate memory concurrently, and object addresses vary between runs.
     _wait_at_gate(started)
     return ident
 
 
 class Lock:
-    """_thread.lock."""
+    """A replacement for `_thread.lock`."""
 
     __slots__ = ("__weakref__", "held")
 
@@ -323,7 +347,7 @@ class Lock:
 
 
 class RLock:
-    """_thread.RLock."""
+    """A replacement for `_thread.RLock`."""
 
     def __init__(self) -> None:
         self._lock, self._count = Lock(), 0
@@ -373,18 +397,18 @@ class RLock:
         self._lock, self._owner, self._count = Lock(), None, 0
 
 
-_sentinels: dict[int, list[Lock]] = {}  # by thread: locks that are released at its end
+_sentinels: dict[int, list[Lock]] = {}  # By thread: the locks to release when it exits.
 
 
 def _set_sentinel() -> "Lock":
-    """_thread._set_sentinel, until Python 3.12."""
+    """Replace `_thread._set_sentinel`, which exists up to Python 3.12."""
     lock = Lock()
     _sentinels.setdefault(get_ident(), []).append(lock)
     return lock
 
 
 class ThreadHandle:
-    """_thread._ThreadHandle, since Python 3.13."""
+    """A replacement for `_thread._ThreadHandle`, which exists since Python 3.13."""
 
     def __init__(self, ident: "int | None" = None) -> None:
         self.ident, self._done = ident, False
@@ -436,9 +460,9 @@ def _sleep(seconds: float) -> None:
         wait()
 
 
-Lock.__module__ = RLock.__module__ = "_thread"  # some look, and pickle finds them by their names
+Lock.__module__ = RLock.__module__ = "_thread"  # Some libraries check this, and pickle needs it.
 Lock.__qualname__ = "allocate_lock"
-sys.setswitchinterval(1000)  # who waits for the interpreter waits until it is given up
+sys.setswitchinterval(1000)  # Never force a thread to release the GIL.
 if hasattr(_thread, "start_joinable_thread"):
     patch(_thread, start_joinable_thread=_start_joinable_thread, _shutdown=_shutdown)
     patch(_thread, _ThreadHandle=ThreadHandle, _make_thread_handle=ThreadHandle, lock=Lock)
@@ -456,5 +480,5 @@ sys.modules["_queue"] = None  # type: ignore[assignment]
 import functools  # noqa: E402
 import time  # noqa: E402
 
-patch(functools, RLock=RLock)  # it was imported before us
+patch(functools, RLock=RLock)  # It was imported before this module.
 patch(time, sleep=_sleep)

@@ -1,5 +1,8 @@
-"""TLS. OpenSSL works in memory, in the program's process, and a simulated socket carries what it
-makes. Its chance is the world's, so that a seed gives the same bytes."""
+"""TLS over simulated sockets.
+
+OpenSSL works on memory buffers, whose contents travel over a simulated socket. Its randomness comes
+from the simulation, so a seed always gives the same bytes.
+"""
 
 import ctypes
 import sys
@@ -47,8 +50,7 @@ _RAND_METHOD = _RandMethod(bytes=_fill_callback, pseudorand=_fill_callback, stat
 
 
 class _TlsLayer:
-    """What SSLContext._wrap_socket returns, made of a simulated socket and of what _wrap_bio
-    returns."""
+    """A replacement for the result of `SSLContext._wrap_socket`, built on `_wrap_bio`."""
 
     def __init__(
         self,
@@ -84,7 +86,7 @@ class _TlsLayer:
 
     @property
     def _raw_socket(self) -> "sockets.Socket":
-        """The socket, without what it encrypts."""
+        """The underlying socket, which bypasses encryption."""
         plain: Any = super(self._ssl.SSLSocket, self._sock())
         raw: sockets.Socket = plain
         return raw
@@ -94,7 +96,7 @@ class _TlsLayer:
             self._raw_socket._send_unbounded(self._outgoing.read())
 
     def _call_with_io(self, function: "Callable[..., T]", *args: object) -> "T":
-        """Call OpenSSL until it is content with what has come."""
+        """Call an OpenSSL function, exchanging data with the socket until it completes."""
         while True:
             try:
                 return function(*args)
@@ -122,7 +124,7 @@ class _TlsLayer:
 
     def write(self, data: "ReadableBuffer") -> int:
         try:
-            self._raw_socket.send(b"")  # waits for room, or says that there is none
+            self._raw_socket.send(b"")  # Blocks or raises if the send buffer is full.
         except BlockingIOError:
             message = "The operation did not complete (write)"
             raise self._ssl.SSLWantWriteError(self._ssl.SSL_ERROR_WANT_WRITE, message) from None
@@ -133,17 +135,19 @@ class _TlsLayer:
         try:
             self._call_with_io(self._tls.shutdown)
         except self._ssl.SSLError:
-            pass  # the other end has gone without a word
+            pass  # The peer closed the connection without a TLS shutdown.
         return self._sock()
 
 
 def patch_ssl(ssl: "ModuleType") -> None:
-    """Change the module `ssl`."""
+    """Make the `ssl` module use simulated sockets and deterministic randomness."""
     library = ctypes.CDLL(getattr(sys.modules["_ssl"], "__file__", None))
     if hasattr(library, "RAND_set_rand_method"):
         library.RAND_set_rand_method(ctypes.byref(_RAND_METHOD))
     else:
-        channel.add_note("the TLS of this Python has chance of its own, and runs differ")
+        channel.add_note(
+            "the randomness of this Python's TLS library cannot be seeded, so replays may differ"
+        )
 
     def wrap_socket(
         self: "SSLContext",
@@ -164,7 +168,8 @@ def patch_ssl(ssl: "ModuleType") -> None:
         **kwargs: object,
     ) -> object:
         if server_side:
-            self.options |= ssl.OP_NO_TICKET  # in tickets is the time of C, which may be real
+            # Tickets contain the C library's time, which may be real.
+            self.options |= ssl.OP_NO_TICKET
         return _wrap_bio(self, *args, server_side=server_side, **kwargs)
 
     patch(ssl.SSLContext, _wrap_socket=wrap_socket, _wrap_bio=wrap_bio)
