@@ -47,7 +47,7 @@ REQUIRED_CAPABILITIES = {  # and abilities, as `weaklink doctor` calls them
     r"rabbitmq": "system: rabbitmq",
     r"jetstream": "system: nats",
     r"zookeeper-server": "system: zookeeper-server",
-    r"demo.(redis-unsynced|zookeeper-server-disks)": "disks of databases",
+    r"demo.(redis-unsynced|zookeeper-server-disks)": "disk faults (databases)",
 }
 SKIP_REASONS = {  # what no test can run, and why
     r"^make|^source|pip install": "CI sets up a clean clone by `make test`",

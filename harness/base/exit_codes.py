@@ -12,10 +12,10 @@ EXIT_BROKEN_PIPE = 141  # The reader of standard output closed the pipe.
 EXIT_USAGE = 254  # An argument, plan or history is invalid.
 EXIT_ERROR = 255  # The harness or the machine failed.
 EXIT_DESCRIPTIONS = {  # Labels for the outcome of a run.
-    EXIT_OK: "as expected",
-    EXIT_FAILED: "not as expected",
+    EXIT_OK: "passed",
+    EXIT_FAILED: "failed",
     EXIT_UNKNOWN: "unknown",
-    EXIT_ERROR: "broke off",
+    EXIT_ERROR: "error",
 }
 
 

@@ -14,6 +14,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
 from weaklink.harness.cli.commands.shrink import ShrinkResult
+from weaklink.harness.cli.summary import format_block, format_fields
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.fuzz.cluster_config import FUZZABLE_WORKLOAD_OPTIONS, can_resize_cluster
 from weaklink.harness.plan.schema import Plan
@@ -258,16 +259,16 @@ def format_failure_groups(
         state_changed = not group.statuses[-1].runs and group.state not in (states[0], NOT_RUN)
         if not (failed_runs or state_changed or group.signature in retried):
             continue
-        fields = {"cause": group.signature, "so far": group.explanation}
+        fields = {"History": group.explanation, "Issue": group.link}
         if failed_runs:
-            fields |= {"again": group.command, "brief": str(group.failure_report or "")}
-            fields |= {"folder": str(group.run_dir or "")}
             fields |= {
-                "smaller": failed_runs.shrink_result.summary if failed_runs.shrink_result else ""
+                "Shrunk": failed_runs.shrink_result.summary if failed_runs.shrink_result else "",
+                "Failure": str(group.failure_report or ""),
+                "Directory": str(group.run_dir or ""),
+                "Reproduce": group.command,
             }
-        fields["see"] = group.link
-        details = (f"  {label:<8} {text}" for label, text in fields.items() if text)
-        paragraphs.append("\n".join([f"{group.state}: {group.headline}", *details]))
+        heading = f"{group.state}: {group.headline}"
+        paragraphs.append(format_block(heading, format_fields(fields)) + "\n")
     return paragraphs
 
 

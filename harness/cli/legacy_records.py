@@ -43,6 +43,55 @@ _RECORDED_ERRORS = {
     ErrorCode.NO_FREE_PORTS: r"there are no \d+ free ports ",
     ErrorCode.PROXY_LOST: r"the proxy is gone",
 }
+# The wording of other errors. It shows their code, but a replay must supply their fields.
+_ERROR_WORDINGS: dict[str, str] = {
+    ErrorCode.AGENT_LOST: r" was lost: ",
+    ErrorCode.AGENT_START_FAILED: r": the agent there could not be started ",
+    ErrorCode.BACKUP_EMPTY: r": there is nothing in its backup",
+    ErrorCode.BUILD_FAILED: r" cannot be built: ",
+    ErrorCode.CLIENT_LOGIN_FAILED: r"no login: ",
+    ErrorCode.CLIENT_START_FAILED: r"no client can be started: |^the client ",
+    ErrorCode.CLOCK_FAULTS_UNAVAILABLE: r"the clock of .+ cannot be moved: ",
+    ErrorCode.COMMAND_FAILED: (
+        r" ended with code -?\d+: | did not do what it should: |check that commands may be run"
+    ),
+    ErrorCode.COMMAND_TIMEOUT: r"` was not done in |LazyFS did not say in ",
+    ErrorCode.CONTROLLER_CRASHED: r"; its log: ",
+    ErrorCode.DEPENDENCY_MISSING: (
+        r"there is no .+, where weaklink runs|: there is no program .+ here| is not installed"
+        r"|: apt-get install "
+    ),
+    ErrorCode.DISK_FAULTS_UNAVAILABLE: r"/dev/fuse is not there|syncs cannot be watched here: ",
+    ErrorCode.INVALID_FRAME: r"the stream has lost its place|a frame that is no message: ",
+    ErrorCode.INVALID_RESPONSE: (
+        r"a part of the answer is an error: |the client printed | in the answer to "
+        r"| is no answer of Redis' protocol"
+    ),
+    ErrorCode.JOB_TIMEOUT: r"^\S+ has not ended in ",
+    ErrorCode.MOUNT_BUSY: r": data is still in use",
+    ErrorCode.MOUNT_FAILED: r": its file system cannot be mounted: ",
+    ErrorCode.NETWORK_FAULTS_UNAVAILABLE: r": links cannot be disturbed here: ",
+    ErrorCode.NETWORK_SETUP_FAILED: r"^hosts: namespaces: |^reach: |: nft: ",
+    ErrorCode.NODE_PROTOCOL_ERROR: r" wrote a line that is no message ",
+    ErrorCode.OPEN_FILE_LIMIT: r", and this run needs \S+ or more",
+    ErrorCode.PORT_UNAVAILABLE: r"^port .+ is not to be had ",
+    ErrorCode.REMOTE_PYTHON_UNSUITABLE: r": its Python does not fit: |: there is no \S*python",
+    ErrorCode.RUN_CLOSED: r"the run is over",
+    ErrorCode.SIMULATION_UNSUPPORTED: (
+        r"can(?:not)? be simulated| is started with | cannot stand beside the simulation: "
+    ),
+    ErrorCode.SIMULATION_WAIT_TIMEOUT: r" has not (?:come true|ended) within ",
+    ErrorCode.SPAWN_FAILED: r" cannot be started \(|: (?:No such file|Permission denied|Exec format)",
+    ErrorCode.SSH_CONFIG_UNSUPPORTED: (
+        r" cannot be (?:followed|read): |name an address that can be reached directly"
+    ),
+    ErrorCode.SSH_CONNECT_FAILED: r"nobody listens at ",
+    ErrorCode.SSH_HOST_KEY_REJECTED: r": its host key ",
+    ErrorCode.SSH_LOGIN_FAILED: r": it takes no keys|no key to log in with| was not let in with ",
+    ErrorCode.UPGRADE_UNAVAILABLE: r"this system has no other version| would be started as before",
+    ErrorCode.UPLOAD_FAILED: r"its SSH server has no sftp| could not be (?:filled|sent)",
+    ErrorCode.WAL_DAMAGED: r"record \d+ is damaged, and ",
+}
 _STOP_TIME = re.compile(r"; the run was stopped there, at [\d.]+ s\Z")
 _SIMULATED_CRASH = re.compile(r"(\S+) ended by itself with (\w+) in (\S+), line \d+(?:: (.*))?")
 _SIMULATOR_ERROR = re.compile(
@@ -166,14 +215,15 @@ def is_same_failure(
     """Return whether there is evidence that a replay's finding is the recorded failure.
 
     Text from other programs and from the user's code must not contradict the record. Unless the
-    replay had the same history or the same message, some of that text must confirm the record.
+    replay had the same history or the same error code, some of that text must confirm the record.
+    The message of `finding` is never used, because its wording may have changed.
 
     Args:
         finding: The first finding of the replay.
         record: The text that version 1 saved for the failure.
         traceback: The traceback that version 1 saved, if any.
         same_history: Whether the replay repeated a history that is not empty.
-        aborted: Whether an error ended the run. Only then does the same message count.
+        aborted: Whether an error ended the run. Only then does the record imply a code.
     """
     identity = {name: str(value) for name, value in finding.identity.items()}
     if finding.code == FindingCode.CUSTOM:
@@ -193,9 +243,9 @@ def is_same_failure(
     ]
     if tail := _LOG_TAIL.search(record):
         text_matches.append(_last_line(tail[1]) == _last_line(finding.details.get("log_tail", "")))
-    words = seed_independent_words(finding.message)
-    same_message = aborted and words == seed_independent_words(record.partition(" (all of it: ")[0])
-    is_confirmed = same_history or same_message or bool(text_matches) or "function" in identity
+    wording = _ERROR_WORDINGS.get(finding.code) if aborted else None
+    same_code = bool(wording and re.search(wording, record.partition("; last lines of ")[0]))
+    is_confirmed = same_history or same_code or bool(text_matches) or "function" in identity
     return all(name_matches + text_matches) and is_confirmed
 
 

@@ -1,4 +1,4 @@
-"""What the command line says of a run: one paragraph, its verdict first."""
+"""Format the terminal summary of a run: its status, verdicts, files and reproduction command."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import (
     EXIT_DESCRIPTIONS,
     EXIT_ERROR,
@@ -25,85 +27,103 @@ from weaklink.harness.history.antithesis_assertions import (
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.plan.schema import Plan, format_hosts
 from weaklink.harness.report.warnings import (
-    INVARIANTS_CHECK,
     describe_seeded_bugs,
     explain_outcome,
     has_invariant_violation,
-    is_unknown_from_early_stop,
     order_invariants_first,
 )
 from weaklink.harness.runner.plan_info import describe_system
 from weaklink.harness.runner.repro_command import executable_name, format_replay_command
 from weaklink.harness.store.run_directory import FAILURE_REPORT_FILE, find_first_plot
-from weaklink.harness.store.run_result import CheckOutcome, RunResult
+from weaklink.harness.store.run_result import CheckOutcome, RunResult, capitalize_sentence
 
-LINEARIZABLE_TEXT = {
-    Verdict.VALID: "linearizable",
-    Verdict.INVALID: "not linearizable",
-    Verdict.UNKNOWN: "not known whether it is linearizable",
+# These checks are listed even if they are valid, because they are the purpose of the run.
+CONSISTENCY_CHECKS = frozenset({"linearizable", "zookeeper", "transactions", "bounded-staleness"})
+# The statement of the ZooKeeper checker already names these models, in other words.
+_MODELS_IN_STATEMENT = frozenset({"linearizable", "zookeeper", "sequential", "unknown", "none"})
+MAX_ASSERTIONS_SHOWN = 10
+STATUS_LABELS = {EXIT_OK: "PASS", EXIT_FAILED: "FAIL", EXIT_UNKNOWN: "UNKNOWN", EXIT_ERROR: "ERROR"}
+STATUS_COLORS = {
+    EXIT_OK: "green",
+    EXIT_FAILED: "red",
+    EXIT_UNKNOWN: "yellow",
+    EXIT_ERROR: "magenta",
 }
-ZOOKEEPER_TEXT = {
-    Verdict.VALID: "all that ZooKeeper promises",
-    Verdict.INVALID: "less than ZooKeeper promises",
-    Verdict.UNKNOWN: "not known whether it is all that ZooKeeper promises",
-}
-TRANSACTIONS_TEXT = {
-    Verdict.VALID: "strict serializable",
-    Verdict.INVALID: "not strict serializable",
-    Verdict.UNKNOWN: "not known whether it is strict serializable",
-}
-STALENESS_TEXT = {
-    Verdict.VALID: "no read is too far behind",
-    Verdict.INVALID: "a read is too far behind",
-    Verdict.UNKNOWN: "not known whether a read is too far behind",
-}
-PROPERTY_TEXT = {
-    Verdict.VALID: '"{}" holds',
-    Verdict.INVALID: '"{}" is broken',
-    Verdict.UNKNOWN: 'not known whether "{}" holds',
-}
-MODEL_DISPLAY_NAMES = {
-    "linearizable": "linearizability",
-    "zookeeper": "ZooKeeper's guarantee",
-    "sequential": "sequential consistency",
-    "unknown": "not known",
-}
-_VERDICT_TEXT_BY_CHECK = {  # always, and in these words
-    "linearizable": LINEARIZABLE_TEXT,
-    "zookeeper": ZOOKEEPER_TEXT,
-    "transactions": TRANSACTIONS_TEXT,
-    "bounded-staleness": STALENESS_TEXT,
-}
-MAX_ASSERTIONS_SHOWN = 10  # assertions that were never seen
-_EXIT_COLORS = {EXIT_OK: "green", EXIT_FAILED: "red", EXIT_UNKNOWN: "yellow", EXIT_ERROR: "magenta"}
+_LABEL_WIDTH = len("Reproduce:")
 
 
-def format_run_summary(outcome: RunResult, plan: Plan) -> str:
-    """A run in a few lines: what went wrong, the verdicts, why, the picture, the report, and how to
-    run it again. One of many that came out as expected is a line."""
-    system = describe_system(plan, outcome.driver)
-    summary = format_verdicts(system.name, outcome.results, outcome.exit)
-    has_name = outcome.plan == system.name and bool(outcome.results)
-    head = summary if has_name else f"{outcome.plan}: {summary}"
-    stats = f"{pluralize(outcome.ops, 'operation')} in {outcome.duration_s:.1f} s"
-    hosts = "" if plan.hosts == "local" else f", hosts {format_hosts(plan.hosts)}"
-    details = f"{outcome.driver}{hosts}, seed {outcome.seed}: {stats}"
-    if plan.test_count > 1 and outcome.exit == EXIT_OK and not outcome.notes:
-        return f"{head} ({details})" + (f": {outcome.folder}" if outcome.folder else "")
-    lines = [head, f"  {details}"]
-    if outcome.headline:
-        lines[:1] = [f"{outcome.plan}: {sanitize_line(outcome.headline)}", f"  {summary}"]
-    lines += [f"  {text}" for text in describe_seeded_bugs(plan, system, outcome.results)]
-    lines += [f"  {text}" for text in format_reasons(outcome.results)]
-    lines += [f"  {label:<8} {path}" for label, path in _list_artifacts(outcome.folder)]
+def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str, str] = {}) -> str:
+    """Format the summary of a run. It starts with the status and ends with `Reproduce:`.
+
+    If a plan runs several times, each passing run without notes takes only one line.
+
+    Args:
+        outcome: The result of the run.
+        plan: The plan that was run.
+        extra_fields: More lines to print with the run's files, by label.
+    """
+    details = [str(outcome.driver)]
+    details += [] if plan.hosts == "local" else [f"hosts {format_hosts(plan.hosts)}"]
+    details += [f"seed {outcome.seed}"]
+    details += [pluralize(outcome.ops, "operation")] if outcome.results else []
+    heading = format_status_line(
+        outcome.exit, outcome.plan, [*details, f"{outcome.duration_s:.1f} s"]
+    )
+    if plan.test_count > 1 and outcome.exit == EXIT_OK and not (outcome.notes or extra_fields):
+        has_anomaly = any(check.verdict == Verdict.INVALID for check in outcome.results.values())
+        parts = (heading, "expected anomaly" * has_anomaly, str(outcome.folder or ""))
+        return "  ".join(filter(None, parts))
+
+    body = format_checks(outcome.results)
     if outcome.error:
-        lines.append(f"  error [{outcome.error.code}]: {outcome.error}")
-    lines += [f"  note: {note}" for note in outcome.notes]
+        body += _format_error(outcome.error, has_verdicts=bool(outcome.results))
+    system = describe_system(plan, outcome.driver)
+    body += describe_seeded_bugs(plan, system, outcome.results)
+    body += [f"Note: {note}" for note in outcome.notes]
     repro_command = outcome.command
-    if outcome.folder and _uses_variables(plan):  # which a new shell may not have
+    if outcome.folder and _uses_variables(plan):  # Another shell may not define them.
         repro_command = format_replay_command(outcome.folder, plan)
-    lines.append(f"  again    {repro_command}")
-    return "\n".join(lines)
+    fields = {**_list_files(outcome.folder), **extra_fields, "Reproduce": repro_command}
+    return format_block(heading, [*body, "", *format_fields(fields)])
+
+
+def format_status_line(exit_code: int, subject: str, details: Sequence[str] = ()) -> str:
+    """Format the first line of a summary.
+
+    >>> format_status_line(EXIT_FAILED, "craq-kill-tail", ["sim", "seed 0"])
+    'FAIL  craq-kill-tail  (sim, seed 0)'
+    """
+    suffix = f"  ({', '.join(details)})" if details else ""
+    return f"{STATUS_LABELS[exit_code]}  {subject}{suffix}"
+
+
+def format_block(heading: str, lines: Sequence[str]) -> str:
+    """Join a heading and the lines that are indented below it."""
+    return "\n".join([heading, *(f"  {line}" if line else "" for line in lines)])
+
+
+def format_fields(fields: Mapping[str, str]) -> list[str]:
+    """Format aligned `Label: text` lines, and omit those without text."""
+    return [f"{label + ':':<{_LABEL_WIDTH}} {text}" for label, text in fields.items() if text]
+
+
+def format_rows(rows: Mapping[str, Sequence[str]]) -> list[str]:
+    """Format two columns: each name, and the lines that belong to it."""
+    width = max(map(len, rows), default=0)
+    return [
+        f"{'' if index else name:<{width}}  {line}"
+        for name, lines in rows.items()
+        for index, line in enumerate(lines)
+    ]
+
+
+def _format_error(error: ErrorInfo, *, has_verdicts: bool) -> list[str]:
+    lines = f"{error} [{error.code}]".split("\n")
+    if has_verdicts:
+        return lines
+    is_worker_lost = error.code in (ErrorCode.WORKER_TIMEOUT, ErrorCode.WORKER_CRASHED)
+    flags = "--jobs 1 -v" if is_worker_lost else "-v"
+    return [*lines, f"No verdict was reached. To investigate, run the same seed with {flags}."]
 
 
 def _uses_variables(plan: Plan) -> bool:
@@ -112,95 +132,88 @@ def _uses_variables(plan: Plan) -> bool:
     return False
 
 
-def format_verdicts(system: str, results: Mapping[str, CheckOutcome], exit_code: int) -> str:
-    """All verdicts in words: "zookeeper: not linearizable, as expected"."""
-    if exit_code == EXIT_ERROR and not results:
-        return f"the run broke off, which says nothing of {system}"
-    stopped = has_invariant_violation(results)
-    parts = [
-        _format_verdict(name, check, stopped=stopped)
+def format_checks(results: Mapping[str, CheckOutcome]) -> list[str]:
+    """Format a table of the checks with their verdicts and reasons.
+
+    Auxiliary checks that are valid as expected, and have nothing to report, are omitted.
+    """
+    rows = {
+        sanitize_line(name): _describe_check(name, check, results)
         for name, check in order_invariants_first(results).items()
-        if _is_shown(name, check)
-        and (name in _VERDICT_TEXT_BY_CHECK or not is_unknown_from_early_stop(check, results))
-    ]
-    return f"{system}: {'; '.join(parts) or 'every check valid, as expected'}"
+        if name in CONSISTENCY_CHECKS
+        or "statement" in check.data
+        or not check.verdict == check.expected == Verdict.VALID
+    }
+    if results and not rows:
+        rows = {"all checks": [Verdict.VALID]}
+    return format_rows(rows)
 
 
-def _is_shown(name: str, check: CheckOutcome) -> bool:
-    return (
-        name in _VERDICT_TEXT_BY_CHECK
-        or check.exit_code != EXIT_OK
-        or check.expected != Verdict.VALID
-    )
+def _describe_check(
+    name: str, check: CheckOutcome, results: Mapping[str, CheckOutcome]
+) -> list[str]:
+    """Return the lines of one row: the verdict, and then the reasons for it."""
+    statement = _format_statement(check)
+    if check.verdict == Verdict.VALID:
+        verdict = "valid until the run was stopped" if has_invariant_violation(results) else "valid"
+        if check.expected == Verdict.VALID:
+            return [": ".join([verdict, *statement])]
+        return [
+            f"{verdict}, but the plan expects {check.expected}: the anomaly did not occur.",
+            f"Try other seeds or a longer --time-limit. If it is fixed, remove `{name}` from "
+            "`expect`.",
+            *statement,
+        ]
+
+    verdict = str(check.verdict)
+    if check.exit_code == EXIT_OK:
+        verdict += ", as the plan expects"
+    reasons = _list_reasons(check, results)
+    excerpts = map(strip_control_chars, format_log_excerpts(check.quotes, check.cause))
+    if check.anomalies and check.verdict == Verdict.INVALID:
+        count = len(check.anomalies)
+        verdict += f" ({count:,} anomalies)" if count > 1 else ""
+        return [verdict, *map(capitalize_sentence, reasons), *excerpts, *statement]
+    return [": ".join([verdict, *reasons[:1]]), *reasons[1:], *excerpts, *statement]
 
 
-def _format_verdict(name: str, check: CheckOutcome, *, stopped: bool) -> str:
-    text = (
-        _VERDICT_TEXT_BY_CHECK[name][check.verdict]
-        if name in _VERDICT_TEXT_BY_CHECK
-        else f"{name} {check.verdict}"
-    )
-    if check.is_property:
-        text = PROPERTY_TEXT[check.verdict].format(name)
-    if name == "transactions":  # at the level that was asked for
-        text = check.data.get("statement", text)
-    if name == INVARIANTS_CHECK and check.verdict == Verdict.INVALID:
-        text = "an invariant is broken"
-    if check.verdict == Verdict.UNKNOWN:
-        return text
-    if stopped and check.verdict == Verdict.VALID:
-        return f"{text} until then"
-    return (
-        f"{text}, as expected" if check.exit_code == EXIT_OK else f"{text}, NOT as the plan expects"
-    )
+def _list_reasons(check: CheckOutcome, results: Mapping[str, CheckOutcome]) -> list[str]:
+    """Return a check's headline and message, without one that only repeats the other."""
+    headline = sanitize_line(check.headline)
+    if check.anomalies:  # The report has the full descriptions.
+        return [headline or sanitize_line(check.anomalies[0])]
+    message = sanitize_line(explain_outcome(check, results))
+    if headline.lower().rstrip(".") in message.lower():
+        return [message] if message else []
+    return [headline] if message.lower() in headline.lower() else [headline, message]
 
 
-def format_reasons(results: Mapping[str, CheckOutcome]) -> list[str]:
-    """Why: for each check that is not plainly valid its first anomaly, or else its cause; and the
-    strongest model that held, or the figures, where a check states them."""
-    lines = []
-    for name, check in order_invariants_first(results).items():
-        text = check.anomalies[0] if check.anomalies else explain_outcome(check, results)
-        if text and check.verdict != Verdict.VALID:
-            remaining = len(check.anomalies) - 1
-            lines.append(
-                f"{name}: {sanitize_line(text)}" + (f" ({remaining} more)" if remaining > 0 else "")
-            )
-            lines += [
-                f"  {strip_control_chars(line)}"
-                for line in format_log_excerpts(check.quotes, check.cause)
-            ]
-        statement = check.data.get("statement")
-        if statement and "strongest" not in check.data:
-            lines.append(f"{name}: {statement}")
-        elif statement:
-            strongest = str(check.data["strongest"])
-            model = MODEL_DISPLAY_NAMES.get(strongest, strongest)
-            suffix = f" ({statement})" if statement != model else ""
-            lines.append(f"strongest model known to hold: {model}{suffix}")
-    return lines
-
-
-def _list_artifacts(run_dir: Path | None) -> list[tuple[str, Path | str]]:
-    if run_dir is None:
+def _format_statement(check: CheckOutcome) -> list[str]:
+    """Return the line that says which consistency model held or what was measured, if any."""
+    statement, strongest = check.data.get("statement"), str(check.data.get("strongest", ""))
+    if not statement:
         return []
-    plot = find_first_plot(run_dir)
-    artifacts: list[tuple[str, Path | str]] = [("picture", plot)] if plot else []
-    report = run_dir / "report.html"
-    report_entry = (
-        report if report.is_file() else f"is drawn by: {executable_name()} report {run_dir}"
-    )
-    artifacts += (
-        [("brief", run_dir / FAILURE_REPORT_FILE)]
-        if (run_dir / FAILURE_REPORT_FILE).is_file()
-        else []
-    )
-    return [*artifacts, ("report", report_entry), ("folder", run_dir)]
+    if strongest in _MODELS_IN_STATEMENT or strongest in statement:
+        return [sanitize_line(statement)]
+    return [sanitize_line(f"{statement} (strongest model known to hold: {strongest})")]
+
+
+def _list_files(run_dir: Path | None) -> dict[str, str]:
+    """Return the most useful files of a run, by label."""
+    if run_dir is None:
+        return {}
+    report, failure_report = run_dir / "report.html", run_dir / FAILURE_REPORT_FILE
+    render_hint = f"create it with `{executable_name()} report {run_dir}`"
+    return {
+        "Plot": str(find_first_plot(run_dir) or ""),
+        "Failure": str(failure_report) if failure_report.is_file() else "",
+        "Report": str(report) if report.is_file() else render_hint,
+        "Directory": str(run_dir),
+    }
 
 
 def format_uncovered_assertions(*coverages: Mapping[str, AssertionCoverage]) -> list[str]:
-    """The nodes' assertions that none of these runs saw true, or reached; each run is given as its
-    `reached`."""
+    """List the nodes' assertions that no run reached or satisfied, given each run's coverage."""
     combined: dict[str, AssertionCoverage] = {}
     for coverage in coverages:
         merge_coverage(combined, coverage)
@@ -218,26 +231,41 @@ def format_uncovered_assertions(*coverages: Mapping[str, AssertionCoverage]) -> 
     return lines
 
 
-def print_run_summary(outcome: RunResult, plan: Plan) -> None:
-    """Say a run's paragraph, its verdict in colour. With -q, a run that passes is left out."""
+def print_run_summary(
+    outcome: RunResult,
+    plan: Plan,
+    extra_fields: Mapping[str, str] = {},
+    *,
+    more_follows: bool = False,
+) -> None:
+    """Print the summary of a run, unless it passed and -q was given.
+
+    If `more_follows`, a blank line separates a summary of several lines from the next output.
+    """
     if is_quiet() and outcome.exit == EXIT_OK:
         return
-    echo(format_run_summary(outcome, plan), color=_EXIT_COLORS[outcome.exit])
+    text = format_run_summary(outcome, plan, extra_fields)
+    separator = "\n" if more_follows and "\n" in text else ""
+    echo(text + separator, color=STATUS_COLORS[outcome.exit])
 
 
 def print_totals(outcomes: Sequence[RunResult], paragraphs: Sequence[str]) -> None:
-    """Say what failed, then all runs in one line: "13 runs: 12 as expected, 1 unknown"."""
+    """Print the paragraphs, and then a line such as "13 runs: 12 passed, 1 unknown"."""
     for text in paragraphs:
         echo(text)
     counts = format_exit_counts([outcome.exit for outcome in outcomes])
-    color = _EXIT_COLORS[combine_run_exit_codes([outcome.exit for outcome in outcomes])]
+    color = STATUS_COLORS[combine_run_exit_codes([outcome.exit for outcome in outcomes])]
     echo(f"{pluralize(len(outcomes), 'run')}: {counts}", color=color)
 
 
 def format_exit_counts(exit_codes: Sequence[int]) -> str:
-    """How many runs had each outcome; outcomes that never occurred are left out."""
+    """Format the number of runs with each status that occurred.
+
+    >>> format_exit_counts([EXIT_OK, EXIT_ERROR, EXIT_OK, EXIT_ERROR])
+    '2 passed, 2 errors'
+    """
     parts = [
-        f"{n} {label}"
+        pluralize(n, label) if exit_code == EXIT_ERROR else f"{n} {label}"
         for exit_code, label in EXIT_DESCRIPTIONS.items()
         if (n := exit_codes.count(exit_code))
     ]

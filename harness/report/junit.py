@@ -76,15 +76,14 @@ def _build_test_case(run: RunResult, skipped_exit_codes: Collection[int]) -> xml
     if run.exit in skipped_exit_codes:
         tag = "skipped"
     reasons = _list_failure_reasons(run)
-    message = run.headline or run.failure
+    message = run.headline or EXIT_DESCRIPTIONS[run.exit]
     problem = xml.SubElement(
         case, tag, type=EXIT_DESCRIPTIONS[run.exit], message=_sanitize_xml(message)
     )
     lines = [
         *reasons,
-        f"failure: {run.failure}",
-        *([f"folder: {run.folder}"] if run.folder else []),
-        f"again: {run.command}",
+        *([f"Directory: {run.folder}"] if run.folder else []),
+        f"Reproduce: {run.command}",
     ]
     problem.text = _sanitize_xml("\n".join(lines))
     return case

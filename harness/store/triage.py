@@ -27,8 +27,8 @@ from weaklink.harness.store.run_directory import (
 
 FAILURES_FILE = "failures.json"
 
-NEW, REGRESSED, ONGOING = "new", "back", "still there"  # Seen in the latest session.
-NOT_SEEN, NOT_RUN, RESOLVED = "not seen", "not tried", "gone"
+NEW, REGRESSED, ONGOING = "new", "regressed", "ongoing"  # Seen in the latest session.
+NOT_SEEN, NOT_RUN, RESOLVED = "not seen", "not run", "resolved"
 TRIAGE_STATES = (NEW, REGRESSED, ONGOING, NOT_SEEN, NOT_RUN, RESOLVED)
 
 # A failure is resolved once it would have been expected this many times without occurring.
@@ -260,7 +260,7 @@ def _build_failure_group(
     return FailureGroup(
         signature=signature,
         state=tracker.state,
-        headline=sanitize_line(example.headline or signature),
+        headline=sanitize_line(example.headline or "A failure without a saved summary"),
         explanation=" ".join(_explain_state(tracker, tallies, first_seen, runs)),
         exit_code=example.exit,
         first_seen=first_seen,

@@ -24,7 +24,7 @@ from weaklink.harness.base.exit_codes import (
 )
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.cli import summary as paragraph
+from weaklink.harness.cli import summary
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.checker import (
     Checker,
@@ -322,11 +322,9 @@ def _print_result(checked: _CheckedFile, as_json: bool, plot_dir: Path | None) -
         anomalies = serialize_anomalies(history, result) if has_anomalies else ()
         echo_json(replace(report, anomalies=anomalies))
     elif checked.exit_code != EXIT_OK or not is_quiet():
-        lines = [
-            _format_report(report),
-            *(format_anomalies(history, result) if has_anomalies else ()),
-        ]
-        echo("\n  ".join(lines))
+        lines = _format_report(report, checked.checker_name)
+        lines += ["", *format_anomalies(history, result)] if has_anomalies else []
+        _print_summary(report, lines)
     if plot_dir is not None and has_anomalies:
         name = sanitize_file_name(Path(report.file).stem) or "history"
         for line in plot_anomalies(plot_dir, name, history, result, checked.checker_name):
@@ -422,18 +420,14 @@ def _check_etcd_report(name: str, time_limit: int, memory_limit: int, *, as_json
         return _EXIT_CODES[result.verdict]
     if result.verdict == Verdict.VALID and is_quiet():
         return EXIT_OK
-    counts = [
-        pluralize(op_count, "op"),
-        *(pluralize(data[f"{noun}s"], noun) for noun in ("revision", "event") if data),
-    ]
     reason = f": {result.headline or result.cause}" if result.cause else ""
-    echo(
-        f"{name}: {result.verdict} ({ETCD_MODEL}, {', '.join(counts)}, "
-        f"{report.check_ms:.0f} ms){reason}"
-    )
+    lines = [] if violations else summary.format_rows({ETCD_MODEL: [f"{result.verdict}{reason}"]})
     for violation in violations:
         suffix = f" (the first of {violation['times']:,})" if violation["times"] > 1 else ""
-        echo("\n    ".join([f"  {violation['sentence']}{suffix}", *format_locations(violation)]))
+        lines.append(f"{violation['sentence']}{suffix}")
+        lines += [f"  {location}" for location in format_locations(violation)]
+    counts = [pluralize(data[f"{noun}s"], noun) for noun in ("revision", "event") if data]
+    _print_summary(report, lines, counts)
     return _EXIT_CODES[result.verdict]
 
 
@@ -655,27 +649,34 @@ def _elapsed_ms(start: float) -> float:
     return round((time.perf_counter() - start) * 1000, 3)
 
 
-def _format_report(report: HistoryReport) -> str:
-    statements = (
-        paragraph.STALENESS_TEXT if report.model == STALENESS_MODEL else paragraph.LINEARIZABLE_TEXT
+def _print_summary(report: HistoryReport, lines: Sequence[str], counts: Sequence[str] = ()) -> None:
+    """Print the status line of a history, with `counts` among its details, and then `lines`."""
+    exit_code = _EXIT_CODES[report.verdict]
+    heading = summary.format_status_line(
+        exit_code,
+        "standard input" if report.file == "-" else report.file,
+        [report.model, pluralize(report.ops, "operation"), *counts, f"{report.check_ms:.0f} ms"],
     )
+    echo(summary.format_block(heading, lines), color=summary.STATUS_COLORS[exit_code])
+
+
+def _format_report(report: HistoryReport, checker_name: str) -> list[str]:
+    """Format the verdict of a history, its reasons, and any notes."""
     statement = report.data.get("statement")
-    statement = statement or (
-        report.verdict if _build_workload_checker(report.model) else statements[report.verdict]
-    )
-    cause = f": {sanitize_line(report.cause)}" if report.cause else ""
-    name = "standard input" if report.file == "-" else report.file
-    ops = pluralize(report.ops, "op")
-    text = f"{name}: {statement} ({report.model}, {ops}, {report.check_ms:.0f} ms)"
-    return "\n  ".join(
-        [
-            text + cause,
-            *map(strip_control_chars, format_log_excerpts(report.quotes, report.cause)),
-            *_format_staleness(report),
-            *_format_unchecked_rules(report.data),
-            *(f"note: {note}" for note in report.notes),
-        ]
-    )
+    if statement == f"{checker_name} {report.verdict}":  # The row already says this.
+        statement = None
+    reasons = [sanitize_line(text) for text in (statement, report.cause) if text]
+    row = [
+        ": ".join([report.verdict, *reasons[:1]]),
+        *reasons[1:],
+        *map(strip_control_chars, format_log_excerpts(report.quotes, report.cause)),
+        *_format_staleness(report),
+        *_format_unchecked_rules(report.data),
+    ]
+    return [
+        *summary.format_rows({checker_name or report.model: row}),
+        *(f"Note: {note}" for note in report.notes),
+    ]
 
 
 def _format_staleness(report: HistoryReport) -> list[str]:
@@ -697,16 +698,9 @@ def _format_unchecked_rules(data: Mapping[str, Any]) -> list[str]:
 
 
 def _format_verdict_counts(exit_codes: Sequence[int]) -> str:
-    verdicts = (
-        (EXIT_OK, Verdict.VALID),
-        (EXIT_FAILED, Verdict.INVALID),
-        (EXIT_UNKNOWN, Verdict.UNKNOWN),
-    )
-    counts = [
-        f"{exit_codes.count(code)} {verdict}" for code, verdict in verdicts if code in exit_codes
-    ]
     unreadable = exit_codes.count(EXIT_USAGE)
-    return ", ".join([*counts, f"{unreadable} not readable"] if unreadable else counts)
+    counts = [summary.format_exit_counts(exit_codes)] if unreadable < len(exit_codes) else []
+    return ", ".join([*counts, f"{unreadable} unreadable"] if unreadable else counts)
 
 
 def format_anomalies(history: History, result: CheckResult) -> list[str]:
@@ -762,4 +756,4 @@ def plot_anomalies(
     files = [
         file for plot in plots for file in (plot.plot_path, plot.page_path) if file is not None
     ]
-    return [f"plot: {file}" for file in files] + notes.messages
+    return [f"Plot: {file}" for file in files] + notes.messages

@@ -20,18 +20,18 @@ from weaklink.harness.runner import host_capabilities, plan_loader
 from weaklink.harness.runner.repro_command import executable_name
 
 DEMO_PLAN_DIR = "databases"
-POWER_FAILURE_FEATURE = "power cuts of databases"
-NETWORK_FEATURE = "networks of programs and databases"
-ETCD_ADMIN_FEATURE = "upgrades and backups of etcd"
+POWER_FAILURE_FEATURE = "power failures (databases)"
+NETWORK_FEATURE = "network isolation"
+ETCD_ADMIN_FEATURE = "etcd upgrades and backups"
 FEATURE_BY_FAULT = {
     "partition": NETWORK_FEATURE,
     "packet": NETWORK_FEATURE,
     "lose-unsynced": POWER_FAILURE_FEATURE,
     "torn-write": POWER_FAILURE_FEATURE,
-    "slow-disk": "disks of databases",
-    "fill-disk": "disks of databases",
-    "bump-clock": "clocks of databases",
-    "strobe-clock": "clocks of databases",
+    "slow-disk": "disk faults (databases)",
+    "fill-disk": "disk faults (databases)",
+    "bump-clock": "clock faults (databases)",
+    "strobe-clock": "clock faults (databases)",
     "upgrade": ETCD_ADMIN_FEATURE,
     "restore": ETCD_ADMIN_FEATURE,
 }

@@ -462,7 +462,9 @@ class _Campaign:
                 if settings
                 else []
             )
-            paragraph.print_run_summary(replace(outcome, notes=(*outcome.notes, *notes)), task.plan)
+            paragraph.print_run_summary(
+                replace(outcome, notes=(*outcome.notes, *notes)), task.plan, more_follows=True
+            )
         if time.monotonic() - self._last_progress > LINE_INTERVAL_S:
             self._last_progress = time.monotonic()
             self._save_stats()

@@ -95,9 +95,9 @@ def validate_plans(names: Sequence[str], overrides: plan_loader.PlanOverrides) -
         echo(f"{plan.path}: ok: {sanitize_line(plan.title) or plan.name}{expected}")
         for executable in plan.system.options.get("command", ())[:1]:
             if shutil.which(str(executable)) is None:
-                echo(f"  note: a run needs the program {executable}, which was not found")
+                echo(f"  Note: a run needs the program {executable}, which was not found")
         components = (plan.system, plan.workload, *plan.nemesis)
         for name in filter(
             is_import_path, (*(component.name for component in components), *plan.checkers)
         ):
-            echo(f"  note: {name} and its options are validated only when the plan runs")
+            echo(f"  Note: {name} and its options are validated only when the plan runs")

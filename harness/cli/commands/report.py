@@ -8,11 +8,10 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, combine_check_exit_codes
 from weaklink.harness.base.log import is_quiet
-from weaklink.harness.cli import summary as paragraph
+from weaklink.harness.cli import summary
 from weaklink.harness.cli.commands.run import serialize_run, write_index
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.driver_kind import DriverKind
-from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.report.html.anomaly_index import ANOMALIES_DIR, OUTPUT_SUFFIXES
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind, system_name
@@ -20,7 +19,6 @@ from weaklink.harness.runner.recheck import recheck_run, saved_error_and_notes
 from weaklink.harness.runner.repro_command import format_replay_command
 from weaklink.harness.store.ownership import check_report_files
 from weaklink.harness.store.run_directory import StoredRun, ensure_inside
-from weaklink.harness.store.run_result import format_headline
 
 
 def regenerate_report(name: str) -> int:
@@ -51,7 +49,7 @@ def regenerate_report(name: str) -> int:
         command=format_replay_command(run_dir),
     )
     for note in dict.fromkeys((*rechecked.notes, *map(str, notes))):
-        echo(f"note: {note}")
+        echo(f"Note: {note}")
     if plan_loader.is_in_results_directory(run_dir):
         write_index(run_dir.resolve().parent.parent)
     echo(f"{run_dir / 'report.html'}")
@@ -105,15 +103,12 @@ def check_saved_run(name: str, time_limit: Nanos, *, as_json: bool) -> int:
         return exit_code
     if exit_code == EXIT_OK and is_quiet():
         return exit_code
-    summary = paragraph.format_verdicts(
-        system_name(rechecked.run.plan), rechecked.outcomes, exit_code
-    )
-    title = sanitize_line(format_headline(rechecked.outcomes))
-    echo(f"{run_dir}: {title}\n  {summary}" if title else f"{run_dir}: {summary}")
-    for text in paragraph.format_reasons(rechecked.outcomes):
-        echo(f"  {text}")
-    for note in rechecked.notes:
-        echo(f"  note: {note}")
+    plan = rechecked.run.plan
+    heading = summary.format_status_line(exit_code, str(run_dir), [system_name(plan)])
+    lines = summary.format_checks(rechecked.outcomes)
+    lines += [f"Note: {note}" for note in rechecked.notes]
+    lines += ["", *summary.format_fields({"Reproduce": format_replay_command(run_dir, plan)})]
+    echo(summary.format_block(heading, lines), color=summary.STATUS_COLORS[exit_code])
     return exit_code
 
 

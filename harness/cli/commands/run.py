@@ -97,16 +97,24 @@ def run_plans(
                         while len(outcomes) in finished:  # Print in submission order.
                             counter.pause()
                             _print_outcome(
-                                finished[len(outcomes)], shard_plans[len(outcomes)], as_json=as_json
+                                finished[len(outcomes)],
+                                shard_plans[len(outcomes)],
+                                as_json=as_json,
+                                more_follows=True,
                             )
                             outcomes.append(finished[len(outcomes)])
                         counter.update(len(finished), len(shard_plans))
                 finally:  # After an interrupt, print the runs that finished out of order.
                     for index in sorted(finished)[len(outcomes) :]:
-                        _print_outcome(finished[index], shard_plans[index], as_json=as_json)
+                        _print_outcome(
+                            finished[index], shard_plans[index], as_json=as_json, more_follows=True
+                        )
                         outcomes.append(finished[index])
         else:
-            outcomes.extend(run_and_print(entry, overrides, as_json=as_json) for entry in runs)
+            outcomes.extend(
+                run_and_print(entry, overrides, as_json=as_json, more_follows=len(runs) > 1)
+                for entry in runs
+            )
     finally:
         write_reports(outcomes, overrides.results_dir, junit_path)
     if not as_json and len(outcomes) > 1:
@@ -123,10 +131,11 @@ def run_and_print(
     *,
     as_json: bool,
     command: str | None = None,
+    more_follows: bool = False,
 ) -> RunResult:
     """Run a plan once and print its outcome."""
     outcome = run_in_user_namespace(partial(_run_with_progress, overrides, command), runnable)
-    _print_outcome(outcome, as_plan(runnable), as_json=as_json)
+    _print_outcome(outcome, as_plan(runnable), as_json=as_json, more_follows=more_follows)
     return outcome
 
 
@@ -157,7 +166,7 @@ def _run_silently(
     )
 
 
-def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool) -> None:
+def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool, more_follows: bool) -> None:
     if as_json:
         error = {"error": asdict(outcome.error)} if outcome.error else {}
         echo_json(
@@ -165,7 +174,7 @@ def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool) -> None:
             | error
         )
     else:
-        summary.print_run_summary(outcome, plan)
+        summary.print_run_summary(outcome, plan, more_follows=more_follows)
 
 
 def write_reports(
@@ -212,10 +221,14 @@ def replay_run(
     )
     convert_signatures(overrides.results_dir, partial(has_same_components, others=[plan]))
     command = format_replay_command(run_dir, plan)
-    outcome = run_and_print(plan, overrides, as_json=False, command=command)
+    outcome = run_in_user_namespace(partial(_run_with_progress, overrides, command), plan)
+    comparison_code, comparison = (
+        _compare_histories(run_dir, outcome) if plan.driver.deterministic else (EXIT_OK, "")
+    )
+    exit_code = combine_check_exit_codes([outcome.exit, comparison_code])
+    summary.print_run_summary(replace(outcome, exit=exit_code), plan, {"History": comparison})
     write_reports([outcome], overrides.results_dir, None)
-    comparison_code = _compare_histories(run_dir, outcome) if plan.driver.deterministic else EXIT_OK
-    return combine_check_exit_codes([outcome.exit, comparison_code])
+    return exit_code
 
 
 def _parse_breakpoint(plan: Plan, node: str, time_text: str) -> tuple[str, Nanos]:
@@ -242,33 +255,32 @@ def _parse_breakpoint(plan: Plan, node: str, time_text: str) -> tuple[str, Nanos
         raise UserError(f"--at: {error}") from None
 
 
-def _compare_histories(run_dir: Path, outcome: RunResult) -> int:
-    """Compare the replayed history with the recorded one, and print the result.
+def _compare_histories(run_dir: Path, outcome: RunResult) -> tuple[int, str]:
+    """Compare the replayed history with the recorded one. Return an exit code and a message.
 
-    Return EXIT_FAILED if they differ, and EXIT_OK if they match or either is missing.
+    The code is EXIT_FAILED if they differ, and EXIT_OK if they match or either is missing.
     """
     recorded_path = run_dir / HISTORY_FILE
     if outcome.folder is None or not recorded_path.is_file():
-        echo(f"{run_dir} has no {HISTORY_FILE}: nothing to compare with")
-        return EXIT_OK
+        return EXIT_OK, f"not compared, because a {HISTORY_FILE} is missing"
     recorded, replayed = (
         safe_read_bytes(recorded_path),
         safe_read_bytes(outcome.folder / HISTORY_FILE),
     )
     if recorded == replayed:
         line_count = recorded.count(b"\n")
-        echo(f"the same history, byte for byte ({line_count:,} lines)")
-        return EXIT_OK
+        return EXIT_OK, f"identical to the recording ({line_count:,} lines)"
     old_events, new_events = normalize_events(recorded), normalize_events(replayed)
     if old_events == new_events:
-        echo(f"the same history ({len(old_events):,} lines), except for how events are described")
-        return EXIT_OK
+        return (
+            EXIT_OK,
+            f"identical to the recording ({len(old_events):,} lines), apart from wording",
+        )
     line_number = _first_difference(old_events, new_events)
-    echo(
-        f"NOT the same history: it differs from line {line_number} on ({recorded_path}, "
+    return EXIT_FAILED, (
+        f"differs from the recording at line {line_number} ({recorded_path}, "
         f"{outcome.folder / HISTORY_FILE}). Has the code changed since it was recorded?"
     )
-    return EXIT_FAILED
 
 
 def _first_difference(old: Sequence[bytes], new: Sequence[bytes]) -> int:
@@ -279,10 +291,7 @@ def _first_difference(old: Sequence[bytes], new: Sequence[bytes]) -> int:
 def _format_failed_runs(outcomes: Sequence[RunResult]) -> list[str]:
     """Return one line for each run that did not pass, with the command that reproduces it."""
     failed = [outcome for outcome in outcomes if outcome.exit]
-    return [
-        f"{summary.format_exit_counts([run.exit])}: {run.plan}, seed {run.seed}: {run.command}"
-        for run in failed
-    ]
+    return [f"{summary.STATUS_LABELS[run.exit]}  {run.plan}: {run.command}" for run in failed]
 
 
 def serialize_run(

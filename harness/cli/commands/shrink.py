@@ -17,7 +17,8 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED
+from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK
+from weaklink.harness.base.log import is_quiet
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.execution import as_run_result, run_catching_errors
 from weaklink.harness.cli.legacy_results import (
@@ -133,8 +134,10 @@ def run_shrink(name: str, *, max_time: str, results_dir: Path) -> int:
     if result is None:
         echo(f"nothing smaller was found in {format_duration(time_limit)}: the plan is unchanged")
         return int(load_results(run_dir).get("exit", EXIT_FAILED))
-    summary.print_run_summary(result.outcome, result.plan)
-    echo(result.summary)
+    if is_quiet() and result.outcome.exit == EXIT_OK:  # The summary would be omitted.
+        echo(result.summary)
+    else:
+        summary.print_run_summary(result.outcome, result.plan, {"Shrunk": result.summary})
     return result.outcome.exit
 
 

@@ -55,9 +55,11 @@ def test_failure_is_saved_once_and_shrunk(capsys: Output) -> None:
     assert main(["chaos", "split.yaml", "--max-time", "4s"]) == 1
     out = capsys.readouterr().out
     ((name, failure),) = load_known_failures().items()
-    assert out.count("NOT as the plan expects") == 1
+    assert out.count("FAIL  split") == 1
     assert (
-        "\nnew: " in out and f"  cause    {name}\n  so far   Seen in {failure['count']} run" in out
+        "\nnew: " in out
+        and name not in out
+        and f"  History:   Seen in {failure['count']} run" in out
     )
     assert len(list(Path("results/split").glob("2*"))) == 2  # as it was, and smaller
     (example,) = failure["examples"]
@@ -71,13 +73,13 @@ def test_fixed_failure_is_reported_as_resolved(capsys: Output) -> None:
         path.write_text(PLAN.replace("toy", "{name: toy, timeout: 300ms}"))
     assert main(["chaos", "split.yaml", "--max-time", "4s"]) == 0
     out = capsys.readouterr().out
-    assert "\ngone: " in out and "The plan that showed it passes now." in out
+    assert "\nresolved: " in out and "The plan that showed it passes now." in out
 
 
 def test_passing_runs_are_counted_but_leave_no_directory(capsys: Output) -> None:
     assert main(["chaos", "good.yaml", "split.yaml", "--max-time", "2s"]) == 1
     (session,) = load_triage(Path("results")).sessions
-    message = f"{session.runs} runs: {session.passed} as expected, {session.failed} not as expected"
+    message = f"{session.runs} runs: {session.passed} passed, {session.failed} failed"
     assert message in capsys.readouterr().out
     assert session.passed and not Path("results/good").exists()
 
@@ -136,7 +138,7 @@ def test_failure_is_reported_when_results_cannot_be_saved(capsys: Output) -> Non
     Path("results").touch()
     assert main(["chaos", "split.yaml", "--max-time", "0s"]) == 1
     captured = capsys.readouterr()
-    assert "\nnew: " in captured.out and "  again    weaklink run split.yaml" in captured.out
+    assert "\nnew: " in captured.out and "  Reproduce: weaklink run split.yaml" in captured.out
     assert "these runs are not counted" in captured.err
 
 
@@ -157,7 +159,7 @@ def test_run_finished_out_of_order_is_reported_after_interrupt(
 
     monkeypatch.setattr("weaklink.harness.cli.execution.imap_unordered", interrupt)
     assert main(["run", "good.yaml", "split.yaml", "--jobs", "2", "--junit-xml", "c.xml"]) == 130
-    assert "toy: not linearizable" in capsys.readouterr().out
+    assert "FAIL  split" in capsys.readouterr().out
     assert xml.parse("c.xml").getroot().get("failures") == "1"
 
 
@@ -170,7 +172,8 @@ def test_failure_is_reported_when_rendering_is_interrupted(
     monkeypatch.setattr("weaklink.harness.report.write_report", interrupt)
     assert main(["chaos", "split.yaml", "--max-time", "4s"]) == 130
     ((name, failure),) = load_known_failures().items()
-    assert f"{name}\n  so far   Seen in 1 run, first on " in capsys.readouterr().out
+    out = capsys.readouterr().out
+    assert "\n  History:   Seen in 1 run, first on " in out and name not in out
     assert failure["count"] == 1
 
 
@@ -208,7 +211,7 @@ START_FAILURE = ErrorInfo(
             0,
             "no reads (random settings: --batch ",
         ),
-        (describe_exception(KeyError(3)), 9, 255, "note: random settings of this run: --batch "),
+        (describe_exception(KeyError(3)), 9, 255, "Note: random settings of this run: --batch "),
     ],
 )
 def test_program_rejecting_generated_settings_is_not_a_failure(

@@ -317,31 +317,33 @@ def test_run_saves_history_results_and_plots(passing_run: Path) -> None:
 def test_repeated_runs_are_saved_but_not_rendered(capsys: Output) -> None:
     assert main(["run", "toy", "--test-count", "2"]) == 0
     out = capsys.readouterr().out
-    assert out.count(" operations in ") == out.count(" s): results/toy/2") == 2
+    assert out.count("PASS  toy  (") == out.count(" s)  results/toy/2") == 2
     assert {path.name for path in Path("results/latest").iterdir()} == SAVED_FILES
 
 
 def test_failing_run_prints_cause_and_reproduce_command(sample_runs: CompletedCommand) -> None:
     code, out, cwd = sample_runs
     assert code == 1
-    assert "split: Stale read: n2 returned " in out
-    assert "\n  toy: not linearizable, NOT as the plan expects" in out
-    assert "\ntoy: linearizable, as expected" in out
-    assert "again    weaklink run plans/split.yaml --driver sim --seed 1 " in out
+    assert out.startswith("FAIL  split  (sim, seed 1, ")
+    assert "\n  linearizable  invalid" in out and out.count("Stale read: n2 returned ") == 1
+    assert "\n\nPASS  toy  (" in out and "\n  linearizable  valid\n" in out
+    assert "Reproduce: weaklink run plans/split.yaml --driver sim --seed 1 " in out
     assert "--set system.timeout=500ms" in out
-    plot_path = next(line.split()[1] for line in out.splitlines() if "  picture  " in line)
+    plot_path = next(line.split()[1] for line in out.splitlines() if "  Plot:  " in line)
     assert (cwd / plot_path).is_file()
-    assert out.splitlines()[-1] == "2 runs: 1 as expected, 1 not as expected"
+    assert out.splitlines()[-1] == "2 runs: 1 passed, 1 failed"
 
 
 def test_expected_anomaly_exits_0(capsys: Output, skip_rendering: list[Path]) -> None:
     assert main(["run", "split", "--seed", "1", "--set", "expect.linearizable=invalid"]) == 0
-    assert "not linearizable, as expected" in capsys.readouterr().out
+    out = capsys.readouterr().out
+    assert out.startswith("PASS  split") and "linearizable  invalid, as the plan expects" in out
 
 
 def test_missing_expected_anomaly_exits_1(capsys: Output, skip_rendering: list[Path]) -> None:
     assert main(["run", "toy", "--set", "expect.linearizable=invalid"]) == 1
-    assert "linearizable, NOT as the plan expects" in capsys.readouterr().out
+    out = capsys.readouterr().out
+    assert out.startswith("FAIL  toy") and "the anomaly did not occur" in out
 
 
 def test_run_without_evidence_is_unknown_and_exits_2(
@@ -423,7 +425,7 @@ def test_internal_error_prints_one_line_and_saves_traceback(
     ("shell_command", "code", "message"),
     [
         ("exec $WEAKLINK list >&-", 254, "standard output is closed: "),
-        ("mkdir gone; cd gone; rmdir ../gone; exec $WEAKLINK list", 254, "the folder that you are"),
+        ("mkdir gone; cd gone; rmdir ../gone; exec $WEAKLINK list", 254, "no longer exists"),
         ("exec $WEAKLINK list >/dev/full", 255, "No space left on device\n"),
         ("ulimit -n 10; exec $WEAKLINK run toy --driver live", 255, "[open-file-limit]"),
     ],
@@ -501,7 +503,7 @@ def test_junit_distinguishes_failure_from_unknown_verdict(
         [problem.tag + ": " + problem.get("type", "") for problem in case]
         for case in root.iter("testcase")
     ]
-    assert problems == [[], ["failure: not as expected"], ["error: unknown"]]
+    assert problems == [[], ["failure: failed"], ["error: unknown"]]
     assert (root.get("tests"), root.get("failures"), root.get("errors")) == ("3", "1", "1")
 
 
@@ -516,10 +518,11 @@ def test_chaos_saves_failures_under_a_stable_signature(capsys: Output) -> None:
     code, first = campaign(1)
     _, second = campaign(2)
     assert code == 1
-    name = next(line for line in first.splitlines() if line.startswith("  cause    toy: "))
-    assert "\nnew: " in first and "\nstill there: " in second
-    assert f"{name}\n  so far   Seen in 1 run in the latest session, and in 2 since " in second
-    assert "again    weaklink run plans/split.yaml --driver sim --seed 1" in first
+    (signature,) = json.loads(Path("results/failures.json").read_text())
+    assert signature not in first + second + Path("results/index.html").read_text()
+    assert "\nnew: " in first and "\nongoing: " in second
+    assert "\n  History:   Seen in 1 run in the latest session, and in 2 since " in second
+    assert "Reproduce: weaklink run plans/split.yaml --driver sim --seed 1" in first
     assert len([*Path("results/split").glob("2*/history.jsonl")]) == 2
 
 
@@ -529,14 +532,14 @@ def test_chaos_discards_passing_runs(capsys: Output) -> None:
     assert runs[0] == "seed 3 (sim)"
     assert runs == [f"seed {3 + i} (sim)" for i in range(len(runs))]
     assert not list(Path().glob("results/toy/*"))
-    assert capsys.readouterr().out.splitlines()[-1].endswith("as expected")
+    assert capsys.readouterr().out.splitlines()[-1].endswith(" passed")
 
 
 def test_replay_gives_the_same_history(
     capsys: Output, passing_run: Path, skip_rendering: list[Path]
 ) -> None:
     assert main(["replay", "latest"]) == 0
-    assert "the same history, byte for byte" in capsys.readouterr().out
+    assert "identical to the recording" in capsys.readouterr().out
 
 
 def test_replay_of_copied_run_is_saved_in_results_directory(
@@ -546,7 +549,7 @@ def test_replay_of_copied_run_is_saved_in_results_directory(
     passing_run.rename("here/copy")
     shutil.rmtree("results")
     assert main(["replay", "here/copy"]) == 0
-    assert "the same history, byte for byte" in capsys.readouterr().out
+    assert "identical to the recording" in capsys.readouterr().out
     assert Path("results/latest").is_symlink()
     assert not Path("latest").exists()
 
@@ -567,7 +570,9 @@ def test_replay_detects_a_different_history(
     lines = path.read_bytes().splitlines(keepends=True)
     path.write_bytes(b"".join([*lines[:4], lines[4].replace(b'"time":', b'"time":1'), *lines[5:]]))
     assert main(["replay", str(passing_run)]) == 1
-    assert "NOT the same history: it differs from line 5 on" in capsys.readouterr().out
+    out = capsys.readouterr().out
+    assert out.startswith("FAIL  ") and "differs from the recording at line 5 " in out
+    assert out.splitlines()[-1].startswith("  Reproduce: ")
 
 
 @pytest.mark.parametrize(
@@ -607,7 +612,7 @@ def test_run_is_found_by_plan_name_with_or_without_model(
         assert capsys.readouterr().out == f"{passing_run}/report.html\n"
     for name in ("latest", "toy/latest", "toy"):
         assert main(["check", name, "--model", "register", "--partition-by", "key"]) == 0
-        assert capsys.readouterr().out.startswith(f"{name}: linearizable (register, ")
+        assert capsys.readouterr().out.startswith(f"PASS  {name}  (register, ")
     assert main(["check", "lates", "--model", "register"]) == 254
     assert capsys.readouterr().err == "lates: No such file or directory\n"
 
@@ -647,7 +652,7 @@ def test_report_and_check_work_on_unfinished_run(capsys: Output, failing_run: Pa
     assert (failing_run / "report.html").is_file()
     assert list(failing_run.glob("anomalies/*.svg"))
     actual = "this run did not finish: only its history up to 12"
-    assert f"note: {actual}" in capsys.readouterr().out
+    assert f"Note: {actual}" in capsys.readouterr().out
     assert actual in (failing_run / "report.html").read_text()
 
 
@@ -753,7 +758,7 @@ def test_check_reads_the_standard_input() -> None:
         command, input=STALE_HISTORY, capture_output=True, text=True, check=False, timeout=60
     )
     assert (process.returncode, process.stderr) == (1, "")
-    assert process.stdout.startswith("standard input: not linearizable (register, 2 ops,")
+    assert process.stdout.startswith("FAIL  standard input  (register, 2 operations,")
 
 
 def test_check_partitions_keyed_values_on_request(capsys: Output) -> None:
@@ -779,9 +784,8 @@ def test_check_verifies_zookeeper_guarantees(capsys: Output) -> None:
     Path("bad.jsonl").write_text(ZNODE_HISTORY % 2)
     assert main(["check", "good.jsonl", "--model", "zookeeper"]) == 0
     out = capsys.readouterr().out
-    assert out.startswith(
-        "good.jsonl: as consistent as ZooKeeper guarantees; whether it is linearizable is "
-    )
+    assert out.startswith("PASS  good.jsonl  (zookeeper, ")
+    assert "valid: as consistent as ZooKeeper guarantees; whether it is linearizable is " in out
     assert "not checked: Z7, Z8, Z9: no node reported its log at the end" in out
     assert main(["check", "bad.jsonl", "--model", "zookeeper", "--json"]) == 1
     (result,) = read_json_lines(capsys)
@@ -807,7 +811,9 @@ def test_check_verifies_strict_serializability_of_list_append(capsys: Output) ->
     Path("good.edn").write_text(TXN_HISTORY % "[1]")
     Path("bad.edn").write_text(TXN_HISTORY % "nil")
     assert main(["check", "good.edn", "--model", "list-append"]) == 0
-    assert capsys.readouterr().out.startswith("good.edn: strict serializable (list-append, 2 ops")
+    out = capsys.readouterr().out
+    assert out.startswith("PASS  good.edn  (list-append, 2 operations")
+    assert "  valid: strict serializable" in out
     assert main(["check", "bad.edn", "--model", "list-append", "--json"]) == 1
     (result,) = read_json_lines(capsys)
     assert result["data"]["statement"] == (
@@ -828,7 +834,9 @@ def test_check_uses_the_requested_consistency_model(capsys: Output) -> None:
     Path("h.edn").write_text(TXN_HISTORY % "nil")  # a stale read
     level = ["--consistency-models", "Strong-Session-Serializable"]
     assert main(["check", "h.edn", "--model", "list-append", *level]) == 0
-    assert capsys.readouterr().out.startswith("h.edn: strong session serializable (list-append:")
+    out = capsys.readouterr().out
+    assert out.startswith("PASS  h.edn  (list-append:")
+    assert "  valid: strong session serializable" in out
     assert (
         main(["check", "h.edn", "--model", "list-append", "--consistency-models", "snapshots"])
         == 254
@@ -892,7 +900,6 @@ def test_exit_code_across_runs_ranks_error_then_unknown_then_fail() -> None:
 def test_help_imports_nothing_heavy() -> None:
     script = """
 import sys
-from bench.bugs.__main__ import main as bugs_main
 from weaklink.harness.cli.main import main
 assert main(["--help"]) == 0
 heavy = {"rich", "yaml", "msgspec", "numpy", "numba", "networkx", "matplotlib", "asyncio"}
@@ -946,7 +953,7 @@ def test_check_of_history_without_ok_operations_is_unknown(tmp_path: Path, capsy
     history_path = tmp_path / "refused.jsonl"
     history_path.write_text(line.format(0, 1, "invoke") + line.format(1, 2, "fail"))
     assert main(["check", str(history_path), "--model", "register"]) == 2
-    assert "too little observed" in capsys.readouterr().out
+    assert "no operation succeeded" in capsys.readouterr().out
 
 
 def test_bugs_are_listed_by_kind(capsys: Output) -> None:

@@ -149,12 +149,12 @@ def test_summary_lists_all_failures_but_annotates_only_new_ones(
     record_session(1, {LOST: 10, "kv: mended": 50, PASS: 40})
     record_session(0, {LOST: 10, STALE: 1, PASS: 89})
     summary = run_github_command("--upload-images")
-    assert summary.startswith("## 1 new, 1 still there, 1 gone\n")
-    assert re.findall("^### (New|Still there): (.*)", summary, re.MULTILINE) == [
+    assert summary.startswith("## 1 new, 1 ongoing, 1 resolved\n")
+    assert re.findall("^### (New|Ongoing): (.*)", summary, re.MULTILINE) == [
         ("New", STALE),
-        ("Still there", LOST),
+        ("Ongoing", LOST),
     ]
-    assert "- **Gone:** kv: mended" in summary and "| 100 | 89 | 11 | 0 | 0 |" in summary
+    assert "- **Resolved:** kv: mended" in summary and "| 100 | 89 | 11 | 0 | 0 |" in summary
     assert github.fetch_images(summary) == [PNG, PNG] and not github.issues
     (annotation,) = capsys.readouterr().out.splitlines()
     assert annotation.startswith("::error title=New%3A kv%3A linearizable%3A read returned #::Seen")
@@ -173,7 +173,7 @@ def test_failure_gets_one_issue_and_another_if_it_regresses_after_close(
     shutil.rmtree(RESULTS / "a")
     for days_ago, runs in ((2, FAILS_OFTEN), (1, NEVER_FAILS), (0, FAILS_OFTEN)):
         record_session(days_ago, runs)
-    assert "### Back" in run_github_command("--issues") and len(github.issues) == 1
+    assert "### Regressed" in run_github_command("--issues") and len(github.issues) == 1
     issue["state"] = "closed"
     run_github_command("--issues")
     assert f"[reported before]({issue['html_url']})" in github.issues[1]["body"]
@@ -202,7 +202,7 @@ def test_issue_filed_under_a_former_signature_is_recognized(github: FakeGitHub) 
 
 
 def test_issues_are_capped_per_call_and_not_filed_for_run_errors(github: FakeGitHub) -> None:
-    write_run(RESULTS, NOW_HOURS - 2, "kv: broke off", "b", exit=255)
+    write_run(RESULTS, NOW_HOURS - 2, "kv: error", "b", exit=255)
     record_session(0, {f"kv: bug {letter}": 1 for letter in "abcdefg"})
     run_github_command("--issues")
     assert len(github.issues) == 5
@@ -361,11 +361,11 @@ def test_example_workflow_tracks_a_failure_over_three_runs(github: FakeGitHub) -
     assert not [path for path in files if b"t0p-s3cret" in path.read_bytes()]
 
     failed, summary = run_nightly_job("stale")
-    assert failed == ["Hunt"] and "### Still there" in summary and "### New" not in summary
+    assert failed == ["Hunt"] and "### Ongoing" in summary and "### New" not in summary
     assert "::error" not in runner.log and len(github.issues) == issues
 
     failed, summary = run_nightly_job("")
-    assert not failed and "**Not seen:**" in summary and "Still there" not in summary
+    assert not failed and "**Not seen:**" in summary and "Ongoing" not in summary
 
 
 def test_summary_warns_when_no_run_passed(tmp_path: Path) -> None:

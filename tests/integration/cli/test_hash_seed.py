@@ -94,7 +94,7 @@ def test_cli_workers_replay_and_library_give_the_same_history():
     assert read_history("one") in {
         path.read_bytes() for path in Path("jobs").glob("*/2*/history.jsonl")
     }
-    assert "the same history" in run_command("3", WEAKLINK, "replay", "one/sets/latest")
+    assert "identical to the recording" in run_command("3", WEAKLINK, "replay", "one/sets/latest")
     # A plan in code stays in its process. It says so, and shows that the order matters here.
     assert RANDOM_HASH_SEED_WARNING in run_via_library("2", PLAN, "code")
     assert read_history("code") != read_history("one")

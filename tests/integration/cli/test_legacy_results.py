@@ -392,9 +392,19 @@ def test_long_crash_report_is_converted_from_the_saved_log() -> None:
     assert converted_signature("nostart").endswith('node-crashed(output="a.FatalError")')
 
 
-def test_replay_with_the_same_message_is_evidence() -> None:
-    finding = Finding("agent-lost", "host 1 was lost")
-    assert is_same_failure(
-        finding, "host 2 was lost (all of it: x)", "", same_history=False, aborted=True
-    )
-    assert not is_same_failure(finding, "host 2 is full", "", same_history=False, aborted=True)
+@pytest.mark.parametrize(
+    ("code", "record", "aborted", "expected"),
+    [
+        ("agent-lost", "host2 was lost: timeout (all of it: x)", True, True),
+        ("agent-lost", "host2 was lost: timeout", False, False),
+        ("agent-lost", "host2 is full", True, False),
+        ("agent-lost", "any wording", True, False),
+        ("upload-failed", "host2 was lost: timeout", True, False),
+        ("dependency-missing", "there is no a.py in /x, where weaklink runs", True, True),
+    ],
+)
+def test_replay_with_the_recorded_error_code_is_evidence_in_any_wording(
+    code: str, record: str, aborted: bool, expected: bool
+) -> None:
+    finding = Finding(code, "any wording")
+    assert is_same_failure(finding, record, "", same_history=False, aborted=aborted) == expected

@@ -49,7 +49,7 @@ def test_old_run_can_be_checked_reported_and_replayed(
     assert (plan.name, len(history.ops), results["linearizable"].verdict) == ("toy", 82, "invalid")
     capsys.readouterr()
     main(["replay", "run"])  # its history has lines today that it had not
-    assert "toy: not linearizable, as expected" in capsys.readouterr().out
+    assert "invalid, as the plan expects" in capsys.readouterr().out
 
 
 def test_import_by_an_old_top_level_name_suggests_the_package(project_dir: Path) -> None:

@@ -113,12 +113,12 @@ def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
     assert {
         bug: [mark.state for mark in group.statuses] for bug, group in group_by_bug.items()
     } == {
-        **{bug: ["new", "still there", "still there"] for bug in ONGOING_BUGS},
-        FIXED_BUG: ["new", "gone", "gone"],
+        **{bug: ["new", "ongoing", "ongoing"] for bug in ONGOING_BUGS},
+        FIXED_BUG: ["new", "resolved", "resolved"],
         LATE_BUG: ["", "", "new"],
     }
     page = Path("results/index.html").read_text()
-    assert "<h1>1 new, 3 still there, 1 gone</h1>" in page
+    assert "<h1>1 new, 3 ongoing, 1 resolved</h1>" in page
     for path in (
         group_by_bug[LATE_BUG].plot,
         group_by_bug[LATE_BUG].report,
@@ -130,6 +130,6 @@ def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
         state: [bug for bug in BUGS if BUGS[bug] in section] for state, section in sections.items()
     } == {
         "new": [LATE_BUG],
-        "still-there": ONGOING_BUGS,
-        "gone": [FIXED_BUG],
+        "ongoing": ONGOING_BUGS,
+        "resolved": [FIXED_BUG],
     }

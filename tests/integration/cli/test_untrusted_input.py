@@ -100,7 +100,7 @@ def unload_user_module() -> None:
 def test_only_running_a_plan_imports_its_modules(saved_run: Path, capsys: Output) -> None:
     capsys.readouterr()
     assert main(["validate", "own"]) == main(["list"]) == 0
-    note = "note: own_toy:Own and its options are validated only when the plan runs"
+    note = "Note: own_toy:Own and its options are validated only when the plan runs"
     assert note in capsys.readouterr().out
     assert main(["check", str(saved_run)]) == main(["report", str(saved_run)]) == 0
     assert "convergence" not in capsys.readouterr().out  # judged by what is kept

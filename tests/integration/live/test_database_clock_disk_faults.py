@@ -33,7 +33,7 @@ def mounts_under(directory: Path) -> list[str]:
     return [line for line in lines if str(directory) in line]
 
 
-@pytest.mark.needs("system: redis", "clocks of databases")
+@pytest.mark.needs("system: redis", "clock faults (databases)")
 def test_redis_observes_the_injected_clock_offset(tmp_path: Path, run_token: str) -> None:
     settings = (
         BUMP_CLOCK_SETTING,
@@ -68,7 +68,7 @@ def test_corrupt_fault_on_external_program_is_rejected() -> None:
 
 
 @pytest.mark.real
-@pytest.mark.needs("disks of databases")
+@pytest.mark.needs("disk faults (databases)")
 @pytest.mark.parametrize(
     "system",
     [
@@ -98,7 +98,7 @@ def test_database_survives_slow_and_full_disk(system: str, tmp_path: Path, run_t
 
 
 @pytest.mark.real
-@pytest.mark.needs("system: redis", "disks of databases")
+@pytest.mark.needs("system: redis", "disk faults (databases)")
 def test_wipe_clears_data_on_fault_injecting_disk(tmp_path: Path, run_token: str) -> None:
     faults = (
         "{fault: kill, targets: n1, wipe: true, silent_wipe: true, at: 2s, duration: 500ms}",
@@ -122,8 +122,8 @@ def test_disk_backend_is_rejected_for_unsupported_fault() -> None:
 @pytest.mark.parametrize(
     "disk",
     [
-        pytest.param("fuse", marks=pytest.mark.needs("disks of databases")),
-        pytest.param("syscalls", marks=pytest.mark.needs("power cuts of databases")),
+        pytest.param("fuse", marks=pytest.mark.needs("disk faults (databases)")),
+        pytest.param("syscalls", marks=pytest.mark.needs("power failures (databases)")),
     ],
 )
 def test_redis_loses_only_unsynced_writes_on_power_failure(
@@ -138,7 +138,7 @@ def test_redis_loses_only_unsynced_writes_on_power_failure(
 
 
 @pytest.mark.real
-@pytest.mark.needs("system: nats", "power cuts of databases")
+@pytest.mark.needs("system: nats", "power failures (databases)")
 @pytest.mark.parametrize("name", ["nats-all-lose-power", "nats-synced"])
 def test_nats_loses_only_unsynced_writes_on_power_failure(
     name: str, tmp_path: Path, run_token: str

@@ -14,7 +14,7 @@ from weaklink.harness.cli import main
 pytestmark = [
     pytest.mark.live,
     pytest.mark.real,
-    pytest.mark.needs("hosts: namespaces", "being such a host"),
+    pytest.mark.needs("hosts: namespaces", "SSH server"),
     pytest.mark.xdist_group("sshds"),
 ]
 Output = pytest.CaptureFixture[str]

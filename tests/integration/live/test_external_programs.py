@@ -42,7 +42,7 @@ def test_correct_store_passes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     assert result.results["faults-applied"].verdict == "valid"  # links were cut without root
 
 
-@pytest.mark.needs("networks of programs and databases")
+@pytest.mark.needs("network isolation")
 def test_unprivileged_user_gets_network_namespaces(tmp_path: Path) -> None:
     as_user = ["unshare", "--user", "--map-user=1000", "--map-group=1000"]
     command = [

@@ -25,7 +25,7 @@ from weaklink.harness.drivers.live.disks.wal import (
     set_sync_delay,
 )
 
-pytestmark = pytest.mark.needs("disks of databases")
+pytestmark = pytest.mark.needs("disk faults (databases)")
 
 
 class FuseDiskMount:

@@ -11,7 +11,7 @@ import pytest
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.testing.scenario import RunOp, tell
 
-pytestmark = [pytest.mark.live, pytest.mark.needs("networks of programs and databases")]
+pytestmark = [pytest.mark.live, pytest.mark.needs("network isolation")]
 
 # Listens at one address, and answers with what others say whom it asks at 127.0.0.1.
 PEER_QUERY_SERVER = """

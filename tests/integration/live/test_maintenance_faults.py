@@ -110,7 +110,7 @@ def test_all_etcd_members_are_replaced_under_load(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.needs("system: etcd", "upgrades and backups of etcd")
+@pytest.mark.needs("system: etcd", "etcd upgrades and backups")
 @pytest.mark.parametrize("name", ["etcd-restore", "etcd-upgrade-back"])
 def test_etcd_restore_and_downgrade_match_expected_verdicts(name: str, tmp_path: Path) -> None:
     assert (

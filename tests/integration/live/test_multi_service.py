@@ -115,7 +115,7 @@ def test_property_violation_names_the_affected_operations(tmp_path: Path) -> Non
     assert results["what was noted is kept"].cause == violation.cause
 
 
-@pytest.mark.needs("networks of programs and databases")
+@pytest.mark.needs("network isolation")
 def test_property_queries_bypass_partitions(tmp_path: Path) -> None:
     partition = {"fault": "partition", "links": [["clients", "store"], ["api", "store"]]}
     plan = load_plan(api_and_store_plan(nemesis=[{**partition, "at": "0s", "duration": "60s"}]))

@@ -56,7 +56,7 @@ from weaklink.harness.testing.scenario import GetView, InjectActions, ScenarioRe
 pytestmark = [
     pytest.mark.live,
     pytest.mark.real,
-    pytest.mark.needs("hosts: namespaces", "partitions by nft"),
+    pytest.mark.needs("hosts: namespaces", "partitions (nftables)"),
 ]
 BOTH_DIRECTIONS = (("n1", "n2"), ("n2", "n1"))
 CLEANUP_TIMEOUT_S = 5.0  # seconds until all must be gone

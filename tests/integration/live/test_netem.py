@@ -26,7 +26,7 @@ from weaklink.harness.testing.scenario import RunOp, WaitFor, tell
 pytestmark = [
     pytest.mark.live,
     pytest.mark.real,
-    pytest.mark.needs("hosts: namespaces", "delays by netem"),
+    pytest.mark.needs("hosts: namespaces", "packet delay (netem)"),
 ]
 BOTH_DIRECTIONS = (("n1", "n2"), ("n2", "n1"))
 LONG_TIMEOUT_OPTIONS = {"timeout": "5s"}
@@ -119,7 +119,7 @@ def send_one_per_packet(numbers: range) -> ScenarioCoroutine:
         yield WaitFor(5 * MS)
 
 
-@pytest.mark.needs("partitions by nft")
+@pytest.mark.needs("partitions (nftables)")
 def test_link_can_be_partitioned_and_delayed_at_once(tmp_path: Path) -> None:
     def scenario() -> ScenarioCoroutine:
         yield from inject(ShapeLinks("slow", N1_TO_N2, delay=300 * MS), DropLinks("cut", N1_TO_N2))
@@ -168,7 +168,7 @@ def servers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[SshTest
         yield started
 
 
-@pytest.mark.needs("hosts: [ssh://...]", "being such a host")
+@pytest.mark.needs("hosts: [ssh://...]", "SSH server")
 def test_remote_hosts_delay_links_and_clean_up(servers: SshTestServers, tmp_path: Path) -> None:
     before = [list_devices_and_qdiscs(namespace) for namespace in servers.namespaces]
 

@@ -58,7 +58,7 @@ NAMESPACE_PLANS = [
 
 @pytest.mark.live
 @pytest.mark.real
-@pytest.mark.needs("hosts: namespaces", "partitions by nft")
+@pytest.mark.needs("hosts: namespaces", "partitions (nftables)")
 @pytest.mark.parametrize("name", [*NAMESPACE_PLANS, "toy-split-brain"])
 def test_plan_in_namespaces_has_expected_verdict(name: str, tmp_path: Path) -> None:
     plan = load_plan(find_bundled_plan(name))
@@ -68,5 +68,5 @@ def test_plan_in_namespaces_has_expected_verdict(name: str, tmp_path: Path) -> N
         check_name: check for check_name, check in outcome.results.items() if check.exit_code
     }
     needs_netem = name in ("craq-packet", "raft-storm")  # which delay, double or reorder
-    is_direct = not needs_netem or probe_capabilities()["delays by netem"].available
+    is_direct = not needs_netem or probe_capabilities()["packet delay (netem)"].available
     assert outcome.figures["fabric"] == ("nft" if is_direct else "proxy")

@@ -72,7 +72,7 @@ def test_leader_is_killed_and_paused_on_this_machine(
     assert not find_processes(run_token)
 
 
-@pytest.mark.needs("system: etcd", "hosts: namespaces", "partitions by nft")
+@pytest.mark.needs("system: etcd", "hosts: namespaces", "partitions (nftables)")
 def test_partitioned_etcd_member_serves_stale_serializable_reads(
     tmp_path: Path, run_token: str
 ) -> None:
@@ -88,7 +88,7 @@ def test_partitioned_etcd_member_serves_stale_serializable_reads(
     assert not find_processes(run_token)
 
 
-@pytest.mark.needs("system: etcd", "hosts: namespaces", "partitions by nft")
+@pytest.mark.needs("system: etcd", "hosts: namespaces", "partitions (nftables)")
 @pytest.mark.parametrize(
     ("read_mode", "verdict", "exit_code"),
     [pytest.param("strong", "valid", 0, marks=pytest.mark.ci), ("serializable", "invalid", 1)],

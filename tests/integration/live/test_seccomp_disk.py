@@ -10,7 +10,7 @@ import pytest
 
 from weaklink.harness.drivers.live.disks import seccomp
 
-pytestmark = [pytest.mark.live, pytest.mark.needs("power cuts of databases")]
+pytestmark = [pytest.mark.live, pytest.mark.needs("power failures (databases)")]
 
 WRITE_FILES_SOURCE = """
 import os

@@ -29,7 +29,7 @@ pytestmark = [
     pytest.mark.live,
     pytest.mark.real,
     pytest.mark.xdist_group("sshd"),
-    pytest.mark.needs("hosts: [ssh://...]", "being such a host", "hosts: namespaces"),
+    pytest.mark.needs("hosts: [ssh://...]", "SSH server", "hosts: namespaces"),
 ]
 
 FAKE_PYTHON_SCRIPT = """\

@@ -40,7 +40,7 @@ pytestmark = [
     pytest.mark.live,
     pytest.mark.real,
     pytest.mark.xdist_group("sshd"),  # servers are made once
-    pytest.mark.needs("hosts: [ssh://...]", "being such a host", "hosts: namespaces"),
+    pytest.mark.needs("hosts: [ssh://...]", "SSH server", "hosts: namespaces"),
 ]
 SECOND = 1_000_000_000
 

@@ -24,7 +24,7 @@ from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabri
 from weaklink.harness.testing.scenario import InjectActions, RunOp, tell
 
 LOCALHOST = "127.0.0.1"
-NEEDS_NAMESPACES = pytest.mark.needs("networks of programs and databases")
+NEEDS_NAMESPACES = pytest.mark.needs("network isolation")
 ConnectionHandler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], object]
 
 

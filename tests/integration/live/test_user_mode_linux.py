@@ -20,7 +20,7 @@ TIMEOUT_S = 540.0  # seconds; they take one or two minutes there, and longer whe
     not user_mode_linux.UML_EXECUTABLE.exists(), reason=user_mode_linux.INSTALL_HINT
 )
 def test_netem_suite_passes_in_user_mode_linux(tmp_path: Path) -> None:
-    if probe_capabilities()["delays by netem"].available:
+    if probe_capabilities()["packet delay (netem)"].available:
         pytest.skip("this kernel has netem: tests/integration/live/test_netem.py runs here")
     tests = Path(__file__).with_name("test_netem.py")
     command = f"{sys.executable} -m pytest -q --real -rs -p no:cacheprovider {tests}"

@@ -89,7 +89,7 @@ def test_replay_breaks_at_given_time_and_gives_the_same_history(saved_run: Path)
     output = run_in_terminal(command, "(n1) ", lines, ROOT)
     assert "n1 is paused" in output and "-> server.serve_forever()" in output
     assert "('n1', True)" in output and "'/kv/" in output
-    assert "the same history, byte for byte" in output
+    assert "identical to the recording" in output
 
 
 def test_program_stops_at_its_breakpoints(tmp_path: Path) -> None:
@@ -161,10 +161,11 @@ def test_how_to_guide_finds_replays_and_fixes_a_failure(
 
     if (installed := run_shell(install)).returncode:
         pytest.skip(f"PyPI does not give what the service needs: {installed.stderr[-300:]}")
-    assert "is broken, NOT as the plan expects" in run_shell(run).stdout
+    output = run_shell(run).stdout
+    assert "FAIL  " in output and "  invalid: " in output
     output = run_in_terminal(debug.split(), "(api1) ", ["p order", "c"], tmp_path, code=1)
     assert "send_receipt (app.py:18)" in output and "Order(id=" in output
-    assert "the same history, byte for byte" in output
+    assert "identical to the recording" in output
     app = tmp_path / "app.py"
     app.write_text(app.read_text().replace("tasks.add_task(send_receipt, ", "send_receipt("))
     for line in (run, fuzz.replace("1m", "10s")):

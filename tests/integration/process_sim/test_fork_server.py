@@ -13,7 +13,7 @@ import pytest
 from weaklink.harness.drivers.process_sim import fork_server
 from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 
-pytestmark = pytest.mark.needs("clocks of databases")  # a compiler
+pytestmark = pytest.mark.needs("clock faults (databases)")  # a compiler
 
 PROCESS_DEPENDENT_MODULES = {  # modules, and what each notes when it is imported
     "by_chance": "import random; it = random.random()",

@@ -178,9 +178,9 @@ def test_shop_on_postgresql_and_valkey_gives_expected_verdicts(
         return process.stdout + process.stderr
 
     output = weaklink("run", "shop.yaml", "--driver", "sim")
-    assert ("every check valid" in output) == (not violated), output
+    assert ("PASS  " in output) == (not violated), output
     assert [name for name in violated if name not in output] == []
-    assert "the same history, byte for byte" in weaklink("replay", "results/shop/latest")
+    assert "identical to the recording" in weaklink("replay", "results/shop/latest")
 
 
 RACE_PLAN = """

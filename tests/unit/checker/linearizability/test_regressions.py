@@ -43,7 +43,7 @@ def test_failed_cas_implies_mismatch_only_with_flag(
     code, text = run_check(
         capsys, "refused-cas.edn", "--model", "cas-register", "--failed-cas-means-mismatch"
     )
-    assert code == 1 and "note: a compare-and-set failed without a reason" in text
+    assert code == 1 and "Note: a compare-and-set failed without a reason" in text
 
 
 def test_write_replaced_by_cas_is_in_explanation(capsys: pytest.CaptureFixture[str]) -> None:

@@ -51,7 +51,7 @@ BANK = """[{"type":"invoke","f":"read","process":0,"time":11142323154,"index":0}
             "bank",
             BANK,
             1,
-            "note: the total is 100, as in the first read (set it explicitly with bank:100)",
+            "Note: the total is 100, as in the first read (set it explicitly with bank:100)",
         ),
         ('bank:{"negative": true}', BANK, 0, "valid"),
         ("jepsen:counter", BANK, 2, "line 2: expected an integer, not"),

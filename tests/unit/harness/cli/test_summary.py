@@ -1,22 +1,89 @@
-"""The strongest model that held is said once, with the statement where it says more."""
+"""The terminal summary of a run."""
 
 from __future__ import annotations
 
-from weaklink.harness.cli.summary import format_reasons
+from datetime import UTC, datetime
+
+import pytest
+from msgspec.structs import replace
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.cli.execution import error_result
+from weaklink.harness.cli.summary import format_checks, format_run_summary
 from weaklink.harness.contracts.checker import Verdict
-from weaklink.harness.store.run_result import CheckOutcome
+from weaklink.harness.runner.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.store.run_result import CheckOutcome, format_headline
+
+COMMAND = "weaklink run demo-craq --seed 0"
+SIGNATURE = 'craq: node-crashes: node-crashed(output="KeyError")'
+VALID = CheckOutcome(Verdict.VALID, Verdict.VALID)
+UNKNOWN = CheckOutcome(Verdict.UNKNOWN, Verdict.VALID, "too few operations")
+STALE_READ = CheckOutcome(
+    Verdict.INVALID, Verdict.VALID, "details", anomalies=("details",), headline="stale read: n3"
+)
 
 
-def summary_lines(strongest: str, statement: str) -> list[str]:
-    data = {"strongest": strongest, "statement": statement}
-    return format_reasons({"transactions": CheckOutcome(Verdict.VALID, Verdict.VALID, data=data)})
+def summarize(check: CheckOutcome | None, test_count: int = 1) -> str:
+    """Format the summary of a run with this check, or of one that timed out if it is None."""
+    (plan,) = load_plans(["demo-craq"], PlanOverrides())
+    error = ErrorInfo(ErrorCode.WORKER_TIMEOUT, "the run did not finish")
+    run = replace(error_result(plan, datetime.now(UTC), None, COMMAND, error), failure=SIGNATURE)
+    if check:
+        results = {"linearizable": check}
+        headline = format_headline(results)
+        run = replace(run, results=results, exit=check.exit_code, headline=headline, error=None)
+    return format_run_summary(run, replace(plan, test_count=test_count))
 
 
-def test_statement_equal_to_the_model_is_not_repeated() -> None:
-    (line,) = summary_lines("strict serializable", "strict serializable")
-    assert line == "strongest model known to hold: strict serializable"
+@pytest.mark.parametrize(
+    ("check", "status", "reason"),
+    [
+        (VALID, "PASS", "linearizable  valid"),
+        (STALE_READ, "FAIL", "Stale read: n3"),
+        (UNKNOWN, "UNKNOWN", "too few operations"),
+        (None, "ERROR", "the run did not finish"),
+    ],
+)
+def test_summary_has_status_then_reason_once_then_command(
+    check: CheckOutcome | None, status: str, reason: str
+) -> None:
+    text = summarize(check)
+    assert text.startswith(f"{status}  demo-craq  (")
+    assert text.lower().count(reason.lower()) == 1
+    assert text.endswith(f"\n  Reproduce: {COMMAND}")
+    assert "node-crashed" not in text
 
 
-def test_more_specific_statement_is_shown_with_the_model() -> None:
-    (line,) = summary_lines("serializable", "not strict serializable, but serializable")
-    assert line.endswith("hold: serializable (not strict serializable, but serializable)")
+def test_expected_anomaly_passes_and_is_marked_as_expected() -> None:
+    expected = replace(STALE_READ, expected=Verdict.INVALID)
+    text = summarize(expected)
+    assert text.startswith("PASS  ") and "as the plan expects" in text and "Stale read" in text
+    assert summarize(expected, test_count=2).endswith(")  expected anomaly")
+
+
+def test_missing_expected_anomaly_fails_with_advice() -> None:
+    text = summarize(replace(VALID, expected=Verdict.INVALID))
+    assert text.startswith("FAIL  ") and "did not occur" in text and "`expect`" in text
+
+
+def test_worker_timeout_says_how_to_investigate() -> None:
+    text = summarize(None)
+    assert "[worker-timeout]" in text and "--jobs 1 -v" in text
+
+
+def test_valid_auxiliary_checks_are_summarized() -> None:
+    assert format_checks({"stats": VALID, "lost-writes": VALID}) == ["all checks  valid"]
+
+
+@pytest.mark.parametrize(
+    ("strongest", "statement", "suffix"),
+    [
+        ("strict serializable", "strict serializable", ""),
+        ("serializable", "not strict serializable, but serializable", ""),
+        ("serializable", "read committed", " (strongest model known to hold: serializable)"),
+    ],
+)
+def test_strongest_model_is_named_once(strongest: str, statement: str, suffix: str) -> None:
+    check = replace(VALID, data={"strongest": strongest, "statement": statement})
+    assert format_checks({"transactions": check}) == [f"transactions  valid: {statement}{suffix}"]

@@ -62,7 +62,7 @@ def test_fuzz_finds_a_bug_and_prints_the_command_to_reproduce_it(
     seed = next(str(seed) for seed in range(8, 100) if main([*argv, str(seed)]) == 1)
     output = capsys.readouterr().out
     assert f"generated from 1 plan, seed {seed}\n" in output
-    assert f"again    weaklink {' '.join(argv)} {seed}" in output
+    assert f"Reproduce: weaklink {' '.join(argv)} {seed}" in output
     assert main([*argv, seed]) == 1
     histories = sorted(tmp_path.glob("results/explore-split/2*/history.jsonl"))
     first, second = (path.read_bytes() for path in histories)

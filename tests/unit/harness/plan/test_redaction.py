@@ -87,7 +87,7 @@ def test_secret_leaked_by_a_program_is_redacted_everywhere(
     assert data.read_bytes() == b"\0\1" + b"*" * len(TOKEN) + b"\2"
     if crashes == "no":
         assert main(["replay", "latest"]) == 1
-        assert "the same history" in capsys.readouterr().out
+        assert "identical to the recording" in capsys.readouterr().out
         monkeypatch.delenv("TOKEN")
         monkeypatch.delenv("EVERY")
         assert main(["check", "results/latest"]) == 1

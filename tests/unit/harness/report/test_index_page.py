@@ -63,9 +63,9 @@ def test_runs_are_listed_newest_first_with_their_details(tmp_path: Path) -> None
     table = TableRowParser(report.write_results_index(tmp_path).with_name("runs.html").read_text())
     header, first, second = table.rows
     assert "plan" in header
-    for fragment in ("2026-02-01 10:00:00", "new one", "not as expected", "5 is not", "1.5 s"):
+    for fragment in ("2026-02-01 10:00:00", "new one", "failed", "5 is not", "1.5 s"):
         assert fragment in first
-    assert "as expected" in second and "1,234" in second
+    assert "passed" in second and "1,234" in second
     assert "new%20one/20260201T100000.250%2B0000/report.html" in table.links
     assert not any("//" in link or link.startswith("http") for link in table.links)
 
@@ -113,8 +113,8 @@ def write_triage_page(root: Path) -> Path:
     """A page with a cause in each state, over sixteen nights."""
     from PIL import Image
 
-    recent_sessions = {"new": "......x", "back": "xx....x", "still there": "xxxxxxx"}
-    recent_sessions |= {"not seen": ".....x.", "not tried": "xxxxxx ", "gone": "xxx...."}
+    recent_sessions = {"new": "......x", "regressed": "xx....x", "ongoing": "xxxxxxx"}
+    recent_sessions |= {"not seen": ".....x.", "not run": "xxxxxx ", "resolved": "xxx...."}
     for state, days in recent_sessions.items():
         for day, symbol in enumerate("." * 9 + days, 1):
             started = f"202701{day:02}T020000.000+0000"
@@ -129,14 +129,17 @@ def write_triage_page(root: Path) -> Path:
                 Image.new("RGB", (1500, 900), "white").save(directory / "anomalies/k 5.png")
                 for name in ("report.html", "brief.md", "brief.html"):
                     (directory / name).touch()
-    links = {"kv: new": {"link": "https://example.org/7"}, "kv: back": {"link": "javascript:x()"}}
+    links = {
+        "kv: new": {"link": "https://example.org/7"},
+        "kv: regressed": {"link": "javascript:x()"},
+    }
     (root / "failures.json").write_text(json.dumps(links))
     return report.write_results_index(root)
 
 
 def test_page_starts_with_failure_groups_and_has_no_broken_links(tmp_path: Path) -> None:
     page = write_triage_page(tmp_path).read_text()
-    assert "<h1>1 new, 1 back, 1 still there, 1 not seen, 1 not tried, 1 gone</h1>" in page
+    assert "<h1>1 new, 1 regressed, 1 ongoing, 1 not seen, 1 not run, 1 resolved</h1>" in page
     assert page.index("&lt;jobs&gt; lost") < page.index("<table")
     assert "<jobs>" not in page and "2 earlier sessions are omitted" in page
     for link in {*TableRowParser(page).links} - {"https://example.org/7"}:

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import msgspec
 
-from weaklink.harness.base.exit_codes import EXIT_FAILED
-from weaklink.harness.cli.summary import format_reasons, format_verdicts
+from weaklink.harness.cli.summary import format_checks
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.report.html.run_page import (
     build_verdict_rows as rows,
@@ -27,11 +26,10 @@ RESULTS = {
 
 
 def test_terminal_reports_invariant_violation_before_other_verdicts() -> None:
-    text = format_verdicts("craq", RESULTS, EXIT_FAILED)
-    assert text == "craq: an invariant is broken, NOT as the plan expects; linearizable until then"
-    assert format_reasons(RESULTS) == [
-        f"invariants: {VIOLATION_MESSAGE}",
-        f"faults-applied: the run was stopped early: {NOT_HEALED_MESSAGE}",
+    assert format_checks(RESULTS) == [
+        f"invariants      invalid: {VIOLATION_MESSAGE}",
+        "linearizable    valid until the run was stopped",
+        f"faults-applied  unknown: the run was stopped early: {NOT_HEALED_MESSAGE}",
     ]
 
 
@@ -68,21 +66,16 @@ def test_run_list_shows_invariant_violation_as_summary(tmp_path: Path) -> None:
 
 def test_completed_run_does_not_attribute_unhealed_fault_to_early_stop() -> None:
     completed = {**RESULTS, "invariants": CheckOutcome(Verdict.VALID, Verdict.VALID)}
-    assert (
-        format_verdicts("craq", completed, 2)
-        == "craq: linearizable, as expected; faults-applied unknown"
-    )
-    assert format_reasons(completed) == [f"faults-applied: {NOT_HEALED_MESSAGE}"]
+    assert format_checks(completed) == [
+        "linearizable    valid",
+        f"faults-applied  unknown: {NOT_HEALED_MESSAGE}",
+    ]
     assert (
         format_heading(completed)
         == f'No verdict from the check "faults-applied": {NOT_HEALED_MESSAGE}'
     )
 
 
-def test_terminal_quotes_name_of_violated_property() -> None:
-    text = format_verdicts(
-        "api",
-        {"each order is charged": CheckOutcome(Verdict.INVALID, Verdict.VALID, is_property=True)},
-        EXIT_FAILED,
-    )
-    assert text == 'api: "each order is charged" is broken, NOT as the plan expects'
+def test_terminal_names_the_violated_property() -> None:
+    violated = CheckOutcome(Verdict.INVALID, Verdict.VALID, is_property=True)
+    assert format_checks({"each order is charged": violated}) == ["each order is charged  invalid"]

@@ -67,26 +67,23 @@ def test_namespaces_need_no_root_if_kernel_allows() -> None:
     denied = dict.fromkeys(("networks", "networks_as_local"), "Operation not permitted")
     table = evaluate_features(make_probe_results(root="user 1000", **denied))
     assert not find_row("hosts: namespaces", table).available
-    assert (
-        "relays can partition programs"
-        in find_row("networks of programs and databases", table).fallback
-    )
+    assert "relays can partition programs" in find_row("network isolation", table).fallback
     assert find_row("driver: live, hosts: local", table).available
 
 
 def test_partitions_on_remote_host_require_root() -> None:
     table = evaluate_features(make_probe_results(root="user 1000"), is_controller=False)
-    assert not find_row("partitions by nft", table).available
+    assert not find_row("partitions (nftables)", table).available
 
 
 def test_missing_netem_is_reported_with_its_fallback() -> None:
     row = find_row(
-        "delays by netem",
+        "packet delay (netem)",
         evaluate_features(make_probe_results(netem="Specified qdisc kind is unknown.")),
     )
     assert row == FeatureStatus(
         host_capabilities.FAULTS_GROUP,
-        "delays by netem",
+        "packet delay (netem)",
         False,
         "Specified qdisc kind is unknown.",
         ("a kernel with sch_netem, ifb, cls_flower and act_mirred, and iproute2",),
@@ -99,9 +96,7 @@ def test_remote_host_needs_no_client_libraries_or_controller_capabilities() -> N
         make_probe_results(kazoo="no", httpx="no", redis="no"), is_controller=False
     )
     assert all(r.available for r in table)
-    assert [r.name for r in table if r.group == host_capabilities.DRIVERS_GROUP] == [
-        "being such a host"
-    ]
+    assert [r.name for r in table if r.group == host_capabilities.DRIVERS_GROUP] == ["SSH server"]
 
 
 def test_every_requirement_has_a_probe() -> None:

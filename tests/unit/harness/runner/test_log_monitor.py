@@ -10,7 +10,7 @@ import pytest
 
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.cli.summary import format_reasons
+from weaklink.harness.cli.summary import format_checks
 from weaklink.harness.contracts.driver import SystemSpec
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import Role
@@ -172,7 +172,7 @@ def test_forbidden_line_fails_unsaved_saved_and_rechecked_runs(
         ),
     )
     assert run.folder and recheck_run(run.folder).outcomes["logs"] == run.results["logs"]
-    for text in ("\n".join(format_reasons(run.results)), (run.folder / "brief.md").read_text()):
+    for text in ("\n".join(format_checks(run.results)), (run.folder / "brief.md").read_text()):
         assert "role role=leader epoch=1" in text and "start records=0" in text
     assert "role role=leader epoch=1" in (run.folder / "report.html").read_text()
 

@@ -83,22 +83,25 @@ FAILS_OFTEN, FAILS_RARELY, NEVER_FAILS = {LOST: 10, PASS: 90}, {LOST: 1, PASS: 9
 @pytest.mark.parametrize(
     ("sessions", "states"),
     [
-        ([{"a": NEVER_FAILS}, {"a": FAILS_OFTEN}, {"a": FAILS_RARELY}], ["", "new", "still there"]),
+        ([{"a": NEVER_FAILS}, {"a": FAILS_OFTEN}, {"a": FAILS_RARELY}], ["", "new", "ongoing"]),
         (
             [{"a": FAILS_OFTEN}, {"a": NEVER_FAILS}, {"b": NEVER_FAILS}, {"a": FAILS_OFTEN}],
-            ["new", "gone", "gone", "back"],
+            ["new", "resolved", "resolved", "regressed"],
         ),
         (
             [{"a": FAILS_OFTEN}, {"b": NEVER_FAILS}, {"a": FAILS_OFTEN}],
-            ["new", "not tried", "still there"],
+            ["new", "not run", "ongoing"],
         ),
         ([{"a": FAILS_OFTEN}, {"a": {PASS: 9}}], ["new", "not seen"]),
-        ([{"a": FAILS_RARELY}, *[{"a": NEVER_FAILS}] * 3], ["new", "not seen", "not seen", "gone"]),
+        (
+            [{"a": FAILS_RARELY}, *[{"a": NEVER_FAILS}] * 3],
+            ["new", "not seen", "not seen", "resolved"],
+        ),
         (
             [{"a": FAILS_RARELY}, {"a": NEVER_FAILS}, {"a": FAILS_RARELY}],
-            ["new", "not seen", "still there"],
+            ["new", "not seen", "ongoing"],
         ),
-        ([{"a": FAILS_OFTEN}, {"a": {STALE: 100}}], ["new", "not tried"]),  # which may hide it
+        ([{"a": FAILS_OFTEN}, {"a": {STALE: 100}}], ["new", "not run"]),  # which may hide it
         ([{"a": FAILS_OFTEN, "b": FAILS_RARELY}, {"b": NEVER_FAILS}], ["new", "not seen"]),
     ],
 )
@@ -115,7 +118,7 @@ def test_long_resolved_failure_is_hidden_until_it_regresses(tmp_path: Path) -> N
         write_campaign(tmp_path, 24 * number, {"a": NEVER_FAILS if number else FAILS_OFTEN})
         assert len(load_triage(tmp_path).groups) == (number <= 7)
     write_campaign(tmp_path, 24 * 9, {"a": FAILS_OFTEN})
-    assert find_group(tmp_path).state == "back"
+    assert find_group(tmp_path).state == "regressed"
 
 
 def test_description_gives_first_occurrence_frequency_and_reason(tmp_path: Path) -> None:
@@ -145,7 +148,7 @@ def test_plan_with_other_settings_does_not_count_as_a_retest(tmp_path: Path) -> 
         {"a": NEVER_FAILS},
         flags=" --seed 3 --set 'system.sync=not ever' --results-dir r",
     )
-    assert [mark.state for mark in find_group(tmp_path).statuses] == ["new", "not tried", "gone"]
+    assert [mark.state for mark in find_group(tmp_path).statuses] == ["new", "not run", "resolved"]
 
 
 def test_failure_is_unresolved_while_its_example_fails_differently(tmp_path: Path) -> None:
@@ -216,7 +219,7 @@ def test_results_from_an_earlier_version_are_grouped(tmp_path: Path) -> None:
     write_json(tmp_path / FAILURES_FILE, {LOST: known})
     group = find_group(tmp_path)
     assert (group.state, group.first_seen, group.runs, group.link) == (
-        "still there",
+        "ongoing",
         hours_after_start(-48),
         7,
         "#7",

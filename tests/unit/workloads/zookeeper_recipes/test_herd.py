@@ -13,7 +13,7 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.zookeeper_recipes.herd_effect import expected_message_count
 from weaklink.harness.base.durations import parse_duration
 from weaklink.harness.base.options import convert_options
-from weaklink.harness.cli.summary import format_reasons
+from weaklink.harness.cli.summary import format_checks
 from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.store.run_result import CheckOutcome
 from weaklink.workloads.zookeeper_recipes.lock import HerdOptions, herd
@@ -78,7 +78,7 @@ def test_exact_count_is_stated_with_its_formula_on_the_command_line():
     )
     assert result.data["statement"] == statement
     check_result = CheckOutcome(Verdict.VALID, Verdict.VALID, data=result.data)
-    assert format_reasons({"messages": check_result}) == [f"messages: {statement}"]
+    assert format_checks({"messages": check_result}) == [f"messages  valid: {statement}"]
 
 
 @pytest.mark.parametrize("kind", ["simple", "scalable"])
