@@ -1,13 +1,14 @@
-"""Systems under test: each name's factory, "module:factory", which is imported only when used.
+"""The registry of systems under test.
 
-A factory takes `nodes` and `options`, a struct that declares the system's options in a plan.
+Each name maps to a "module:factory" reference, which is imported on first use. A factory takes
+`nodes` and `options`, a struct that declares the system's options in a plan.
 """
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
-if __name__ != "weaklink.systems":  # found at a checkout's root: it would be a second copy
+if __name__ != "weaklink.systems":  # Importing it from a checkout's root would make a second copy.
     raise ModuleNotFoundError("systems is imported as weaklink.systems", name="systems")
 
 REGISTRY: dict[str, str] = {
@@ -18,7 +19,7 @@ REGISTRY: dict[str, str] = {
     "maelstrom": "weaklink.systems.maelstrom.system:MaelstromSystem",
 }
 
-# Foreign databases (docs/reference/databases.md), which are programs; few can be simulated.
+# Third-party systems (docs/reference/databases.md). They run as programs, and few can be simulated.
 EXTERNAL_SYSTEMS: dict[str, str] = {
     "zookeeper-server": "weaklink.systems.external.zookeeper:ApacheZooKeeperSystem",
     "etcd": "weaklink.systems.external.etcd:EtcdSystem",
@@ -33,15 +34,14 @@ EXTERNAL_SYSTEMS: dict[str, str] = {
     "services": "weaklink.systems.external.services:ServicesSystem",
 }
 
-# Modules with a system's planted variants (harness.contracts.workload), for `bug` in a plan.
+# The modules that define each system's seeded bugs, which the plan key `bug` selects.
 SEEDED_BUG_MODULES: dict[str, tuple[str, ...]] = {
     "craq": ("bench.bugs.craq", "bench.bugs.craq_rare"),
     "raft": ("bench.bugs.raft", "bench.bugs.raft_kv_store", "bench.bugs.raft_rare"),
     "zookeeper": ("bench.bugs.zookeeper", "bench.bugs.zookeeper_rare", "bench.bugs.raft"),
 }
 
-# Systems with commands of their own in `weaklink shell` (harness.shell.command_set),
-# "module:factory".
+# Systems that add custom commands to `weaklink shell` (see harness.shell.command_set).
 SHELL_COMMAND_SETS: dict[str, str] = {
     "zookeeper": "weaklink.systems.zookeeper.shell:ZooKeeperCommandSet"
 }

@@ -1,12 +1,11 @@
-"""Toys to try the harness on: a register on one node, and a primary that splits its brain.
+"""A deliberately unsafe primary-backup register, for trying out the harness.
 
-    hears of a node with a smaller name          -> backup: sends every request on to it
-    hears of none for SILENCE                    -> primary: writes, asks its backups, answers
+    a node with a smaller name is alive   -> backup: forwards all requests to that node
+    none responds for FAILURE_TIMEOUT     -> primary: writes, replicates, then replies
 
-There is no configuration manager and no epoch, and that is the point: two nodes that cannot hear
-one another both find that they are the smallest that is left, and each serves alone. Without faults
-there is one primary, which answers a write once every backup it hears has it, and answers reads
-from what it has; that is linearizable.
+There is no configuration manager and no epoch, so a partition causes split brain: each side elects
+its own primary. Without faults the system is linearizable. The single primary acknowledges a write
+once all live backups have it, and serves reads from its own state.
 """
 
 from __future__ import annotations
@@ -41,11 +40,11 @@ from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op, fail, ok
 
 HEARTBEAT_INTERVAL: Nanos = 100 * MS
-FAILURE_TIMEOUT: Nanos = 500 * MS  # not heard for so long: taken for dead
+FAILURE_TIMEOUT: Nanos = 500 * MS  # A peer that is silent for this long is considered dead.
 
 
 class ToyRequest(Struct, frozen=True, gc=False, tag=True):
-    """A client's operation. `client` and `id` name it for good: the same id is the same request."""
+    """A client's operation. Retries have the same `client` and `id`."""
 
     client: str
     id: int
@@ -55,7 +54,7 @@ class ToyRequest(Struct, frozen=True, gc=False, tag=True):
 
 
 class ToyReply(Struct, frozen=True, gc=False, tag=True):
-    """An answer: `error` is "" where the operation took effect; `version` is the key's."""
+    """The result of a request. `error` is "" on success, and `version` is the key's version."""
 
     id: int
     error: str = ""
@@ -64,9 +63,9 @@ class ToyReply(Struct, frozen=True, gc=False, tag=True):
 
 
 class ToyWrite(Struct, frozen=True, gc=False, tag=True):
-    """The primary's update of one key: to the backups, and to the write-ahead file.
+    """An update of one key, which the primary persists and sends to the backups.
 
-    `seq` numbers the primary's writes; it is the key's version too.
+    `seq` is the primary's sequence number, and also the key's new version.
     """
 
     seq: int
@@ -77,26 +76,26 @@ class ToyWrite(Struct, frozen=True, gc=False, tag=True):
 
 
 class ToyWriteAck(Struct, frozen=True, gc=False, tag=True):
-    """A backup has Write `seq` on disk."""
+    """A backup's acknowledgment that it has persisted the write `seq`."""
 
     seq: int
 
 
 class ToyStateTransfer(Struct, frozen=True, gc=False, tag=True):
-    """All a primary has (the last write of every key), for a backup that it had lost sight of."""
+    """The primary's full state (the last write of each key), for a backup that is out of sync."""
 
     seq: int
     writes: tuple[ToyWrite, ...]
 
 
 class ToyStateAck(Struct, frozen=True, gc=False, tag=True):
-    """A backup has thrown away what it had and taken State `seq` instead."""
+    """A backup's acknowledgment that it has installed the state transfer `seq`."""
 
     seq: int
 
 
 class ToyHeartbeat(Struct, frozen=True, gc=False, tag=True):
-    """From node to node: the sender lives."""
+    """A periodic liveness message between nodes."""
 
 
 ToyMessage = (
@@ -118,7 +117,7 @@ class ToyOptions(Options):
 
 
 class ToySystem(StateMachineSystem):
-    """One register per key. With several nodes, a primary and backups that can split brain."""
+    """A store with one register per key, whose primary-backup replication allows split brain."""
 
     name = "toy"
     roles = frozenset({"leader", "follower"})
@@ -131,43 +130,42 @@ class ToySystem(StateMachineSystem):
 
     def __init__(self, nodes: int = 1, options: ToyOptions = ToyOptions()) -> None:
         if nodes < 1:
-            raise ValueError("nodes: at least one is needed")
+            raise ValueError("nodes: must be at least 1")
         self.nodes = node_names(nodes)
         self.timeout = options.timeout
         self.node_class = SEEDED_BUGS[options.bug] if options.bug else ToyNode
 
     def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
-        """A new node."""
         return self.node_class(node_id, self.nodes)
 
     def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
-        """A client that stays with a node until that does not answer."""
+        """Create a client that starts at `home`, and tries the next node after a timeout."""
         return CoroutineClient(
             _ToyClient(client_id, home, self.nodes, self.timeout).run, timeout=self.timeout
         )
 
 
 class ToyNode:
-    """The core of one node: a register a key, and a belief about who is primary."""
+    """The state machine of one node: its registers, and its view of which node is the primary."""
 
     def __init__(self, node_id: NodeId, members: Sequence[NodeId]) -> None:
         self.node_id = node_id
         self.peers = tuple(m for m in members if m != node_id)
         self.seq = 0
-        self.last_write_by_key: dict[Any, ToyWrite] = {}  # key -> its last write
-        # client -> its last write: a request is done once
+        self.last_write_by_key: dict[Any, ToyWrite] = {}
+        # For detecting duplicate requests.
         self.last_write_by_client: dict[str, ToyWrite] = {}
-        self.last_rejection: dict[str, ToyReply] = {}  # client -> its last refused compare-and-set
+        self.last_rejection: dict[str, ToyReply] = {}  # By client: its last failed cas.
         self.log: list[ToyWrite] = []
         self.last_contact: dict[NodeId, Nanos] = {}
         self.primary = node_id
-        # Primary only: what each backup that it hears has yet to confirm, by seq; and which of them
-        # have all that came before.
+        # On the primary: the writes that each live backup has not acknowledged, by seq, and the
+        # backups that have all earlier writes.
         self.unacked: dict[NodeId, dict[int, ToyWrite]] = {}
         self.in_sync: set[NodeId] = set()
 
     def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
-        """Read back the stored writes, and take the other nodes to be alive."""
+        """Replay the stored records, and assume that all peers are alive."""
         for record in records:
             if isinstance(record, ToyStateTransfer):
                 self._install_state(record)
@@ -177,8 +175,7 @@ class ToyNode:
         return [*self._update_primary(now, is_startup=True), *self._send_heartbeats()]
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Every BEAT: tell the others that this node lives, see who else does, and send again what
-        is not confirmed."""
+        """Send heartbeats, update the choice of primary, and resend unacknowledged writes."""
         effects = [*self._send_heartbeats(), *self._update_primary(now)]
         for backup, writes in self.unacked.items():
             if backup in self.in_sync:
@@ -194,7 +191,7 @@ class ToyNode:
         if isinstance(message, ToyHeartbeat):
             return effects + self._send_state_if_behind(source)
         if isinstance(message, ToyWrite | ToyStateTransfer) and source != self.primary:
-            return effects  # from a primary of before, on its way when the partition healed
+            return effects  # From a former primary, sent before the partition healed.
         if isinstance(message, ToyWrite):
             return effects + self._handle_write(source, message)
         if isinstance(message, ToyWriteAck):
@@ -207,15 +204,15 @@ class ToyNode:
         return effects
 
     def dump(self) -> NodeState:
-        """The writes in order, and each key's last value."""
+        """Return the log of writes, and each key's last version and value."""
         log = [[w.seq, w.key, w.value] for w in self.log]
         state = sorted(([w.key, w.seq, w.value] for w in self.last_write_by_key.values()), key=repr)
         return make_node_state(log, state)
 
-    # -- belief --
+    # -- choice of primary --
 
     def _update_primary(self, now: Nanos, *, is_startup: bool = False) -> list[Effect]:
-        """Take for primary the smallest name heard of lately, including this node's."""
+        """Choose the live node with the smallest name as the primary; it may be this node."""
         alive = [peer for peer in self.peers if now - self.last_contact[peer] < FAILURE_TIMEOUT]
         previous, self.primary = self.primary, min([self.node_id, *alive])
         effects: list[Effect] = []
@@ -269,7 +266,7 @@ class ToyNode:
         return ToyReply(request.id, "", write.value, write.seq)
 
     def _resend_reply(self, request: ToyRequest) -> list[Effect]:
-        """The answer to a request that had one already."""
+        """Return the reply to resend if the request has already completed, or else nothing."""
         rejection = self.last_rejection.get(request.client)
         if rejection and rejection.id == request.id:
             return [Send(request.client, rejection)]
@@ -277,7 +274,7 @@ class ToyNode:
         return self._reply_if_acked(write) if write and write.id == request.id else []
 
     def _is_duplicate(self, request: ToyRequest) -> bool:
-        """Whether this is an old request come late, or one still waiting for a backup."""
+        """Return whether the client has already sent this request or a later one."""
         write, rejection = (
             self.last_write_by_client.get(request.client),
             self.last_rejection.get(request.client),
@@ -294,7 +291,7 @@ class ToyNode:
         return effects + self._reply_if_acked(write)
 
     def _reply_if_acked(self, write: ToyWrite) -> list[Effect]:
-        """The reply to a write's client, once no backup is without it."""
+        """Reply to a write's client if all live backups have acknowledged the write."""
         if any(write.seq in writes for writes in self.unacked.values()):
             return []
         return [Send(write.client, ToyReply(write.id, "", write.value, write.seq))]
@@ -316,13 +313,13 @@ class ToyNode:
         return self._reply_if_acked(write) if write else []
 
     def _send_state_if_behind(self, backup: NodeId) -> list[Effect]:
-        """A backup that is not in step gets all there is."""
+        """Send the full state to a backup that is not in sync, if this node is the primary."""
         if self.primary != self.node_id or backup in self.in_sync:
             return []
         return [Send(backup, ToyStateTransfer(self.seq, tuple(self.last_write_by_key.values())))]
 
     def _handle_state_ack(self, backup: NodeId, seq: int) -> list[Effect]:
-        """The backup has all up to `seq`: send what came since."""
+        """Mark a backup as in sync up to `seq`, and send it the later writes."""
         if backup not in self.unacked or backup in self.in_sync:
             return []
         self.in_sync.add(backup)
@@ -336,7 +333,7 @@ class ToyNode:
         self.log.append(write)
 
     def _install_state(self, state: ToyStateTransfer) -> None:
-        """Forget everything and take the primary's: what this node served alone is lost."""
+        """Replace the local state with the primary's, losing writes made during split brain."""
         self.seq = 0
         self.last_write_by_key, self.last_write_by_client, self.last_rejection, self.log = (
             {},
@@ -349,7 +346,7 @@ class ToyNode:
 
 
 class RejectingToyNode(ToyNode):
-    """The variant `refuse-all`: no operation is ever done."""
+    """A node with the seeded bug `refuse-all`, which rejects every operation."""
 
     def _handle_request(self, request: ToyRequest) -> list[Effect]:
         return [Send(request.client, ToyReply(request.id, "refused"))]
@@ -367,10 +364,9 @@ class _ToyClient:
         self.request_id = 0
 
     def run(self, op: Op, now: Nanos) -> ClientCoroutine:
-        """Ask one node after another until one answers; a pinned operation asks its own only.
+        """Try each node in turn until one replies, or only `op.node` if that is set.
 
-        A backup sends the request on and the primary answers the client: of a pinned operation
-        `node` is still the one that was asked.
+        A pinned operation's completion names the pinned node, even if the primary sent the reply.
         """
         self.request_id += 1
         key = None if op.key is UNSET else op.key

@@ -1,13 +1,12 @@
-"""What an administrator may ask the manager for, and what becomes of the layout.
+"""Admin requests to the chain manager, and their effect on the cluster layout.
 
-    remove-node   a node's name: it leaves its chain, and is no spare
-    add-node      a node's name: it is a spare again, and its chain may be as long as it was
-    begin-move    [first slot, last slot, chain]: these are the chain's, or the first of them that
-                  are not are on their way
-    move-range    the same: all of these are the chain's, and nothing is on its way
+    remove-node   node name: remove the node from its chain, and do not use it as a spare
+    add-node      node name: make the node a spare again, and restore the chain's target length
+    begin-move    [first slot, last slot, chain]: done once a migration of these slots has started
+    move-range    the same arguments: done once the chain owns all slots and no migration is active
 
-Each is asked again until it is so, by an `CraqAdminClient`. What was asked for is written into the
-layout first, so that a manager that comes after goes on with it.
+`CraqAdminClient` repeats a request until it is done. The manager records the requested change in
+the layout first, so that a successor can complete it.
 """
 
 from __future__ import annotations
@@ -26,13 +25,19 @@ from weaklink.harness.history.op import Op, fail, ok
 from weaklink.systems.craq.cluster_config import NUM_SLOTS, ClusterLayout, SlotMigration
 from weaklink.systems.craq.message import CraqAdminReply, CraqAdminRequest
 
-ADMIN_REPLY_TIMEOUT = 200 * MS  # for an answer, before another manager is asked
-ADMIN_POLL_INTERVAL = 40 * MS  # between two looks whether it is so yet
+ADMIN_REPLY_TIMEOUT = 200 * MS  # After this, the client tries the next manager.
+ADMIN_POLL_INTERVAL = 40 * MS
 
 
 class AdminDecision(Struct, frozen=True):
-    """`done`: it is so; the layout to have next, if it has to change; or why it is `error`.
-    `value` is what is said of it: the nodes that are in a chain, or the slots that are moving."""
+    """The manager's decision on an admin request.
+
+    Attributes:
+        done: Whether the requested change is complete.
+        next_layout: The layout to publish, or None if it does not change.
+        error: The reason for rejecting the request, or "".
+        value: The result for the client: the chain members, or a description of the migration.
+    """
 
     done: bool = False
     next_layout: ClusterLayout | None = None
@@ -43,11 +48,14 @@ class AdminDecision(Struct, frozen=True):
 def decide_admin_request(
     layout: ClusterLayout, initial_layout: ClusterLayout, f: str, value: Any
 ) -> AdminDecision:
-    """What to answer to the request `f` under this layout; `initial_layout` is the system's first layout."""
+    """Decide how to handle the admin operation `f` with argument `value`.
+
+    `layout` is the current layout. `initial_layout` provides the original chain lengths.
+    """
     decision = (
         _ADMIN_HANDLERS[f](layout, initial_layout, value)
         if f in _ADMIN_HANDLERS
-        else AdminDecision(error=f"what is {f}?")
+        else AdminDecision(error=f"unknown admin operation {f}")
     )
     return replace(decision, value=list(layout.members())) if f.endswith("-node") else decision
 
@@ -62,7 +70,7 @@ def _remove_node(
     if chain_id is not None:
         config = layout.chains[chain_id]
         if not set(config.nodes) - {node, config.joining, *layout.removed}:
-            return AdminDecision(error=f"{node} is the last of its chain")
+            return AdminDecision(error=f"{node} is the last usable node of its chain")
         target_lengths[chain_id] -= 1
     removed = (*layout.removed, node)
     return AdminDecision(
@@ -89,7 +97,7 @@ def _add_node(layout: ClusterLayout, initial_layout: ClusterLayout, node: NodeId
         for n, initial_length in enumerate(initial_layout.target_lengths)
         if target_lengths[n] < initial_length
     ]
-    if shrunk:  # else it was a spare when it was removed
+    if shrunk:  # Otherwise, the node was a spare when it was removed.
         target_lengths[chain_id if chain_id in shrunk else shrunk[0]] += 1
     removed = tuple(n for n in layout.removed if n != node)
     return AdminDecision(
@@ -103,6 +111,7 @@ def _add_node(layout: ClusterLayout, initial_layout: ClusterLayout, node: NodeId
 
 
 def _begin_move(layout: ClusterLayout, initial_layout: ClusterLayout, value: Any) -> AdminDecision:
+    """Start migrating the first contiguous range of requested slots that the target lacks."""
     if error := _validate_slot_range(layout, value):
         return AdminDecision(error=error)
     low, high, target = value
@@ -129,17 +138,19 @@ def _begin_move(layout: ClusterLayout, initial_layout: ClusterLayout, value: Any
 
 
 def _describe_migration(migration: SlotMigration | None) -> list[int]:
-    """From which slot to which, from which chain to which."""
+    """Return `[first slot, last slot, source chain, target chain]`."""
     assert migration is not None
     return [migration.first_slot, migration.end_slot - 1, migration.source, migration.target]
 
 
 def _move_range(layout: ClusterLayout, initial_layout: ClusterLayout, value: Any) -> AdminDecision:
+    """Decide like `_begin_move`, but report completion only when no migration is active."""
     decision = _begin_move(layout, initial_layout, value)
     return AdminDecision() if layout.migration is not None and not decision.error else decision
 
 
 def _validate_slot_range(layout: ClusterLayout, value: Any) -> str:
+    """Return an error message, or "" if `value` is a valid `[first slot, last slot, chain]`."""
     try:
         low, high, target = value
         is_valid = 0 <= low <= high < NUM_SLOTS and 0 <= target < len(layout.chains)
@@ -160,13 +171,16 @@ _ADMIN_HANDLERS: dict[str, Callable[[ClusterLayout, ClusterLayout, Any], AdminDe
     "move-range": _move_range,
 }
 CRAQ_ADMIN_OPERATIONS = frozenset(_ADMIN_HANDLERS)
-# of which there are none with a lone chain
+# These require more than one chain.
 MIGRATION_OPERATIONS = frozenset({"begin-move", "move-range"})
 
 
 class CraqAdminClient:
-    """A script that asks the managers for a change until it is made. It completes with what the
-    manager says of it: at last, or, where that is nothing any more, when it began."""
+    """A coroutine client that repeats an admin request until the manager reports completion.
+
+    The operation's result is the value in the final reply. If that is empty, as after a finished
+    migration, it is the most recent non-empty value.
+    """
 
     def __init__(self, managers: Sequence[NodeId]) -> None:
         self._managers = tuple(managers)
@@ -174,7 +188,7 @@ class CraqAdminClient:
         self._request_id = 0
 
     def run(self, op: Op, now: Nanos) -> Generator[SendAndWait | Sleep, ReceivedReply | None, Op]:
-        """Ask until the change is made or refused; see harness.client.coroutine."""
+        """Send `op` to the managers until it is done or rejected (see harness.client.coroutine)."""
         started_value = None
         while True:
             self._request_id += 1
@@ -196,8 +210,10 @@ class CraqAdminClient:
 
 
 class CraqAdminRouter:
-    """A client that may also administer. It does one thing at a time, so both scripts may use the
-    one timer."""
+    """A client that routes each operation to either the data client or the admin client.
+
+    Only one operation is active at a time, so both clients can share one timer.
+    """
 
     def __init__(self, client: ClientStateMachine, admin_client: CoroutineClient) -> None:
         self._client = client
@@ -205,17 +221,17 @@ class CraqAdminRouter:
         self._active = client
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
-        """Begin this operation."""
+        """Start `op` on the client that handles its function."""
         self._active = self._admin_client if op.f in CRAQ_ADMIN_OPERATIONS else self._client
         return self._active.invoke(op, now)
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
-        """A message has come: to the present operation."""
+        """Pass a message to the active client, unless it is a late reply to the other client."""
         is_admin_reply = isinstance(message, CraqAdminReply)
         if is_admin_reply != (self._active is self._admin_client):
             return ()
         return self._active.receive(source, message, now)
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """The timer has fired."""
+        """Pass a timer event to the active client."""
         return self._active.on_timer(name, now)

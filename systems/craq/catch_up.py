@@ -1,14 +1,14 @@
-"""How a replica comes to have the log of its chain.
+"""State transfer: how a replica obtains the log of its chain.
 
-    spare       copies what is committed from the tail, until it lacks so little that it may join
-    joining     at the tail, in the middle: its predecessor sends it what it lacks, up to the
-                `target`, where the predecessor's log ended when they compared theirs
-                at the head: it copies all from its successor, clean and dirty (back-propagation,
-                section 2.6)
-    member      lacks nothing that was committed
+    spare       copies committed entries from the tail until its lag is small enough to join
+    joining     as tail or middle: receives entries from its predecessor up to `target_seq`,
+                the end of the predecessor's log when the two compared logs
+                as head: copies all clean and dirty versions from its successor
+                (back-propagation, section 2.6 of the CRAQ paper)
+    member      has every committed entry
 
-Neighbours compare their logs (Hello, Sync) at the start of every epoch, and after a restart: so a
-member, too, gets from its predecessor what was lost on the way.
+Neighbors compare logs (LogSyncRequest, LogSyncReply) at the start of each epoch and after a
+restart. This also lets a member recover updates that were lost in transit.
 """
 
 from __future__ import annotations
@@ -29,29 +29,30 @@ from weaklink.systems.craq.message import (
 )
 from weaklink.systems.craq.read_path import CraqReadPath
 
-MAX_CATCH_UP_ENTRIES = 256  # entries a joining node copies at a time
-MAX_JOIN_LAG = 64  # a spare that lacks no more entries than this is ready to join
+MAX_CATCH_UP_ENTRIES = 256  # Per CatchUpReply.
+MAX_JOIN_LAG = 64  # A spare may join once it is at most this many entries behind.
 
 
 class ReplicaCatchUp:
-    """What a node does to get the log it lacks, and to give its neighbours what they lack."""
+    """The part of a node that fetches missing log entries and supplies them to other nodes."""
 
     def __init__(self, node: ChainReplica, read_path: CraqReadPath) -> None:
         self.node = node
         self.read_path = read_path
-        self.target_seq = 0  # while not synced: the seq from which it is
-        self.deferred_sync: LogSyncRequest | None = None  # the successor's, while not synced
-        self.request_id = node.incarnation  # of the copy that is asked for
-        self.caught_up_epoch = 0  # a spare: the epoch whose tail it has caught up with
+        self.target_seq = 0  # A joining node is synced once its log reaches this.
+        # From the successor; answered once synced.
+        self.deferred_sync: LogSyncRequest | None = None
+        self.request_id = node.incarnation  # Identifies the current CatchUpRequest.
+        self.caught_up_epoch = 0  # The last epoch in which this spare caught up with the tail.
 
     @property
     def is_caught_up(self) -> bool:
-        """Whether a spare may join, or a node that joins lacks nothing any more."""
+        """Whether this spare is ready to join, or this joining node has every committed entry."""
         node = self.node
         return node.is_synced if node.position.is_member else self.caught_up_epoch == node.epoch > 0
 
     def request_missing(self) -> list[Effect]:
-        """Ask for what is still missing: where the logs part, or the next stretch."""
+        """Request a log comparison or the next batch of entries, if either is still needed."""
         node = self.node
         if node.position.predecessor and not node.has_compared_logs:
             return [
@@ -63,19 +64,22 @@ class ReplicaCatchUp:
         return [self._make_catch_up_request()] if self._needs_state_transfer else []
 
     def finish_if_caught_up(self, now: Nanos) -> list[Effect]:
-        """A node that joins lacks nothing once it has all up to the target."""
+        """Mark a joining node as synced if its log has reached `target_seq`."""
         node = self.node
         if node.is_synced or not node.has_compared_logs or node.store.last_seq < self.target_seq:
             return []
         return self._become_synced(now)
 
-    # -- neighbours agree on where their logs part --
+    # -- log comparison between neighbors --
 
     def on_log_sync_request(
         self, source: NodeId, request: LogSyncRequest, now: Nanos
     ) -> list[Effect]:
-        """The successor starts: it gets what it lacks before anything new. A node that joins may
-        still have less than its successor, and answers it later."""
+        """Compare logs with the successor, and send it the entries that it lacks.
+
+        A joining node may have fewer entries than its successor, so it defers the reply until it is
+        synced.
+        """
         node = self.node
         if source != node.position.successor:
             return []
@@ -93,8 +97,10 @@ class ReplicaCatchUp:
         return [Send(source, reply), *node.link.send_backlog(store.log)]
 
     def on_log_sync_reply(self, source: NodeId, reply: LogSyncReply, now: Nanos) -> list[Effect]:
-        """The predecessor's answer. Only a node that joins may have to drop entries; a member's
-        are a prefix of its predecessor's."""
+        """Handle the predecessor's log comparison, and discard entries that diverge from its log.
+
+        Only a joining node can have such entries. A member's log is a prefix of its predecessor's.
+        """
         node = self.node
         if (
             node.has_compared_logs
@@ -116,10 +122,12 @@ class ReplicaCatchUp:
         return [Persist(TruncateRecord(common_seq))]
 
     def _become_synced(self, now: Nanos) -> list[Effect]:
-        """A joining node has all that its predecessor had when that stopped sending to another, or
-        committing; a joining head all that its successor had. Some of that may have been committed,
-        and answered by this very node, before it lost its log: so nothing is fresh enough before
-        it knows all of it to be committed."""
+        """Mark this joining node as synced, and resume the work that was waiting for it.
+
+        The node now has every entry that its predecessor had when the epoch changed or, as head,
+        every entry of its successor. It may have served some of these before it lost its log. Weak
+        reads are therefore disabled until the whole log is known to be committed.
+        """
         node = self.node
         node.is_synced = True
         self.read_path.reset(node.store.last_seq)
@@ -131,11 +139,11 @@ class ReplicaCatchUp:
             else effects
         )
 
-    # -- a spare copies from the tail; a joining head from its successor --
+    # -- state transfer: from the tail to a spare, or from the successor to a joining head --
 
     @property
     def _needs_state_transfer(self) -> bool:
-        """Whether this node gets its log by copying: outside, or at the head while it joins."""
+        """Whether this node must pull its log, because it is a spare or a joining head."""
         node = self.node
         return bool(node.epoch and not node.position.predecessor and not node.is_synced)
 
@@ -147,8 +155,11 @@ class ReplicaCatchUp:
     def on_catch_up_request(
         self, source: NodeId, request: CatchUpRequest, now: Nanos
     ) -> list[Effect]:
-        """Send the next stretch: at the tail, of what is committed; at the successor of a head that
-        joins, of everything. Its log grows no more before that head orders something."""
+        """Send the next batch of entries to a spare or a joining head.
+
+        The tail sends a spare only committed entries. The successor of a joining head sends all
+        entries; its log cannot grow until that head accepts updates.
+        """
         node, store, position = self.node, self.node.store, self.node.position
         is_joining_head = (
             source == position.predecessor == position.config.joining and source == position.head
@@ -178,11 +189,11 @@ class ReplicaCatchUp:
         ]
 
     def _select_entries(self, entries: Sequence[ChainEntry]) -> tuple[ChainEntry, ...]:
-        """What a copy carries: the latest clean versions, and all dirty ones."""
+        """Return the entries to transfer: all of them, both clean and dirty."""
         return tuple(entries)
 
     def on_catch_up_reply(self, source: NodeId, reply: CatchUpReply, now: Nanos) -> list[Effect]:
-        """Take what comes; a second answer about the log as it was before counts for nothing."""
+        """Append the transferred entries, and request more if needed. Ignore outdated replies."""
         node, store = self.node, self.node.store
         if not self._needs_state_transfer or reply.request_id != self.request_id:
             return []
@@ -207,5 +218,5 @@ class ReplicaCatchUp:
 
 
 def _log_length(epoch_ends: Sequence[tuple[int, int]]) -> int:
-    """The length of the log that these describe."""
+    """Return the length of a log, given the `(epoch, last seq)` pair of each of its epochs."""
     return epoch_ends[-1][1] if epoch_ends else 0

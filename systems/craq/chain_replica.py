@@ -1,12 +1,12 @@
-"""A replica in its chain: updates go down from the head, acknowledgements come back up.
+"""The write path of a replica: updates flow down the chain, and acknowledgments flow back.
 
-    head      gives each update the next place in the log, writes it down, and sends it on
-    middle    takes what comes next, writes it down, and sends it on
-    tail      commits what it has, answers the client, and acknowledges
-    up again  each marks the versions clean that the acknowledgement covers
+    head      assigns the next sequence number to an update, persists it and forwards it
+    middle    accepts updates in order, persists them and forwards them
+    tail      commits the updates, replies to the client and sends an acknowledgment
+    on ack    each node marks the acknowledged versions as clean
 
-What else a node does (who answers a read, how it joins, transactions and moves between chains) is
-in files of its own, which build on this one; systems.craq.node puts them together.
+Reads, state transfer, multi-chain transactions and slot migration are in separate modules that
+build on this one. systems.craq.node combines them.
 """
 
 from __future__ import annotations
@@ -42,41 +42,44 @@ from weaklink.systems.craq.update_evaluation import (
 )
 from weaklink.systems.craq.versioned_store import KeyVersions, VersionedStore
 
-MIN_REWIND_INTERVAL: Nanos = 20 * MS  # at least so long between two times a gap makes us go back
+MIN_REWIND_INTERVAL: Nanos = 20 * MS  # Rate limit for retransmissions after a gap.
 
 
 class SuccessorLink:
-    """To the successor `successor` in `epoch`. Sends nothing before the successor has said where its log
-    ends; then the entries it lacks, in order, and only then new ones.
+    """The ordered stream of entries from a node to its successor, in one epoch.
 
-    It says so in its Hello; or, where only this node was started again, in its next Ack: a
-    successor acknowledges only what it took from us after its Hello, so its log is part of ours.
+    No entries are sent until the successor reports where its log ends. The missing entries are then
+    sent in order, before any new ones.
+
+    The successor reports this in a LogSyncRequest or, if only this node restarted, in its next Ack.
+    The Ack is sufficient because a successor acknowledges only after comparing logs, so its log is
+    a prefix of this node's.
     """
 
-    max_batch_entries = 64  # entries of one message
-    resend_timeout: Nanos = 150 * MS  # without news of what was sent for so long: send it again
+    max_batch_entries = 64  # Per message.
+    resend_timeout: Nanos = 150 * MS  # Retransmit after this time without an Ack.
 
     def __init__(self, successor: NodeId, epoch: int) -> None:
         self.successor = successor
         self.epoch = epoch
-        self.next_seq = 0  # the seq to send next; 0: not known yet
-        self.acked_seq = 0  # the successor has all up to this seq
-        self._last_activity_at = 0  # when anything was last heard or sent again
+        self.next_seq = 0  # The next entry to send; 0 until the link is open.
+        self.acked_seq = 0  # The successor has all entries up to this one.
+        self._last_activity_at = 0  # The time of the last Ack or retransmission.
         self._last_rewind_at = 0
 
     def open(self, common_seq: int, now: Nanos) -> None:
-        """The successor's log is ours up to `common_seq`."""
+        """Start streaming after `common_seq`, the last entry that the two logs share."""
         self.next_seq, self.acked_seq, self._last_activity_at = common_seq + 1, common_seq, now
 
     def send_entry(self, entry: ChainEntry) -> list[Effect]:
-        """A new entry at the end of the log."""
+        """Send a newly appended entry, if all earlier entries have been sent."""
         if self.next_seq != entry.seq:
             return []
         self.next_seq += 1
         return [Send(self.successor, Update(self.epoch, (entry,)))]
 
     def send_backlog(self, log: Sequence[ChainEntry]) -> list[Effect]:
-        """Everything from `next` to the end of the log."""
+        """Send all entries from `next_seq` to the end of the log, in batches."""
         effects: list[Effect] = []
         while 0 < self.next_seq <= len(log):
             batch = tuple(log[self.next_seq - 1 : self.next_seq - 1 + self.max_batch_entries])
@@ -85,7 +88,7 @@ class SuccessorLink:
         return effects
 
     def on_ack(self, ack: Ack, log: Sequence[ChainEntry], now: Nanos) -> list[Effect]:
-        """The successor says what it has, and perhaps that it lacks what comes next."""
+        """Record the successor's progress, and retransmit if it reports a gap."""
         if not self.next_seq:
             self.open(ack.last_seq, now)
             return self.send_backlog(log)
@@ -99,8 +102,7 @@ class SuccessorLink:
         return self.send_backlog(log)
 
     def tick(self, log: Sequence[ChainEntry], committed_seq: int, now: Nanos) -> list[Effect]:
-        """Send again what the successor may not have; ask about what it has but the tail may
-        not."""
+        """Retransmit unacknowledged entries after a timeout, or probe for a lost Ack."""
         if not self.next_seq:
             return [Send(self.successor, Update(self.epoch, ()))]
         if committed_seq == len(log) or now - self._last_activity_at < self.resend_timeout:
@@ -113,10 +115,9 @@ class SuccessorLink:
 
 
 class ChainReplica:
-    """One node's log, its place in the chain, and its lease.
+    """A node's log, chain position and lease, and the write path that uses them.
 
-    `_after_commit`, `request_lease` and `receive` are the whole node's, which also answers reads, joins and
-    talks to the manager: see systems.craq.node.
+    The subclass `CraqNode` implements `receive`, `request_lease` and `_after_commit`.
     """
 
     store_type: type[VersionedStore] = VersionedStore
@@ -125,51 +126,51 @@ class ChainReplica:
     def __init__(self, node_id: NodeId, timeouts: CraqTimeouts, rng: Random) -> None:
         self.node_id = node_id
         self.timeouts = timeouts
-        # tells this incarnation's messages from earlier ones'
+        # Distinguishes this incarnation's messages from those of earlier ones.
         self.incarnation = rng.getrandbits(40)
         self.store = self.store_type()
         self.layout = ClusterLayout()
         self.position = ChainPosition(node_id, self.layout)
-        self.epoch = 0  # of `place`
-        self.log_chain_id = NO_CHAIN  # the chain whose log this is
+        self.epoch = 0  # The epoch of `position`.
+        self.log_chain_id = NO_CHAIN  # The chain that the stored log belongs to.
         self.lease_expiry: Nanos = 0
-        self.is_synced = False  # lacks nothing that was committed
-        # has heard in this epoch where its log and its predecessor's part
+        self.is_synced = False  # Whether this node has every committed entry.
+        # Whether this node has compared logs with its predecessor in this epoch.
         self.has_compared_logs = False
-        self.link: SuccessorLink | None = None  # to the successor
+        self.link: SuccessorLink | None = None
 
     @property
     def is_active_head(self) -> bool:
-        """Whether it is the head, and lacks nothing."""
+        """Whether this node is the head and has every committed entry."""
         return self.position.is_head and self.is_synced
 
     @property
     def is_sharded(self) -> bool:
-        """Whether there are other chains, which may have a key."""
+        """Whether the keys are divided among several chains."""
         return len(self.layout.chains) > 1
 
     def is_serving(self, now: Nanos) -> bool:
-        """Whether what is clean here is the newest there is."""
+        """Return whether this node is synced and holds a valid lease."""
         return self.is_synced and now < self.lease_expiry
 
-    # -- what the whole node does --
+    # -- implemented by CraqNode --
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
-        """Take a message, or a client's request once more."""
+        """Handle a message, or a client request that was deferred."""
         raise NotImplementedError
 
     def request_lease(self, now: Nanos) -> list[Effect]:
-        """Tell the managers how this node is, and ask for a lease."""
+        """Report this node's status to the managers, and request a lease."""
         raise NotImplementedError
 
     def _after_commit(self, committed: Sequence[ChainEntry], now: Nanos) -> list[Effect]:
-        """Go on with whatever waited for these entries to be committed."""
+        """Resume the work that was waiting for these entries to commit."""
         raise NotImplementedError
 
     # -- the head orders updates --
 
     def append_entry(self, entry: ChainEntry, now: Nanos) -> list[Effect]:
-        """Put the next entry into the log, and send it down the chain."""
+        """Append an entry at the head, persist it, and send it down the chain."""
         self.store.append(entry)
         return [*self.persist((entry,), now), *self._propagate((entry,), now)]
 
@@ -181,11 +182,11 @@ class ChainReplica:
         now: Nanos,
         txn_phase: TxnPhase | None,
     ) -> list[Effect]:
-        """Add the entry of a transaction over several chains at this stage."""
+        """Append the entry for one phase of a multi-chain transaction."""
         return self.append_entry(self._make_entry(client, request_id, outcome, txn_phase), now)
 
     def _request_to_entry(self, request: Request) -> ChainEntry:
-        """What this request becomes in the log."""
+        """Evaluate an update request, and return the log entry that records its outcome."""
         return self._make_entry(request.client, request.id, self._evaluate_request(request))
 
     def _make_entry(
@@ -223,13 +224,13 @@ class ChainReplica:
         return UpdateOutcome((VersionedWrite(key, version, value),), value, version)
 
     def latest_version(self, key: Any) -> tuple[int, Any]:
-        """The version and value that an append, an increment or a transaction starts from."""
+        """Return the key's newest `(version, value)`, even if it is dirty."""
         versions = self.store.versions_for(key)
         version = versions.latest_version
         return version, versions.dirty[version] if versions.dirty else versions.value
 
     def _check_cas(self, versions: KeyVersions, expected: Any) -> tuple[Any, int, str] | None:
-        """Why a compare-and-set is refused, after the value and version that it saw."""
+        """Return `(value, version, error)` if a compare-and-set must be rejected, or else None."""
         if versions.dirty:
             return None, versions.version, "busy"
         if versions.value != expected:
@@ -250,8 +251,11 @@ class ChainReplica:
         return effects
 
     def _accept_entries(self, entries: Sequence[ChainEntry]) -> tuple[tuple[ChainEntry, ...], bool]:
-        """Take what comes next; drop what is here already. Returns the new ones, and whether some
-        before them are missing."""
+        """Append the entries that continue the log, and skip duplicates.
+
+        Returns:
+            `(appended entries, has_gap)`. If earlier entries are missing, nothing is appended.
+        """
         last_seq = self.store.last_seq
         new_entries = tuple(e for e in entries if e.seq > last_seq)
         if new_entries and new_entries[0].seq != last_seq + 1:
@@ -260,22 +264,23 @@ class ChainReplica:
         return new_entries, False
 
     def persist(self, entries: tuple[ChainEntry, ...], now: Nanos) -> list[Effect]:
-        """Write entries down, before anybody hears of them."""
+        """Write entries to disk. This must precede any message that mentions them."""
         return [Persist(AppendRecord(entries, self.store.committed_seq))]
 
     def _propagate(self, entries: Sequence[ChainEntry], now: Nanos) -> list[Effect]:
-        """To the successor; at the tail there is none, and they are committed."""
+        """Forward entries to the successor, or commit them if this node is the tail."""
         if self.position.is_tail:
             return self.commit_at_tail(now)
         assert self.link is not None
         return [effect for entry in entries for effect in self.link.send_entry(entry)]
 
-    # -- the tail commits, and acknowledgements go back up --
+    # -- the tail commits, and acknowledgments go back up --
 
     def commit_at_tail(self, now: Nanos) -> list[Effect]:
-        """The tail has everything that everyone has: commit it, answer the clients, acknowledge.
+        """Commit all entries, reply to their clients and acknowledge, if this is a serving tail.
 
-        A tail that was promoted answers for its dead successor, which may not have.
+        A newly promoted tail also replies to requests that its failed successor may not have
+        answered.
         """
         if not self.position.is_tail or not self.is_serving(now):
             return []
@@ -290,7 +295,7 @@ class ChainReplica:
         return effects + self._after_commit(committed, now)
 
     def _needs_reply(self, entry: ChainEntry) -> bool:
-        """Whether a client waits for what came of this entry."""
+        """Return whether this chain must send the entry's outcome to a client."""
         txn_phase = entry.txn_phase
         if txn_phase is None:
             return bool(entry.client)

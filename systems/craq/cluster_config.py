@@ -1,11 +1,11 @@
-"""A layout: which chains there are, who is in them, and which of them answers for which key.
+"""The cluster layout: the chains, their members, and the chain that owns each key.
 
-One versioned document, changed only by the manager. A key belongs to a slot, for ever; a slot to
-one of the `ranges`, and so to a chain. A chain goes from epoch to epoch; an epoch's number is the
-layout's version that began it, so no two chains ever have one in common: two logs that both have
-entries of an epoch are logs of one chain.
+The layout is a versioned document that only the manager changes. A key hashes to a fixed slot, and
+each range of slots belongs to one chain. Every change to a chain's membership starts a new epoch,
+whose number is the layout version that introduced it. Chains therefore never share an epoch, and
+two logs with entries from the same epoch belong to the same chain.
 
-With it come a node's `ChainPosition` in it, and the `CraqTimeouts` on which nodes and manager have to agree.
+The module also defines `ChainPosition`, and the `CraqTimeouts` that nodes and managers must share.
 """
 
 from __future__ import annotations
@@ -22,13 +22,18 @@ from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.history.node_state import NodeId
 
 NUM_SLOTS = 64
-NO_CHAIN = -1  # the number of no chain
-HEAD, MIDDLE, TAIL = JOIN_POSITIONS = ("head", "middle", "tail")  # where a node may join
+NO_CHAIN = -1  # The chain ID that stands for no chain.
+HEAD, MIDDLE, TAIL = JOIN_POSITIONS = ("head", "middle", "tail")  # Where a node can join.
 
 
 class ChainConfig(Struct, frozen=True, array_like=True):
-    """One epoch of a chain, head first. `joining` is a node of it while that may still lack some
-    of what was committed, "" when none does. Epoch 0: none known yet."""
+    """The membership of a chain in one epoch.
+
+    Attributes:
+        epoch: The epoch number, or 0 if none is known yet.
+        nodes: The members, head first.
+        joining: The member that may still lack committed entries, or "" if there is none.
+    """
 
     epoch: int = 0
     nodes: tuple[NodeId, ...] = ()
@@ -36,8 +41,10 @@ class ChainConfig(Struct, frozen=True, array_like=True):
 
 
 class SlotMigration(Struct, frozen=True, array_like=True):
-    """The slots from `first_slot` up to, not including, `end_slot` are to go from one chain to another.
-    `id` is the version of the layout that says so first."""
+    """A move of the slots `[first_slot, end_slot)` from chain `source` to chain `target`.
+
+    `id` is the version of the layout that started the migration.
+    """
 
     id: int
     first_slot: int
@@ -46,15 +53,21 @@ class SlotMigration(Struct, frozen=True, array_like=True):
     target: int
 
     def includes_slot(self, slot: int) -> bool:
-        """Whether a slot is among them."""
         return self.first_slot <= slot < self.end_slot
 
 
 class ClusterLayout(Struct, frozen=True, tag=str.lower, array_like=True):
-    """Chains by number, from 0. `slot_ranges` are (first slot, chain), in order of slots, each up to the
-    next one's first; while a `migration` is under way its slots are still the source's here. A chain is
-    to have `target_lengths` nodes; a node that is in no chain is a spare. What an administrator has taken
-    `removed` is none, and is to leave its chain. Version 0: none known yet."""
+    """One version of the assignment of nodes and slots to chains.
+
+    Attributes:
+        version: The version number, or 0 if no layout is known yet.
+        chains: The chains, indexed by chain ID. A node that is in no chain is a spare.
+        slot_ranges: Sorted `(first slot, chain ID)` pairs. Each range ends where the next begins.
+        target_lengths: The desired number of nodes in each chain.
+        removed: The nodes that an administrator removed. They must leave their chains, and are not
+            used as spares.
+        migration: The active migration, if any. Its slots belong to the source until it finishes.
+    """
 
     version: int = 0
     chains: tuple[ChainConfig, ...] = ()
@@ -64,7 +77,7 @@ class ClusterLayout(Struct, frozen=True, tag=str.lower, array_like=True):
     migration: SlotMigration | None = None
 
     def chain_id_for_key(self, key: Any) -> int:
-        """The chain that answers for a key."""
+        """Return the ID of the chain that owns `key`, or NO_CHAIN if no layout is known."""
         return (
             self.slot_ranges[0][1]
             if len(self.slot_ranges) == 1
@@ -72,34 +85,35 @@ class ClusterLayout(Struct, frozen=True, tag=str.lower, array_like=True):
         )
 
     def slot_owner(self, slot: int) -> int:
-        """The chain that a slot belongs to."""
+        """Return the ID of the chain that owns `slot`, or NO_CHAIN if no layout is known."""
         return next(
             (chain_id for first_slot, chain_id in reversed(self.slot_ranges) if first_slot <= slot),
             NO_CHAIN,
         )
 
     def chain_for_key(self, key: Any) -> ChainConfig:
-        """The present epoch of the chain that answers for a key; an empty one where no layout is
-        known."""
+        """Return the chain that owns `key`, or an empty chain if no layout is known."""
         chain_id = self.chain_id_for_key(key)
         return self.chains[chain_id] if chain_id != NO_CHAIN else ChainConfig()
 
     def chain_id_for_node(self, node: NodeId) -> int | None:
-        """The chain that a node is in."""
+        """Return the ID of the chain that contains `node`, or None if it is in no chain."""
         return next((n for n, config in enumerate(self.chains) if node in config.nodes), None)
 
     def members(self) -> tuple[NodeId, ...]:
-        """The nodes that are in a chain."""
+        """Return the nodes of all chains. Spares are not included."""
         return tuple(node for config in self.chains for node in config.nodes)
 
     def is_under_replicated(self, chain_id: int) -> bool:
-        """Whether a chain has fewer nodes that are to stay than it is to have."""
+        """Return whether a chain is below its target length, not counting removed nodes."""
         staying = [node for node in self.chains[chain_id].nodes if node not in self.removed]
         return len(staying) < self.target_lengths[chain_id]
 
     def assigned_chain_id(self, node: NodeId, all_nodes: Iterable[NodeId]) -> int:
-        """The chain that a node is in, or, for a spare, that calls it; else NOWHERE. Chains that
-        are short call the spares in turn, so that each has some to choose from. `all_nodes` are all."""
+        """Return the chain that `node` is in or, for a spare, should join; otherwise NO_CHAIN.
+
+        The spares among `all_nodes` are assigned round-robin to the under-replicated chains.
+        """
         chain_id = self.chain_id_for_node(node)
         if chain_id is not None:
             return chain_id
@@ -115,20 +129,23 @@ class ClusterLayout(Struct, frozen=True, tag=str.lower, array_like=True):
     def with_new_epoch(
         self, chain_id: int, nodes: Sequence[NodeId], joining: NodeId = ""
     ) -> ClusterLayout:
-        """The next version, in which a chain begins a new epoch."""
+        """Return the next layout, in which a chain starts a new epoch with the given nodes."""
         version = self.version + 1
         config = ChainConfig(version, tuple(nodes), joining)
         return replace(self, version=version, chains=_replace_chain(self.chains, chain_id, config))
 
     def with_join_finished(self, chain_id: int) -> ClusterLayout:
-        """The next version: in this chain's epoch nobody is joining any more."""
+        """Return the next layout, in which the chain's joining node is a full member."""
         config = replace(self.chains[chain_id], joining="")
         return replace(
             self, version=self.version + 1, chains=_replace_chain(self.chains, chain_id, config)
         )
 
     def with_migration_started(self, first_slot: int, end_slot: int, target: int) -> ClusterLayout:
-        """The next version: these slots, all of one chain, begin to move to another."""
+        """Return the next layout, in which `[first_slot, end_slot)` starts to move to `target`.
+
+        All of these slots must belong to one chain.
+        """
         version = self.version + 1
         migration = SlotMigration(
             version, first_slot, end_slot, self.slot_owner(first_slot), target
@@ -136,7 +153,7 @@ class ClusterLayout(Struct, frozen=True, tag=str.lower, array_like=True):
         return replace(self, version=version, migration=migration)
 
     def with_migration_finished(self) -> ClusterLayout:
-        """The next version: what was to move has moved."""
+        """Return the next layout, in which the migrating slots belong to the target chain."""
         migration = self.migration
         assert migration is not None
         owners = [
@@ -152,7 +169,7 @@ class ClusterLayout(Struct, frozen=True, tag=str.lower, array_like=True):
 
 
 def insert_node(chain: Sequence[NodeId], node: NodeId, position: str) -> tuple[NodeId, ...]:
-    """The chain with one more node, at one of PLACES.
+    """Return `chain` with `node` inserted at `position`, which is one of JOIN_POSITIONS.
 
     >>> insert_node(["a", "b"], "c", MIDDLE)
     ('a', 'c', 'b')
@@ -168,8 +185,10 @@ def _replace_chain(
 
 
 def initial_layout(nodes: Sequence[NodeId], num_chains: int = 1, spares: int = 0) -> ClusterLayout:
-    """The first: the nodes but the last `spares` are shared out evenly among the chains, in order,
-    and the slots likewise. There must be a node for each chain."""
+    """Return the first layout, which divides the nodes and slots evenly among the chains.
+
+    The last `spares` nodes join no chain. There must be at least one other node per chain.
+    """
     members = nodes[: len(nodes) - spares]
     configs = tuple(
         ChainConfig(chain_id + 1, tuple(members[start:end]))
@@ -182,7 +201,7 @@ def initial_layout(nodes: Sequence[NodeId], num_chains: int = 1, spares: int = 0
 
 @lru_cache
 def initial_slot_ranges(num_chains: int) -> tuple[tuple[int, int], ...]:
-    """How so many chains share the slots before any was moved."""
+    """Return the `(first slot, chain ID)` pairs that divide the slots evenly among the chains."""
     return tuple(
         (first_slot, chain_id)
         for chain_id, (first_slot, _) in enumerate(_split_evenly(NUM_SLOTS, num_chains))
@@ -191,7 +210,7 @@ def initial_slot_ranges(num_chains: int) -> tuple[tuple[int, int], ...]:
 
 @lru_cache
 def initial_slot_owner(slot: int, num_chains: int) -> int:
-    """The chain, of so many, that a slot belongs to before it was ever moved."""
+    """Return the ID of the chain that owns `slot` before any migration."""
     return next(
         chain_id
         for first_slot, chain_id in reversed(initial_slot_ranges(num_chains))
@@ -205,15 +224,16 @@ def _split_evenly(count: int, num_parts: int) -> list[tuple[int, int]]:
 
 @lru_cache(maxsize=1 << 16, typed=True)
 def key_to_slot(key: Any) -> int:
-    """A key's slot: the same in every process, at every time."""
+    """Hash a key to its slot. The result is the same in every process."""
     return crc32(json.encode(key)) % NUM_SLOTS
 
 
 class ChainPosition:
-    """Where `node_id` stands in its chain: its neighbours, and whether it is head or tail.
+    """A node's position in its chain: its neighbors, and whether it is the head or the tail.
 
-    A spare's chain is the one that calls it; it is outside of that, neither head nor tail, and has
-    no neighbours. Where there is none, `chain_id` is NOWHERE, the epoch 0, and head and tail are "".
+    For a spare, the chain is the one that it is assigned to join. A spare is neither head nor tail,
+    and its neighbors are "". If the node has no chain at all, `chain_id` is NO_CHAIN, `epoch` is 0,
+    and `head` and `tail` are "".
     """
 
     __slots__ = (
@@ -250,7 +270,7 @@ class ChainPosition:
 
     @property
     def role(self) -> str:
-        """head (also of a chain of one), middle, tail, or spare for a node outside."""
+        """One of "head", "middle", "tail" and "spare". The only node of a chain is "head"."""
         if not self.is_member:
             return "spare"
         if self.is_head:
@@ -259,9 +279,15 @@ class ChainPosition:
 
 
 class CraqTimeouts(Struct, frozen=True):
-    """All in ns. A node pings the manager every `heartbeat`; its lease runs for `lease` from when the
-    ping was sent. Whoever is not heard for `failure_timeout` is taken for lost. `drift` is the most by which
-    two clocks' speeds differ (0.1: a tenth); `lease_margin` is added to every wait for a lease to end."""
+    """The timing parameters that nodes and managers share. Durations are in nanoseconds.
+
+    Attributes:
+        heartbeat: The interval between a node's lease requests.
+        lease: The duration of a lease, counted from when the request was sent.
+        failure_timeout: The time without contact after which a node is considered failed.
+        drift: The maximum relative difference between two clock rates; 0.1 means 10%.
+        lease_margin: Extra time that the manager waits for a lease to expire.
+    """
 
     heartbeat: Nanos = 100 * MS
     lease: Nanos = 600 * MS
@@ -271,5 +297,5 @@ class CraqTimeouts(Struct, frozen=True):
 
     @property
     def lease_expiry_wait(self) -> Nanos:
-        """How long after its last grant a node may still believe in its lease."""
+        """The time after a grant at which the lease has certainly expired on the node's clock."""
         return round(self.lease * (1 + self.drift)) + self.lease_margin

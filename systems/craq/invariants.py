@@ -1,6 +1,7 @@
-"""What chains promise, checked while they run in the simulator.
+"""The safety invariants of CRAQ, checked during a simulated run.
 
-`ChainInvariants` looks at every node's log, `SlotOwnershipChecker` at who has which slots.
+`ChainInvariants` checks the layouts and logs of all nodes. `SlotOwnershipChecker` checks which
+chain owns each slot.
 """
 
 from __future__ import annotations
@@ -26,34 +27,39 @@ from weaklink.systems.craq.message import ChainEntry, SlotHandover, SlotTakeover
 
 
 class ChainInvariants:
-    """- a version has one layout, and an epoch one chain; nobody is in two chains of a layout, and
-      no chain is longer than it is to be, those that are to leave it not counted;
-    - what is committed anywhere in a chain is committed everywhere, at the same place in the log;
-    - every member that lacks nothing holds all that its chain ever committed, in every later epoch
-      too;
-    - a slot is had by one chain at a time, and nothing is lost or made anew when it moves
-      (`SlotOwnershipChecker`);
-    - the log of a later node of the chain is a prefix of an earlier one's: Hist_i = Hist_j + Sent_i
-      (Chain Replication, section 3: the Update Propagation Invariant);
-    - a transaction over several chains ends in all of them alike.
+    """An incremental checker for the invariants of all chains.
 
-    Looks only at what is new since the last check.
+    - Each version has one layout, and each epoch has one membership. No node is in two chains of a
+      layout, and no chain exceeds its target length, not counting removed nodes.
+    - All nodes of a chain commit the same entry at each position in the log.
+    - Every synced member has all entries that its chain committed, in this or an earlier epoch.
+    - A slot belongs to one chain at a time, and a migration neither loses nor creates data (see
+      `SlotOwnershipChecker`).
+    - A node's log is a prefix of its predecessor's: Hist_i = Hist_j + Sent_i (the Update
+      Propagation Invariant; van Renesse and Schneider, "Chain Replication", section 3).
+    - A multi-chain transaction has the same outcome in every chain.
+
+    Each call examines only what has changed since the previous call.
     """
 
     def __init__(self) -> None:
         self.layouts: dict[int, ClusterLayout] = {}
-        self.epochs: dict[int, tuple[int, tuple[NodeId, ...]]] = {}  # of which chain, and who
-        self.committed: dict[int, list[ChainEntry]] = {}  # the longest committed log seen so far
-        self.txn_outcomes: dict[tuple[str, int], str] = {}  # of transactions over several chains
-        self.slot_checker: SlotOwnershipChecker | None = None  # where there are several chains
-        # A core, its chain, and how far it was compared.
+        self.epochs: dict[int, tuple[int, tuple[NodeId, ...]]] = {}  # (chain ID, members)
+        self.committed: dict[int, list[ChainEntry]] = {}  # The longest committed log of each chain.
+        self.txn_outcomes: dict[tuple[str, int], str] = {}  # By (client, request ID).
+        self.slot_checker: SlotOwnershipChecker | None = None  # None with a single chain.
+        # For each node: its state machine, its chain ID, and the number of entries already checked.
         self._commit_progress: dict[NodeId, tuple[ChainReplica, int, int]] = {}
         self._prefix_progress: dict[
             tuple[NodeId, NodeId], tuple[ChainReplica, ChainReplica, int]
         ] = {}
 
     def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
-        """Compare what is new with all that was seen before. Raises InvariantViolated."""
+        """Check the nodes' current state against everything observed so far.
+
+        Raises:
+            InvariantViolationError: If an invariant is violated.
+        """
         nodes = [core for core in state_machines.values() if isinstance(core, ChainReplica)]
         self._check_layouts(state_machines.values())
         for node in nodes:
@@ -86,7 +92,7 @@ class ChainInvariants:
         members = [node for config in layout.chains for node in config.nodes]
         if len(set(members)) < len(members):
             raise InvariantViolationError(
-                f"somebody is in two chains: {layout}", code="craq-chains-overlap"
+                f"a node is in two chains: {layout}", code="craq-chains-overlap"
             )
         for chain_id, config in enumerate(layout.chains):
             staying = set(config.nodes) - set(layout.removed)
@@ -102,8 +108,7 @@ class ChainInvariants:
                 )
 
     def _check_handovers(self, nodes: Iterable[ChainReplica]) -> None:
-        """What a chain has taken over the other has handed over before: whoever of that lacks
-        nothing knows."""
+        """Check that a source chain's current members have logged the handover of each takeover."""
         for migration_id in self.slot_checker.unmatched_takeovers if self.slot_checker else ():
             migrations = [layout.migration for layout in self.layouts.values()]
             migration = next((m for m in migrations if m and m.id == migration_id), None)
@@ -115,13 +120,14 @@ class ChainInvariants:
                     and migration_id not in node.store.handovers
                 ):
                     raise InvariantViolationError(
-                        f"{node.node_id} has not handed over what was taken: {migration}",
+                        f"the target chain took over slots that {node.node_id} has not handed "
+                        f"over: {migration}",
                         code="craq-takeover-without-handover",
                         node=node.node_id,
                     )
 
     def _is_current(self, node: ChainReplica) -> bool:
-        """Whether a node lacks nothing, in the newest epoch of its chain that anybody has seen."""
+        """Return whether `node` is a synced member in the newest known epoch of its chain."""
         if not node.position.is_member or not node.is_synced:
             return False
         return node.epoch == self.layouts[max(self.layouts)].chains[node.position.chain_id].epoch
@@ -156,7 +162,7 @@ class ChainInvariants:
             return
         known = self.txn_outcomes.setdefault((entry.client, entry.id), txn_phase.kind)
         if known != txn_phase.kind:
-            first, second = sorted((known, txn_phase.kind))  # one failure, whichever was seen first
+            first, second = sorted((known, txn_phase.kind))  # The message is independent of order.
             raise InvariantViolationError(
                 f"transaction {entry.id} of {entry.client} ended in one chain with {first}, in "
                 f"another with {second}",
@@ -168,8 +174,8 @@ class ChainInvariants:
         log, num_committed = node.store.log, len(committed)
         if len(log) < num_committed:
             raise InvariantViolationError(
-                f"{node.node_id}, {node.position.role} of epoch {node.epoch}, has lost committed entries "
-                f"{len(log) + 1} to {num_committed}",
+                f"{node.node_id}, {node.position.role} of epoch {node.epoch}, has lost "
+                f"committed entries {len(log) + 1} to {num_committed}",
                 code="craq-committed-entry-lost",
                 node=node.node_id,
             )
@@ -180,7 +186,7 @@ class ChainInvariants:
             )
 
     def _check_update_propagation(self, nodes: Mapping[NodeId, ChainReplica]) -> None:
-        """Neighbours of one epoch: the later one's log is a prefix of the earlier one's."""
+        """Check that each synced node's log is a prefix of its predecessor's in the same epoch."""
         for successor in nodes.values():
             predecessor = nodes.get(successor.position.predecessor)
             if (
@@ -205,7 +211,8 @@ class ChainInvariants:
             start = 0
         if len(successor_log) > len(predecessor_log):
             raise InvariantViolationError(
-                f"{successor.node_id} has {len(successor_log)} entries, its predecessor {predecessor.node_id} {len(predecessor_log)}",
+                f"{successor.node_id} has {len(successor_log)} entries, but its predecessor "
+                f"{predecessor.node_id} has only {len(predecessor_log)}",
                 code="craq-ahead-of-predecessor",
                 node=successor.node_id,
             )
@@ -220,15 +227,21 @@ class ChainInvariants:
 
 
 def _log_divergence(index: int, detail: str) -> InvariantViolationError:
-    """Logs that differ are one failure, whichever check sees them first."""
+    """Return the error for logs that differ at the 0-based `index`.
+
+    All checks use this error, so the signature does not depend on which one runs first.
+    """
     return InvariantViolationError(
         f"the logs of a chain differ at entry {index + 1}; {detail}", code="craq-log-divergence"
     )
 
 
 def _verified_prefix_length(a: Sequence[ChainEntry], b: Sequence[ChainEntry], length: int) -> int:
-    """`length` if both begin with the same so many entries, else 0: then one has to look closer.
-    Quick where they are the same objects."""
+    """Return `length` if the first `length` entries of both logs are equal, and 0 otherwise.
+
+    This is a fast path for logs that share entry objects. After 0, the caller compares the entries
+    individually.
+    """
     return length if a[:length] == b[:length] else 0
 
 
@@ -236,23 +249,26 @@ def _verified_prefix_length(a: Sequence[ChainEntry], b: Sequence[ChainEntry], le
 
 
 class MigratedState(Struct, frozen=True):
-    """What goes with some slots: version and value of each key, and each client's last request
-    that is over."""
+    """The state that a migration must transfer.
+
+    Attributes:
+        keys: The `(version, value)` of each key in the migrating slots.
+        last_request_ids: The ID of each client's last completed request.
+    """
 
     keys: dict[Any, tuple[int, Any]]
     last_request_ids: dict[str, int]
 
 
 class SlotOwnershipChecker:
-    """Who has which slots, by what the chains have committed, each entry seen once, in its log's
-    order:
+    """A checker that tracks slot ownership through each chain's committed entries, in log order.
 
-    - a chain commits updates only of keys whose slots it has;
-    - it hands over only what it has, and what another takes is what was handed over: all keys as
-      they were, and all requests that were done.
+    - A chain commits writes only to keys in slots that it owns.
+    - A chain hands over only slots that it owns. The target receives exactly the keys and completed
+      requests that were handed over.
 
-    A Takeover may be seen before the Handover that it follows from, where nobody of the source is
-    up: then it waits.
+    If all source nodes are down, a takeover may be observed before its handover. The comparison is
+    then deferred.
     """
 
     def __init__(self, num_chains: int) -> None:
@@ -260,12 +276,12 @@ class SlotOwnershipChecker:
             {slot for slot in range(NUM_SLOTS) if initial_slot_owner(slot, num_chains) == chain_id}
             for chain_id in range(num_chains)
         ]
-        self._handovers: dict[int, MigratedState] = {}  # by the number of the move
-        self._takeovers: dict[int, list[ChainEntry]] = {}  # all parts of a move, the last one too
+        self._handovers: dict[int, MigratedState] = {}  # By migration ID.
+        self._takeovers: dict[int, list[ChainEntry]] = {}  # The chunks of each migration.
 
     @property
     def unmatched_takeovers(self) -> Sequence[int]:
-        """Moves that were taken over, and not seen to be handed over."""
+        """The IDs of migrations whose takeover has been observed, but whose handover has not."""
         return [
             migration_id for migration_id in self._takeovers if migration_id not in self._handovers
         ]
@@ -273,7 +289,11 @@ class SlotOwnershipChecker:
     def on_commit(
         self, chain_id: int, entry: ChainEntry, earlier_entries: Sequence[ChainEntry]
     ) -> None:
-        """A chain has committed this entry, after those before it. Raises InvariantViolated."""
+        """Check a newly committed entry, which follows `earlier_entries` in the chain's log.
+
+        Raises:
+            InvariantViolationError: If the entry violates slot ownership.
+        """
         migration = entry.migration
         if isinstance(migration, SlotTakeover):
             self._on_takeover_chunk(chain_id, migration, entry)
@@ -282,14 +302,15 @@ class SlotOwnershipChecker:
         for write in entry.writes:
             if key_to_slot(write.key) not in owned:
                 raise InvariantViolationError(
-                    f"chain {chain_id} has committed {describe_entry(entry)}: not its slot",
+                    f"chain {chain_id} has committed {describe_entry(entry)}, but does not own "
+                    "the slot",
                     code="craq-write-to-foreign-slot",
                 )
         if isinstance(migration, SlotHandover):
             slots = set(range(migration.first_slot, migration.end_slot))
             if not slots <= owned:
                 raise InvariantViolationError(
-                    f"chain {chain_id} hands over what it has not: {migration}",
+                    f"chain {chain_id} handed over slots that it does not own: {migration}",
                     code="craq-handover-of-foreign-slot",
                 )
             owned -= slots
@@ -302,7 +323,8 @@ class SlotOwnershipChecker:
         chunks = self._takeovers.setdefault(migration.migration_id, [])
         if migration.chunk_number != len(chunks) + 1:
             raise InvariantViolationError(
-                f"chain {chain_id} takes part {migration.chunk_number} after {len(chunks)}",
+                f"chain {chain_id} accepted migration chunk {migration.chunk_number} after chunk "
+                f"{len(chunks)}",
                 code="craq-takeover-out-of-order",
             )
         chunks.append(entry)
@@ -311,7 +333,7 @@ class SlotOwnershipChecker:
             self._check_migration(migration.migration_id)
 
     def _check_migration(self, migration_id: int) -> None:
-        """What was taken is what was handed over, where both are known."""
+        """Check that the received state equals the handed-over state, once both are known."""
         handed_over, chunks = (
             self._handovers.get(migration_id),
             self._takeovers.get(migration_id, ()),
@@ -334,7 +356,7 @@ class SlotOwnershipChecker:
         ):
             if expected != actual:
                 raise InvariantViolationError(
-                    f"move {migration_id}: {_describe_difference(label, expected, actual)}",
+                    f"migration {migration_id}: {_describe_difference(label, expected, actual)}",
                     code="craq-migration-mismatch",
                 )
 
@@ -342,13 +364,16 @@ class SlotOwnershipChecker:
 def _describe_difference(label: str, expected: Mapping[Any, Any], actual: Mapping[Any, Any]) -> str:
     lost = {key: value for key, value in expected.items() if actual.get(key) != value}
     unexpected = {key: value for key, value in actual.items() if expected.get(key) != value}
-    return f"{label} handed over and not taken as they were: {lost}; taken: {unexpected}"
+    return (
+        f"{label} that the source handed over but the target did not receive unchanged: {lost}; "
+        f"received instead: {unexpected}"
+    )
 
 
 def compute_migrated_state(log: Sequence[ChainEntry], handover: SlotHandover) -> MigratedState:
-    """What a move takes along: the slots' keys and the requests done, after this log."""
+    """Replay `log` to compute the keys and completed requests that `handover` must transfer."""
     keys: dict[Any, tuple[int, Any]] = {}
-    # the last request, and whether it is still open
+    # For each client: the last request ID, and whether that request is an undecided transaction.
     last_requests: dict[str, tuple[int, bool]] = {}
     for entry in log:
         is_open = entry.txn_phase is not None and entry.txn_phase.is_open
@@ -376,11 +401,11 @@ def compute_migrated_state(log: Sequence[ChainEntry], handover: SlotHandover) ->
     )
 
 
-# --- entries in words
+# --- formatting
 
 
 def describe_entry(entry: ChainEntry) -> str:
-    """An entry in a few words.
+    """Return a one-line description of a log entry.
 
     >>> from weaklink.systems.craq.message import VersionedWrite
     >>> describe_entry(ChainEntry(282, 5, "c5", 35, (VersionedWrite(3, 7, [1, 2]),)))
@@ -400,7 +425,8 @@ def describe_entry(entry: ChainEntry) -> str:
     elif isinstance(entry.migration, SlotTakeover):
         migration = entry.migration
         parts.append(
-            f"takes part {migration.chunk_number} of slots {migration.first_slot} to {migration.end_slot - 1}"
+            f"receives chunk {migration.chunk_number} of slots {migration.first_slot} to "
+            f"{migration.end_slot - 1}"
         )
     if entry.error:
         parts.append(f"error {entry.error!r}")
@@ -410,6 +436,6 @@ def describe_entry(entry: ChainEntry) -> str:
 
 
 def describe_entry_pair(first: ChainEntry, second: ChainEntry) -> tuple[str, str]:
-    """Two entries that differ, so that it is seen in what: whole where in brief they are alike."""
+    """Describe two different entries, in full if their short descriptions would be identical."""
     texts = describe_entry(first), describe_entry(second)
     return texts if texts[0] != texts[1] else (str(first), str(second))

@@ -1,19 +1,17 @@
-"""The configuration manager: it alone says who is in which chain, one chain an epoch.
+"""The chain manager, which is the only authority on the membership of each chain.
 
-    steady --a node is lost--> fencing: its lease is not renewed --it is over--> next epoch
-    steady --a chain is short, and a spare has caught up--> next epoch: it joins at the tail, or
-                                                    where else it is to
+    steady --a node fails--> fencing: its lease is not renewed --the lease expires--> next epoch
+    steady --a chain is short and a spare has caught up--> next epoch, with the spare joining
 
-- The layout is on disk before anybody hears of it.
-- A node is lost when it has not been heard, or does not hear the manager, or when it and another of
-  the chain do not hear one another: a chain needs all its links. Of those that all hear one another
-  the largest set stays.
-- Every lease is counted here from the grant, which is later than the node's own count, from its
-  ping. A manager that was started again does not know what it granted, and counts from its start.
-- Whom an administrator has taken out leaves its chain as if it were lost, if others can go on.
-- A chain never consists of a node that still lacks something, which is one at most; rather than
-  that, it waits for one that does not. So the last member's death is not survived, and that it
-  comes back is. One that lacks something may be the head: it gets that from its successor.
+- A layout is persisted before it is announced.
+- A node has failed if it loses contact, in either direction, with the manager or with another
+  member, because a chain needs all its links. The largest fully connected subset survives.
+- The manager counts a lease from the grant, which is later than the request from which the node
+  counts it. A restarted manager does not know what it granted, so it counts from its own start.
+- A node that an administrator removed is evicted like a failed node, if the others can continue.
+- At most one member is joining, and it is never left as the only member. The manager waits for a
+  synced member instead. A chain therefore survives the restart of its last synced member, but not
+  its permanent loss. A joining node may be the head; it then copies from its successor.
 """
 
 from __future__ import annotations
@@ -36,16 +34,18 @@ from weaklink.systems.craq.cluster_config import (
 from weaklink.systems.craq.message import CraqAdminReply, CraqAdminRequest, LeaseGrant, LeaseRequest
 
 TICK_INTERVAL: Nanos = 50 * MS
-# how long nodes that start for the first time may take to be heard
+# Extra time for nodes to contact the manager when the cluster first starts.
 STARTUP_GRACE_PERIOD: Nanos = 3 * SECOND
 
 
 class ChainManager:
-    """The core of a manager that is alone, and keeps the layout on its own disk. It begins with
-    `initial_layout`; `nodes` are all, spares too."""
+    """The state machine of a single, unreplicated manager that stores the layout on its disk.
+
+    `nodes` lists all replicas, including spares.
+    """
 
     startup_grace_period: Nanos = STARTUP_GRACE_PERIOD
-    join_position: str = TAIL  # where in its chain
+    join_position: str = TAIL  # Where a spare is inserted into its chain.
 
     def __init__(
         self,
@@ -59,15 +59,15 @@ class ChainManager:
         self.initial_layout = initial_layout
         self.timeouts = timeouts
         self.layout = ClusterLayout()
-        self.last_granted_at: dict[NodeId, Nanos] = {}  # when its lease was last renewed
-        # when it was last known to hear us and be heard
+        self.last_granted_at: dict[NodeId, Nanos] = {}  # The last renewal of each node's lease.
+        # When each node was last known to have two-way contact with this manager.
         self.last_healthy_at: dict[NodeId, Nanos] = {}
-        self.lease_requests: dict[NodeId, LeaseRequest] = {}  # the last of each
-        self.evicting: frozenset[NodeId] = frozenset()  # not renewed, to be left out
+        self.lease_requests: dict[NodeId, LeaseRequest] = {}  # The latest from each node.
+        self.evicting: frozenset[NodeId] = frozenset()  # Their leases are no longer renewed.
         self.last_tick_at: Nanos = 0
 
     def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
-        """Go on with the last layout."""
+        """Recover the last persisted layout, or publish the initial layout."""
         self.last_tick_at = now
         self.last_granted_at = dict.fromkeys(self.nodes, now)
         self.last_healthy_at = dict.fromkeys(self.nodes, now)
@@ -78,7 +78,7 @@ class ChainManager:
         return [*self.publish_layout(self.initial_layout, now), SetTimer("tick", TICK_INTERVAL)]
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
-        """Pings, and what an administrator asks for."""
+        """Handle a lease request or an admin request."""
         if isinstance(message, LeaseRequest):
             return self._on_lease_request(source, message, now)
         return (
@@ -88,16 +88,16 @@ class ChainManager:
         )
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Look whether the chain has to change."""
+        """Reconfigure a chain if necessary, and schedule the next tick."""
         was_paused, self.last_tick_at = now - self.last_tick_at > self.timeouts.failure_timeout, now
-        if was_paused:  # it was this manager that stood still: nobody could be heard
+        if was_paused:  # The nodes' silence was caused by this manager's pause.
             self.last_healthy_at = {
                 node: max(healthy_at, now) for node, healthy_at in self.last_healthy_at.items()
             }
         return [SetTimer("tick", TICK_INTERVAL), *self._reconfigure(now)]
 
     def dump(self) -> None:
-        """A manager holds no replica."""
+        """Return None, because a manager stores no replicated data."""
         return
 
     # -- leases --
@@ -119,12 +119,12 @@ class ChainManager:
         ]
 
     def lease_duration_for(self, node: NodeId, now: Nanos) -> Nanos:
-        """The lease that a node may have now, from when it asked; 0 for none."""
+        """Return the duration of the lease that `node` may be granted now, or 0 to deny it."""
         is_member = self.layout.chain_id_for_node(node) is not None
         return self.timeouts.lease if is_member and node not in self.evicting else 0
 
     def _maybe_finish_join(self, node: NodeId, request: LeaseRequest, now: Nanos) -> list[Effect]:
-        """The joining node lacks nothing any more."""
+        """Make a joining node a full member if it reports that it has caught up."""
         if not request.is_caught_up:
             return []
         for chain_id, config in enumerate(self.layout.chains):
@@ -133,7 +133,7 @@ class ChainManager:
         return []
 
     def _maybe_finish_migration(self, request: LeaseRequest, now: Nanos) -> list[Effect]:
-        """The target of the move that is under way has taken all."""
+        """Finish the migration if the target reports that it has committed all chunks."""
         migration = self.layout.migration
         if migration is None or request.finished_migration != migration.id:
             return []
@@ -144,7 +144,7 @@ class ChainManager:
     def _on_admin_request(
         self, source: NodeId, request: CraqAdminRequest, now: Nanos
     ) -> list[Effect]:
-        """Do what an administrator asks for, one step at a time, and say how far it is."""
+        """Perform the next step of an admin request, and reply with its status."""
         if request.f.endswith("-node") and request.value not in self.nodes:
             decision = AdminDecision(error=f"there is no node {request.value}")
         else:
@@ -158,8 +158,10 @@ class ChainManager:
     # -- layouts --
 
     def _reconfigure(self, now: Nanos) -> list[Effect]:
-        """Fence who is lost, then leave them out; let spares in where nobody is lost. One change at
-        a time."""
+        """Fence and then evict failed nodes, or admit a spare to a healthy chain.
+
+        Each call publishes at most one layout.
+        """
         layout = self.layout
         survivors_by_chain = [self._select_survivors(config, now) for config in layout.chains]
         self.evicting = frozenset(
@@ -176,7 +178,10 @@ class ChainManager:
     def _next_layout(
         self, chain_id: int, survivors: tuple[NodeId, ...], now: Nanos
     ) -> ClusterLayout | None:
-        """The next layout for what a chain needs now, if it is time for it."""
+        """Return a layout that evicts failed nodes from a chain or admits a spare to it.
+
+        Return None if no change is needed, or if an evicted node's lease may still be valid.
+        """
         config = self.layout.chains[chain_id]
         if survivors == config.nodes:
             return self._admit_spare(chain_id, now)
@@ -190,9 +195,12 @@ class ChainManager:
         )
 
     def _select_survivors(self, config: ChainConfig, now: Nanos) -> tuple[NodeId, ...]:
-        """Who of a chain may stay: the largest set, in chain order, that all hear one another and
-        one of whom lacks nothing. Without those that an administrator has taken out, unless no
-        other can go on. The whole chain where there is no such set."""
+        """Return the members that stay in a chain, in chain order.
+
+        They are the largest healthy, fully connected subset that contains a synced node. Removed
+        nodes are excluded unless the chain cannot continue without them. If no such subset exists,
+        all members stay.
+        """
         healthy = tuple(node for node in config.nodes if self._is_healthy(node, now))
         staying = tuple(node for node in healthy if node not in self.layout.removed)
         return (
@@ -214,7 +222,10 @@ class ChainManager:
         return now - self.last_healthy_at[node] < self.timeouts.failure_timeout
 
     def _are_fully_connected(self, nodes: Sequence[NodeId]) -> bool:
-        """Whether each of these hears all others, by what they last said."""
+        """Return whether each of `nodes` reported all the others as reachable.
+
+        Nodes that have not reported yet are ignored.
+        """
         for node in nodes:
             request = self.lease_requests.get(node)
             if request and any(
@@ -225,7 +236,7 @@ class ChainManager:
         return True
 
     def _admit_spare(self, chain_id: int, now: Nanos) -> ClusterLayout | None:
-        """A spare that has caught up with a chain that is short joins it; one at a time."""
+        """Return a layout in which a caught-up spare joins the chain, or None if none can join."""
         config = self.layout.chains[chain_id]
         if config.joining or not self.layout.is_under_replicated(chain_id):
             return None
@@ -243,7 +254,7 @@ class ChainManager:
         return None
 
     def publish_layout(self, layout: ClusterLayout, now: Nanos) -> list[Effect]:
-        """The next layout: written down, then told to all."""
+        """Adopt a new layout, persist it, and send it to all nodes."""
         self._adopt_layout(layout)
         return [Persist(layout), *self._announce()]
 
@@ -252,9 +263,10 @@ class ChainManager:
         self.evicting = self.evicting.intersection(layout.members())
 
     def _announce(self, role: str = "manager") -> list[Effect]:
-        """For the harness, and, as a manager, for all nodes."""
+        """Report `role` to the harness and, if it is "manager", send the layout to all nodes."""
         version = self.layout.version
-        members = [node for node in self.nodes if node not in self.layout.removed]  # spares, too
+        # Includes spares.
+        members = [node for node in self.nodes if node not in self.layout.removed]
         effects: list[Effect] = [ReportState("role", {"role": role, "epoch": version})]
         if role == "manager":
             effects.append(ReportState("members", {"members": members, "epoch": version}))

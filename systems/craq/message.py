@@ -1,8 +1,8 @@
-"""What is said on a chain, and what is written down.
+"""The messages and persistent records of CRAQ.
 
-Every message along a chain carries the epoch it was said in. A lower one is dropped, and a higher
-one makes the receiver ask the manager. Tags are in small letters, since the coordination
-service's messages, which pass the same links, have some names in common with these.
+Every message within a chain carries the sender's epoch. The receiver drops a message from an older
+epoch, and contacts the manager if the epoch is newer. Tags are lowercase to avoid clashes with the
+ZooKeeper messages that use the same links.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.craq.cluster_config import ClusterLayout
 
-KEY_MIGRATED = -1  # no version
+KEY_MIGRATED = -1  # Replaces the version in a VersionReply if the key has moved to another chain.
 
 
 class VersionedWrite(Struct, frozen=True, gc=False, array_like=True):
-    """`key` gets `value` as its `version`."""
+    """A write that creates version `version` of `key`."""
 
     key: Any
     version: int
@@ -30,11 +30,16 @@ BEGIN, PREPARE, COMMIT, ABORT = "begin", "prepare", "commit", "abort"
 
 
 class TxnPhase(Struct, frozen=True, gc=False, array_like=True):
-    """What an entry is in a transaction over several chains, which its client and id name.
+    """The role of a log entry in a multi-chain transaction.
 
-    The chain `coordinator` decides on it. There it begins, with all its `micro_ops`, of which each is for the
-    chain of that place in `chains`, and ends (COMMIT or ABORT) with the same `chains`. In the
-    others it is prepared, and ends likewise.
+    The entry's client and request ID identify the transaction. The coordinator chain logs BEGIN,
+    and each participant logs PREPARE. All of them then log COMMIT or ABORT.
+
+    Attributes:
+        kind: BEGIN, PREPARE, COMMIT or ABORT.
+        coordinator: The ID of the chain that decides the outcome.
+        chains: In the coordinator's entries, the ID of the chain that runs each micro-operation.
+        micro_ops: In a BEGIN entry, all micro-operations of the transaction.
     """
 
     kind: str
@@ -44,14 +49,15 @@ class TxnPhase(Struct, frozen=True, gc=False, array_like=True):
 
     @property
     def is_open(self) -> bool:
-        """Whether nothing is decided yet: the entry's keys are locked, and its writes are not to be
-        answered with, nor the older versions either."""
+        """Whether the transaction is undecided, so that its keys are locked and cannot be read."""
         return self.kind in (BEGIN, PREPARE)
 
 
 class CompletedRequest(Struct, frozen=True, gc=False, array_like=True):
-    """The last request of a client that a chain has done, and what the client `has_reply`, if it is
-    this chain that tells it."""
+    """A client's last completed request, transferred in a migration to detect duplicates.
+
+    `has_reply` is true if this chain is responsible for the reply, which the other fields contain.
+    """
 
     client: str
     id: int
@@ -62,8 +68,7 @@ class CompletedRequest(Struct, frozen=True, gc=False, array_like=True):
 
 
 class SlotHandover(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """These slots are this chain's no more, and the target of the move of this `migration_id` may take
-    them."""
+    """A log record by which the source chain gives up the slots `[first_slot, end_slot)`."""
 
     migration_id: int
     first_slot: int
@@ -71,8 +76,11 @@ class SlotHandover(Struct, frozen=True, gc=False, tag=str.lower, array_like=True
 
 
 class SlotTakeover(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """A part of what the source had, from 1: its entry writes the keys as they were there, and
-    these requests count as done. With the `is_last` part the slots are this chain's."""
+    """A log record by which the target chain accepts one chunk of a migration.
+
+    Chunks are numbered from 1. The enclosing entry's writes contain the keys. The target owns the
+    slots from the chunk with `is_last` onward.
+    """
 
     migration_id: int
     first_slot: int
@@ -83,13 +91,22 @@ class SlotTakeover(Struct, frozen=True, gc=False, tag=str.lower, array_like=True
 
 
 class ChainEntry(Struct, frozen=True, gc=False, array_like=True):
-    """One update, in the order the head gave it (`seq`, from 1, in `epoch`).
+    """One update in a chain's log.
 
-    Its `writes` take effect together; of no key is there more than one. (`client`, `id`) name the
-    request, so the log is also the table of requests already done: `value`, `version` and `error`
-    are what the client is told. Where `error` is not "" the update was refused, and writes nothing.
-    Of an entry without a `client` nobody is told, nor of one with a `txn_phase`, except of its end at
-    home. With a `migration` it is the chain's part in a move of slots; see systems.craq.moving.
+    The log also serves as the table of completed requests, for detecting duplicates.
+
+    Attributes:
+        seq: The position in the log, from 1, as assigned by the head.
+        epoch: The epoch in which the head created the entry.
+        client: The client that sent the request, or "" for an internal entry, which gets no reply.
+        id: The client's request ID.
+        writes: The writes, at most one per key. They take effect atomically.
+        value: The value for the reply.
+        version: The version for the reply.
+        error: The reason why the update was rejected, or "". A rejected update has no writes.
+        txn_phase: The entry's role in a multi-chain transaction. Only the coordinator's final entry
+            produces a reply.
+        migration: The entry's role in a slot migration; see systems.craq.shard_migration.
     """
 
     seq: int
@@ -108,8 +125,10 @@ class ChainEntry(Struct, frozen=True, gc=False, array_like=True):
 
 
 class Request(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """A client's operation; the same (client, id) is the same request, however often it comes.
-    `epoch` is that of the chain that answers for the key, as far as the client knows."""
+    """A client's operation. Retries have the same `client` and `id`.
+
+    `epoch` is the client's view of the epoch of the chain that owns the key.
+    """
 
     client: str
     id: int
@@ -120,7 +139,7 @@ class Request(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
 
 
 class Reply(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """An answer. `error` is "" where the operation took effect; `version` is the key's."""
+    """The result of a Request. `error` is "" on success, and `version` is the key's version."""
 
     id: int
     epoch: int
@@ -130,14 +149,17 @@ class Reply(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
 
 
 class Redirect(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """wrong-epoch: nothing was done; ask again under this layout."""
+    """A rejection of a Request that had no effect. The client should retry with `layout`."""
 
     id: int
     layout: ClusterLayout
 
 
 class NotReady(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """Nothing was done: this node holds no lease, or is not in the chain, or knows no chain."""
+    """A rejection of a Request that had no effect, because the node cannot serve it yet.
+
+    For example, the node has no lease, is not a synced member, or knows no layout.
+    """
 
     id: int
     epoch: int
@@ -147,7 +169,7 @@ class NotReady(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
 
 
 class CraqAdminRequest(Struct, frozen=True, tag=str.lower, array_like=True):
-    """An administrator to a manager: see that it is so; see systems.craq.administration."""
+    """A request to change the layout; see systems.craq.administration."""
 
     id: int
     f: str
@@ -155,7 +177,7 @@ class CraqAdminRequest(Struct, frozen=True, tag=str.lower, array_like=True):
 
 
 class CraqAdminReply(Struct, frozen=True, tag=str.lower, array_like=True):
-    """The answer: whether this manager leads, and if so, whether it is so, or why it cannot be."""
+    """The status of an admin request. If `is_leader` is false, the client tries another manager."""
 
     id: int
     is_leader: bool
@@ -168,15 +190,21 @@ class CraqAdminReply(Struct, frozen=True, tag=str.lower, array_like=True):
 
 
 class Update(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """Down the chain: the next entries. With none it only asks for an Ack."""
+    """The next log entries, sent to the successor. An empty Update only requests an Ack."""
 
     epoch: int
     entries: tuple[ChainEntry, ...]
 
 
 class Ack(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """Up the chain: all up to `committed_seq` is at the tail; I have all up to `last_seq`, and if `has_gap`
-    is set I lack what comes next."""
+    """An acknowledgment, sent to the predecessor.
+
+    Attributes:
+        epoch: The sender's epoch.
+        committed_seq: The last entry that is known to have reached the tail.
+        last_seq: The last entry in the sender's log.
+        has_gap: Whether the sender received a later entry, but not the one after `last_seq`.
+    """
 
     epoch: int
     committed_seq: int
@@ -185,8 +213,10 @@ class Ack(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
 
 
 class LogSyncRequest(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """Up the chain, at the start of an epoch or incarnation: what is my log? `epoch_ends` are
-    (epoch, last seq of that epoch), oldest first."""
+    """A request to compare logs, sent to the predecessor after an epoch change or a restart.
+
+    `epoch_ends` summarizes the sender's log as `(epoch, last seq)` pairs, oldest first.
+    """
 
     epoch: int
     incarnation: int
@@ -194,8 +224,15 @@ class LogSyncRequest(Struct, frozen=True, gc=False, tag=str.lower, array_like=Tr
 
 
 class LogSyncReply(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """The answer to Hello: your log (of length `successor_last_seq`) is mine up to `common_seq`; mine ends at `last_seq`.
-    What follows `common_seq` comes next, before anything new."""
+    """The predecessor's reply to a LogSyncRequest. The entries after `common_seq` follow it.
+
+    Attributes:
+        epoch: The sender's epoch.
+        incarnation: Copied from the request.
+        successor_last_seq: The length of the log that the request described.
+        common_seq: The length of the common prefix of the two logs.
+        last_seq: The length of the predecessor's log.
+    """
 
     epoch: int
     incarnation: int
@@ -205,7 +242,7 @@ class LogSyncReply(Struct, frozen=True, gc=False, tag=str.lower, array_like=True
 
 
 class VersionQuery(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """To the tail: which version of this key is committed? For the read (client, id)."""
+    """A query to the tail for a key's committed version. `client` and `id` identify the read."""
 
     epoch: int
     client: str
@@ -214,7 +251,7 @@ class VersionQuery(Struct, frozen=True, gc=False, tag=str.lower, array_like=True
 
 
 class VersionReply(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """The tail's answer to a Query; ELSEWHERE where the key is another chain's by now."""
+    """The tail's reply to a VersionQuery. `version` is KEY_MIGRATED if the key has moved."""
 
     epoch: int
     client: str
@@ -222,12 +259,12 @@ class VersionReply(Struct, frozen=True, gc=False, tag=str.lower, array_like=True
     version: int
 
 
-# Between the heads of chains. All of it says what is committed in a log, so it needs no epoch.
+# Two-phase commit, between the heads of chains. These messages report only committed log entries,
+# so they need no epoch.
 
 
 class TxnPrepare(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """To the head of the chain `target_chain`: take part in the transaction (client, id) of the chain `coordinator`,
-    with these parts."""
+    """The coordinator's request that `target_chain` prepare its `micro_ops` of a transaction."""
 
     target_chain: int
     client: str
@@ -237,8 +274,7 @@ class TxnPrepare(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
 
 
 class TxnVote(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """The answer, to the head of the home: it is prepared in `participant`, where its parts were `results`
-    this; or it cannot be, for the reason `error`."""
+    """A participant's vote: the `results` of its micro-operations, or an `error` for no."""
 
     target_chain: int
     client: str
@@ -249,7 +285,7 @@ class TxnVote(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
 
 
 class TxnDecision(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """To the head of the chain `target_chain`: the transaction is to be committed, or aborted for `error`."""
+    """The coordinator's decision: commit if `error` is "", and abort otherwise."""
 
     target_chain: int
     client: str
@@ -257,11 +293,11 @@ class TxnDecision(Struct, frozen=True, gc=False, tag=str.lower, array_like=True)
     error: str = ""
 
 
-# Slots that move from chain to chain
+# Slot migration
 
 
 class MigrationChunk(Struct, frozen=True, tag=str.lower, array_like=True):
-    """The source's head to the target's: a part of what was handed over."""
+    """A chunk of migrating state, sent from the source chain's head to the target chain's head."""
 
     layout_version: int
     takeover: SlotTakeover
@@ -269,7 +305,7 @@ class MigrationChunk(Struct, frozen=True, tag=str.lower, array_like=True):
 
 
 class MigrationAck(Struct, frozen=True, tag=str.lower, array_like=True):
-    """The answer: so many parts are in the target's log."""
+    """The reply to a MigrationChunk, with the number of chunks in the target's log."""
 
     layout_version: int
     migration_id: int
@@ -280,8 +316,10 @@ class MigrationAck(Struct, frozen=True, tag=str.lower, array_like=True):
 
 
 class CatchUpRequest(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """From a node outside the chain to the tail, or from a head that joins to its successor: send
-    me what I lack. `request_id` is another one each time the log has changed."""
+    """A request for missing entries, from a spare to the tail or a joining head to its successor.
+
+    `request_id` changes whenever the sender's log changes, so that outdated replies are ignored.
+    """
 
     epoch: int
     request_id: int
@@ -289,9 +327,17 @@ class CatchUpRequest(Struct, frozen=True, gc=False, tag=str.lower, array_like=Tr
 
 
 class CatchUpReply(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """The answer to the Copy of this ticket: entries after `common_seq`, up to where your log is mine.
-    All of mine that you are to have ends at `last_seq`, and is committed up to `committed_seq`: to a node
-    outside only what is committed is sent, to a head that joins what is dirty, too."""
+    """A batch of entries, in reply to a CatchUpRequest.
+
+    Attributes:
+        epoch: The sender's epoch.
+        request_id: Copied from the request.
+        common_seq: The length of the common prefix of the two logs.
+        entries: The next entries after `common_seq`.
+        last_seq: The last entry to transfer in total. A spare receives only committed entries; a
+            joining head also receives dirty ones.
+        committed_seq: The sender's last committed entry.
+    """
 
     epoch: int
     request_id: int
@@ -305,10 +351,18 @@ class CatchUpReply(Struct, frozen=True, gc=False, tag=str.lower, array_like=True
 
 
 class LeaseRequest(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """To the manager: renew my lease. `sent_at` is on my clock, of incarnation `incarnation`; `last_acked_at` is
-    the `sent_at` of the last ping that was answered; `reachable_peers` are the nodes heard of late; `is_caught_up`:
-    I am outside and have caught up with the tail, or am joining and now lack nothing; `finished_migration`: my
-    chain has taken over all of the move of this number."""
+    """A node's heartbeat to the manager, which also requests a lease.
+
+    Attributes:
+        epoch: The sender's epoch.
+        incarnation: The sender's incarnation.
+        sent_at: The time of sending, on the sender's clock.
+        last_acked_at: The `sent_at` of the last request that the manager answered.
+        reachable_peers: The nodes from which the sender has recently received a message.
+        is_caught_up: Whether the sender, as a spare or a joining node, has caught up.
+        finished_migration: The ID of the migration that the sender's chain has fully taken over, or
+            0.
+    """
 
     epoch: int
     incarnation: int
@@ -320,8 +374,10 @@ class LeaseRequest(Struct, frozen=True, gc=False, tag=str.lower, array_like=True
 
 
 class LeaseGrant(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """From the manager: the layout, and a lease of `duration` ns (0: none) that counts from the
-    `requested_at` of the ping it answers. As news nobody asked for, `incarnation` is 0."""
+    """The manager's layout, and a lease of `duration` nanoseconds from `requested_at`.
+
+    A `duration` of 0 grants no lease. In an unsolicited layout announcement, `incarnation` is 0.
+    """
 
     layout: ClusterLayout
     incarnation: int = 0
@@ -330,7 +386,7 @@ class LeaseGrant(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
 
 
 class PeerHeartbeat(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """From node to node, also of other chains: I am here, and follow this version."""
+    """A heartbeat between any two nodes, with the sender's layout version."""
 
     layout_version: int
 
@@ -361,25 +417,27 @@ CraqMessage = (
 )
 
 
-# Written down
+# Persistent records
 
 
 class AppendRecord(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """Entries at the end of the log; all up to `committed_seq` was known to be committed."""
+    """Entries appended to the log, and the last sequence number then known to be committed."""
 
     entries: tuple[ChainEntry, ...]
     committed_seq: int
 
 
 class TruncateRecord(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """The log was cut back to `last_seq` (a node that joins again drops what was never committed)."""
+    """A truncation of the log to `last_seq`, which drops uncommitted entries."""
 
     last_seq: int
 
 
 class LayoutVersionRecord(Struct, frozen=True, gc=False, tag=str.lower, array_like=True):
-    """The node follows this version; an older one it never will again. Its log is that of this
-    chain: it drops one of another chain's."""
+    """The newest layout version that the node has adopted; it never accepts an older one.
+
+    `chain_id` is the chain that the log belongs to. If it changes, the earlier log is discarded.
+    """
 
     layout_version: int
     chain_id: int

@@ -1,34 +1,34 @@
-"""A replica of the chain: CRAQ (USENIX ATC 2009), or plain chain replication (OSDI 2004).
+"""A replica node of CRAQ (USENIX ATC 2009) or plain chain replication (OSDI 2004).
 
-    write   head: next version, dirty -> ... -> tail: committed, answers the client
-            ack back up: each marks it clean
-    read    under a lease, any replica: the key is clean -> answer it; dirty -> ask the tail which
-            version is committed, and answer that
-    place   spare -> (copies from the tail) -> joining -> (lacks nothing) member: at the tail or in
-            the middle once it has all its predecessor had, at the head all its successor has,
-            clean and dirty (back-propagation, section 2.6)
+    write   the head creates a dirty version -> ... -> the tail commits it and replies
+            as the acknowledgment travels back, each node marks the version clean
+    read    any replica with a lease returns a clean key directly; for a dirty key it asks
+            the tail which version is committed, and returns that version
+    join    spare (copies from the tail) -> joining -> member, once it has its predecessor's
+            entries or, as head, its successor's (back-propagation, CRAQ section 2.6)
 
-The first is Replica (systems.craq.chain), the second Reading, the third Joining. Here they are put
-together, with what the manager says: who is in which chain, and who has a lease.
+These are implemented by `ChainReplica`, `CraqReadPath` and `ReplicaCatchUp`. This module combines
+them, and handles the layouts and leases from the manager.
 
-Where it departs from the papers:
-- *Leases.* A node answers reads and version queries, and a tail commits, only under a lease,
-  counted from when its ping was sent. The manager starts no epoch without a node before that node's
-  lease is over. So a clean key is the newest there is: a later write would have had to pass this
-  node, or wait for its lease to end. A paused node looks at `now` before it answers.
-- *One log.* Updates and acknowledgements are numbered along the whole log, not a key. What a node
-  lacks, what two logs have in common and what is committed are then single numbers.
-- *Refusals are in the log.* A compare-and-set is compared at the head with the committed value, if
-  nothing is outstanding on the key ("busy" otherwise), and a refusal goes down the chain as an
-  entry that changes nothing. The value it saw is the key's value at the entry's place in the log,
-  since all updates of the key before it are committed and later ones come after: when the tail
-  commits the refusal, that is its point in the order. No lease is needed for it. And a late copy of
-  a refused request finds its answer in the log instead of being tried a second time.
-- *Transactions of one chain* (section 2.4.1) are one entry with several writes, for which the head
-  needs no lock and the chain no second round; one that only reads has its place in the log, too.
-- *Transactions over several chains*: see systems.craq.across.
-- *Everything is on disk before it is sent on*, so a node that is killed and comes back before it is
-  missed goes on as a member.
+Differences from the papers:
+
+- *Leases.* A node answers reads and version queries, and a tail commits, only under a lease, which
+  counts from when it was requested. The manager does not evict a node until its lease has expired.
+  A clean version is therefore current: a later write would have had to pass through this node, or
+  wait for its lease to expire. A node checks the time before each reply, so pauses are safe.
+- *One log.* Updates and acknowledgments are numbered per chain instead of per key. A node's
+  progress, the common prefix of two logs and the commit point are then single numbers.
+- *Rejections are logged.* The head compares a compare-and-set with the committed value, or rejects
+  it as "busy" if the key is dirty. A rejection travels down the chain as an entry without writes.
+  All earlier updates of the key are committed and all later ones follow it, so the value that it
+  observed is correct for its position in the log. It is linearized when the tail commits it, and
+  needs no lease. A delayed duplicate of the request gets the logged reply instead of being
+  evaluated again.
+- *Single-chain transactions* (CRAQ section 2.4.1) are one entry with several writes, and need no
+  locks or second round. Read-only transactions are also logged.
+- *Multi-chain transactions*: see systems.craq.two_phase_commit.
+- *Entries are persisted before they are forwarded*, so a node that restarts before the manager
+  evicts it remains a member.
 """
 
 from __future__ import annotations
@@ -76,11 +76,11 @@ from weaklink.systems.craq.shard_migration import MIGRATION_MESSAGES, SlotMigrat
 from weaklink.systems.craq.two_phase_commit import TXN_MESSAGES, TwoPhaseCommit
 from weaklink.systems.craq.update_evaluation import TXN
 
-MIN_REFRESH_INTERVAL: Nanos = 20 * MS  # at least so long between two pings out of turn
+MIN_REFRESH_INTERVAL: Nanos = 20 * MS  # Rate limit for unscheduled lease requests.
 
 
 class CraqNode(ChainReplica):
-    """The core of one replica; see the module for its states."""
+    """The state machine of one replica; see the module docstring for the protocol."""
 
     staleness_type: type[StalenessTracker] = StalenessTracker
     migration_type: type[SlotMigrator] = SlotMigrator
@@ -103,7 +103,7 @@ class CraqNode(ChainReplica):
         self.all_nodes = tuple(all_nodes)
         self.peers = tuple(node for node in all_nodes if node != node_id)
         self.managers = tuple(managers)
-        self.min_layout_version = 0  # the highest version ever followed
+        self.min_layout_version = 0  # The highest version ever adopted.
         self.last_heard_at: dict[NodeId, Nanos] = {}
         self.last_lease_request_at = self.last_acked_at = 0
         staleness = (
@@ -126,10 +126,10 @@ class CraqNode(ChainReplica):
             CatchUpReply: self.catch_up.on_catch_up_reply,
         }
 
-    # -- the core's contract --
+    # -- the NodeStateMachine interface --
 
     def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
-        """Read the log back; who is in the chain, only the manager can say."""
+        """Recover the log. The node learns its chain position later, from the manager."""
         log: list[ChainEntry] = []
         committed_seq = 0
         for record in records:
@@ -147,11 +147,11 @@ class CraqNode(ChainReplica):
         self.store.restore(log, committed_seq)
         self.read_path.reset(self.store.last_seq)
         self.last_heard_at = dict.fromkeys(self.peers, now)
-        self.last_acked_at = now - 1  # not yet; but a ping sent now may be
+        self.last_acked_at = now - 1  # So that the grant for a request sent now counts as newer.
         return self.on_timer("tick", now)
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
-        """Dispatch on the message's type, after its epoch."""
+        """Dispatch a message by type, after checking its epoch or layout version."""
         kind = type(message)
         if kind is Request:
             return self._on_request(message, now)
@@ -171,7 +171,7 @@ class CraqNode(ChainReplica):
         return self._refresh_layout(now) if message.epoch > self.epoch else ()
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Every `ping`: renew the lease, and see that nothing is stuck."""
+        """Renew the lease, send heartbeats, and retry any work that is outstanding."""
         heartbeat = PeerHeartbeat(self.layout.version)
         effects: list[Effect] = [
             SetTimer("tick", self.timeouts.heartbeat),
@@ -186,7 +186,7 @@ class CraqNode(ChainReplica):
         return effects + self.migrator.advance(now) if self.layout.migration else effects
 
     def dump(self) -> NodeState:
-        """The committed log and state; to be the same as that of others in its chain."""
+        """Return the committed log and state, for comparison with the other nodes of the chain."""
         chain_id = self.position.chain_id
         return replace(
             self.store.dump(), group=f"{self.node_id}" if chain_id == NO_CHAIN else f"{chain_id}"
@@ -204,14 +204,14 @@ class CraqNode(ChainReplica):
         return self._on_write(request, now)
 
     def _on_epoch_mismatch(self, request: Request, now: Nanos) -> list[Effect]:
-        """Tell the client what is known here; ask the manager if the client knows more."""
+        """Send the client this node's layout, and refresh it if the client's epoch is newer."""
         if not self.layout.version:
             return [Send(request.client, NotReady(request.id, 0))]
         effects = self._refresh_layout(now) if request.epoch > self.layout.version else []
         return [*effects, Send(request.client, Redirect(request.id, self.layout))]
 
     def _on_write(self, request: Request, now: Nanos) -> list[Effect]:
-        """At the head: give a new request its place in the log."""
+        """Append a new update request to the log, or forward it if this node is not the head."""
         if not self.position.is_head:
             return [Send(self.position.head, request)]
         if not self.is_synced:
@@ -231,8 +231,7 @@ class CraqNode(ChainReplica):
         return self.append_entry(self._request_to_entry(request), now)
 
     def _on_duplicate_request(self, request: Request, last_request: ChainEntry) -> list[Effect]:
-        """A request that is in the log already: its first answer, if there is one. Else the tail
-        will give it."""
+        """Resend the reply to a committed duplicate. Otherwise, the tail will reply."""
         if (
             request.id == last_request.id
             and last_request.seq <= self.store.committed_seq
@@ -241,21 +240,20 @@ class CraqNode(ChainReplica):
             return [self._make_reply(last_request)]
         return []
 
-    # -- what the chain does brings more to do --
+    # -- extensions of the write path --
 
     def _on_update(self, source: NodeId, update: Update, now: Nanos) -> list[Effect]:
-        """Updates also bring a node that joins what it lacked."""
+        """Handle an update, and finish joining if it completes this node's log."""
         effects = super()._on_update(source, update, now)
         return effects if self.is_synced else effects + self.catch_up.finish_if_caught_up(now)
 
     def persist(self, entries: tuple[ChainEntry, ...], now: Nanos) -> list[Effect]:
-        """Write entries down; the read modes want to know when they came."""
+        """Persist entries, and record their arrival time for bounded-staleness reads."""
         self.read_path.record_arrival(entries, now)
         return super().persist(entries, now)
 
     def _after_commit(self, committed: Sequence[ChainEntry], now: Nanos) -> list[Effect]:
-        """The head tells other chains of their transactions, a move goes on, and the tail answers
-        questions that waited."""
+        """Advance the transactions, migration and version queries that waited for these entries."""
         effects: list[Effect] = []
         if not self.position.predecessor:
             for entry in committed:
@@ -272,7 +270,7 @@ class CraqNode(ChainReplica):
     # -- the manager: leases and configurations --
 
     def request_lease(self, now: Nanos) -> list[Effect]:
-        """To all managers: the one that leads will answer."""
+        """Send a lease request to all managers. Only the leader replies."""
         self.last_lease_request_at = now
         cutoff = now - self.timeouts.failure_timeout
         reachable = tuple(
@@ -294,7 +292,7 @@ class CraqNode(ChainReplica):
         return [Send(manager, request) for manager in self.managers]
 
     def _refresh_layout(self, now: Nanos) -> list[Effect]:
-        """Somebody knows a newer epoch: ask the manager, not too often."""
+        """Request the manager's newer layout, at most once per MIN_REFRESH_INTERVAL."""
         return (
             self.request_lease(now)
             if now - self.last_lease_request_at >= MIN_REFRESH_INTERVAL
@@ -302,7 +300,7 @@ class CraqNode(ChainReplica):
         )
 
     def _on_lease_grant(self, grant: LeaseGrant, now: Nanos) -> list[Effect]:
-        """A lease counts from when it was asked for, not from when it came."""
+        """Adopt the manager's layout, and extend the lease from the time of its request."""
         effects = self._adopt_layout(grant.layout, now)
         if grant.incarnation == self.incarnation and grant.requested_at > self.last_acked_at:
             self.last_acked_at = grant.requested_at
@@ -312,7 +310,7 @@ class CraqNode(ChainReplica):
         return effects
 
     def _adopt_layout(self, layout: ClusterLayout, now: Nanos) -> list[Effect]:
-        """Take up a newer layout."""
+        """Switch to `layout` if it is newer than the current one."""
         if layout.version <= self.layout.version or layout.version < self.min_layout_version:
             return []
         self.min_layout_version, self.layout = layout.version, layout
@@ -326,7 +324,7 @@ class CraqNode(ChainReplica):
         return effects + self.migrator.advance(now) if layout.migration else effects
 
     def _switch_chain(self, chain_id: int) -> None:
-        """The log is to be this chain's: one of another's has nothing in common with it."""
+        """Discard the log if it belongs to a chain other than `chain_id`."""
         if chain_id != self.log_chain_id:
             self.log_chain_id = chain_id
             self.store.truncate(0)
@@ -334,14 +332,14 @@ class CraqNode(ChainReplica):
             self.read_path.reset(0)
 
     def _enter_epoch(self, config: ChainConfig, now: Nanos) -> list[Effect]:
-        """Take up a new epoch of this node's chain, or that of another chain."""
+        """Enter a new epoch, which may belong to a different chain."""
         self.epoch = config.epoch
         position = self.position = ChainPosition(self.node_id, self.layout, self.all_nodes)
         self.is_synced = position.is_member and config.joining != self.node_id
         self.has_compared_logs = False
         self.catch_up.deferred_sync = None
         self.link = self.link_type(position.successor, self.epoch) if position.successor else None
-        # Reads that wait for the old tail's answer, and updates of locked keys, are asked again.
+        # Clients must retry reads that await the old tail's reply, and updates of locked keys.
         waiting = [
             *self.read_path.take_pending_reads(),
             *self.two_phase_commit.take_blocked_requests(),

@@ -1,15 +1,17 @@
-"""Who may answer a read, and how fresh the answer is.
+"""The read path: which replica may serve a read, and how stale the result may be.
 
-    the key is clean here     answer it, under a lease
-    it is dirty               ask the tail which version is committed, and answer that
-    it may be elsewhere       ask the tail whether its slot has moved to another chain
+A strongly consistent read has three cases:
 
-That is strong reading. In the other read modes (`StalenessTracker`) a replica may answer from its own
-store although it is behind. What a replica knows, it knows of its log as a whole. While it is a
-member of the chain under a lease, whatever is committed has passed it. So a key that is clean here
-is the newest there is, now or (without a lease) as of when the lease ended; and one that is dirty
-was the newest until its first dirty version came by. Leases count from when they were asked for,
-hence so does this.
+    the key is clean          return it, if this node holds a lease
+    the key is dirty          ask the tail which version is committed, and return that version
+    the key may have moved    ask the tail whether its slot now belongs to another chain
+
+With eventual or bounded consistency (`StalenessTracker`), a replica may return its clean version
+even if that is stale. While a replica is a member with a lease, every committed entry has passed
+through it. A clean key is therefore current or, without a lease, was current when the lease
+expired. The clean version of a dirty key was current until the first dirty version arrived.
+Staleness is tracked for the log as a whole, not per key, and leases count from when they were
+requested.
 """
 
 from __future__ import annotations
@@ -41,19 +43,23 @@ STRONG, EVENTUAL, BOUNDED = ("strong", "eventual", "bounded")
 
 
 class StalenessBound(Struct, frozen=True):
-    """What a read may be behind: `time` ns, and `versions` of its key, of those committed when it
-    began. What is None is no bound; with neither, reads are eventual."""
+    """The maximum staleness of a read, relative to the versions committed when it began.
+
+    `time` is in nanoseconds, and `versions` counts versions of the key. None means no bound.
+    Without either bound, reads are eventually consistent.
+    """
 
     time: Nanos | None = None
     versions: int | None = None
 
 
 class StalenessTracker:
-    """When entries came that are not committed yet, and whether a clean value is fresh enough.
+    """Tracks when uncommitted entries arrived, to decide whether a clean value is fresh enough.
 
-    A replica never answers with an older version than before: neither than one of which the tail
-    told it, and it has not heard otherwise that it is committed; nor, started again, than what it
-    knew to be committed. It does not know how far that was, so all of its log has to be first.
+    It also keeps the reads at one replica monotonic, in two cases. After serving a dirty version
+    that the tail confirmed, the replica must not serve the older clean version. After a restart, it
+    does not know which entries it has served, so it waits until its whole recovered log is
+    committed.
     """
 
     def __init__(self, bound: StalenessBound, drift: float) -> None:
@@ -61,22 +67,22 @@ class StalenessTracker:
         self._max_versions = bound.versions
         self._max_age = None if bound.time is None else round(bound.time / (1 + drift))
         self._resume_seq = 0
-        # key -> a version, not clean here, that was answered
+        # For each key, a version that was served while it was still dirty on this node.
         self._served_versions: dict[Any, int] = {}
-        self._arrivals: deque[tuple[int, Nanos]] = deque()  # (seq, when), oldest first
+        self._arrivals: deque[tuple[int, Nanos]] = deque()  # (seq, arrival time), oldest first
 
     def reset(self, last_seq: int) -> None:
-        """The log ends here, and nothing is known of when its entries came."""
+        """Forget all tracked state, and allow no weak reads until entry `last_seq` is committed."""
         self._resume_seq = last_seq
         self._served_versions.clear()
         self._arrivals.clear()
 
     def record_served(self, key: Any, version: int) -> None:
-        """This version was answered, and is not clean here."""
+        """Record that a read returned a version that is still dirty on this node."""
         self._served_versions[key] = version
 
     def would_regress(self, key: Any, versions: KeyVersions | None) -> bool:
-        """Whether the clean version is older than what was answered before."""
+        """Return whether the key's clean version is older than a version already served."""
         version = self._served_versions.get(key)
         if version is None:
             return False
@@ -86,16 +92,20 @@ class StalenessTracker:
         return True
 
     def record_arrival(self, last_seq: int, committed_seq: int, now: Nanos) -> None:
-        """Entries up to the seq `last_seq` have come; at NEVER, if they may have been committed before
-        that elsewhere."""
+        """Record that the entries up to `last_seq` arrived at time `now`.
+
+        Pass NEVER as `now` if they may already have been committed elsewhere.
+        """
         self._arrivals.append((last_seq, now))
         self._drop_committed(committed_seq)
 
     def is_within_bound(
         self, versions: KeyVersions | None, committed_seq: int, known_until: Nanos, now: Nanos
     ) -> bool:
-        """Whether the clean version may be answered. `known_until`: whatever was committed before
-        then has passed this node."""
+        """Return whether the key's clean version is fresh enough to serve.
+
+        Every entry that was committed before the time `known_until` has passed through this node.
+        """
         if committed_seq < self._resume_seq:
             return False
         if self._max_versions is not None:
@@ -118,8 +128,11 @@ class StalenessTracker:
 
 
 class CraqReadPath:
-    """How a node answers reads. `staleness` is None where all are strong; with `apportioned` False
-    (plain chain replication) only the tail answers."""
+    """The part of a node that serves reads.
+
+    `staleness` is None if all reads are strongly consistent. If `apportioned` is false, only the
+    tail serves reads, as in plain chain replication.
+    """
 
     def __init__(
         self,
@@ -133,19 +146,19 @@ class CraqReadPath:
         self.migrator = migrator
         self.staleness = staleness
         self.apportioned = apportioned
-        self.pending_reads: dict[str, Request] = {}  # client -> its read that asked the tail
-        # the tail: of keys that are not decided
+        self.pending_reads: dict[str, Request] = {}  # By client; each awaits the tail's reply.
+        # At the tail: queries for keys that an undecided transaction has locked, by (node, client).
         self.deferred_queries: dict[tuple[NodeId, str], VersionQuery] = {}
 
-    # -- what the replica has to remember of its log --
+    # -- staleness tracking --
 
     def reset(self, last_seq: int) -> None:
-        """The log ends at `last_seq` now, and nothing is known of when its entries came."""
+        """Restart staleness tracking after a recovery or truncation left the log at `last_seq`."""
         if self.staleness:
             self.staleness.reset(last_seq)
 
     def record_arrival(self, entries: Sequence[ChainEntry], now: Nanos) -> None:
-        """These entries have come, and are the last of the log."""
+        """Record the arrival time of entries that were just appended to the log."""
         if self.staleness:
             node = self.node
             may_be_committed = not node.is_synced or any(
@@ -158,9 +171,11 @@ class CraqReadPath:
     # -- a client's read --
 
     def can_read_locally(self, request: Request, now: Nanos) -> bool:
-        """Whether the read mode lets this node answer from its own store. It may have missed newer
-        epochs; of one that the client has missed the client is told first. A spare, whose log may
-        be shorter than it was, has nothing to say."""
+        """Return whether weak consistency allows serving this read from the local clean version.
+
+        This node may be in an outdated epoch, but a client with an outdated epoch is redirected
+        first. A spare never serves reads, because its log may have been truncated.
+        """
         node, staleness = self.node, self.staleness
         if staleness is None or not node.is_synced or request.epoch < node.epoch:
             return False
@@ -177,12 +192,12 @@ class CraqReadPath:
         return staleness.is_within_bound(versions, node.store.committed_seq, known_until, now)
 
     def reply_with_clean_version(self, request: Request) -> Send:
-        """Answer with the newest version that is known here to be committed."""
+        """Reply with the newest version that this node knows to be committed."""
         versions = self.node.store.versions_for(request.key)
         return self._make_reply(request, versions.value, versions.version)
 
     def on_read(self, request: Request, now: Nanos) -> list[Effect]:
-        """Answer with the newest version there is, or ask the tail which one that is."""
+        """Serve a strongly consistent read, querying the tail if the key is dirty."""
         node, position = self.node, self.node.position
         if not self.apportioned and not position.is_tail:
             return [Send(position.tail, request)]
@@ -202,7 +217,7 @@ class CraqReadPath:
     def _make_reply(self, request: Request, value: Any, version: int) -> Send:
         return Send(request.client, Reply(request.id, self.node.epoch, "", value, version))
 
-    # -- which version is committed? --
+    # -- version queries --
 
     def _query_tail(self, request: Request) -> list[Effect]:
         node = self.node
@@ -214,8 +229,11 @@ class CraqReadPath:
         return [Send(node.position.tail, query)]
 
     def on_version_query(self, source: NodeId, query: VersionQuery, now: Nanos) -> list[Effect]:
-        """At the tail, where a key's committed version is its clean one; it is dirty while a
-        transaction over several chains is not decided."""
+        """Reply with the key's committed version, if this node is the serving tail.
+
+        At the tail, a key is dirty only during an undecided multi-chain transaction. The query is
+        then deferred.
+        """
         node = self.node
         if not node.position.is_tail or not node.is_serving(now):
             return []
@@ -229,7 +247,7 @@ class CraqReadPath:
         return [Send(source, VersionReply(node.epoch, query.client, query.id, version))]
 
     def answer_deferred_queries(self, now: Nanos) -> list[Effect]:
-        """Something was committed: the tail answers the questions that waited for it."""
+        """Retry the deferred version queries after a commit."""
         deferred, self.deferred_queries = self.deferred_queries, {}
         effects: list[Effect] = []
         for (source, client), query in deferred.items():
@@ -240,10 +258,10 @@ class CraqReadPath:
         return effects
 
     def on_version_reply(self, source: NodeId, reply: VersionReply, now: Nanos) -> list[Effect]:
-        """The tail has said: answer that version, or a newer one that is clean by now.
+        """Complete a read with the version that the tail reported, or with a newer clean version.
 
-        The newer one was committed after the tail answered and before now, hence while the read was
-        open; so neither needs a lease here.
+        A newer version was committed between the tail's reply and now, and thus during the read.
+        Neither case needs a lease.
         """
         request = self.pending_reads.get(reply.client)
         if request is None or request.id != reply.id:
@@ -256,7 +274,7 @@ class CraqReadPath:
         if versions.version >= reply.version:
             return [self._make_reply(request, versions.value, versions.version)]
         if store.migrated_slots and reply.version not in versions.dirty:
-            return [self.migrator.redirect(request)]  # the slot has gone from here since
+            return [self.migrator.redirect(request)]  # The slot has since migrated.
         if self.staleness:
             self.staleness.record_served(request.key, reply.version)
         return [
@@ -264,11 +282,10 @@ class CraqReadPath:
         ]
 
     def _dirty_value(self, versions: KeyVersions, version: int) -> Any:
-        """The value of a version that is not clean here."""
         return versions.dirty[version]
 
     def take_pending_reads(self) -> list[Request]:
-        """The reads that wait for the tail's answer, which are to be asked again."""
+        """Remove and return the reads that await the tail's reply."""
         pending, self.pending_reads = [*self.pending_reads.values()], {}
         self.deferred_queries.clear()
         return pending

@@ -1,21 +1,22 @@
-"""A move of slots from one chain to another: both chains' parts are entries of their logs.
+"""Migration of slots between chains. Both chains record their steps in their logs.
 
-    manager   layout with the move
-    source    head: Handover in the log -> committed -> Deliver, part by part
-    target    head: Takeover in the log, part by part -> the last committed: each node says so
-    manager   layout with the new ranges
+    manager   publishes a layout with the migration
+    source    the head logs a SlotHandover, waits for its commit, and sends MigrationChunks
+    target    the head logs a SlotTakeover per chunk; each node reports the last one's commit
+    manager   publishes a layout with the new slot ranges
 
-Why no update is lost, done twice or missed by a read:
-- The Handover ends the slots' part of the source's log. Its tail commits it after all that was
-  before it, and every replica has it by then. So a replica that has it asks the tail of each read
-  of these slots, and the tail answers, once it has committed it, that they are elsewhere. Nothing
-  is delivered before that.
-- What is delivered follows from the log up to the Handover, so any head of the source, also a later
-  one, delivers the same; and the target's log says which parts it has.
-- With the keys come the requests that the source has done, of all clients: one that is sent again
-  to the target is answered as it was. One that is older than its client's last is a late copy.
-- A head takes a request only under its own chain's epoch, so what a client has sent to one chain is
-  never done by the other.
+No update is lost, applied twice or missed by a read, for these reasons:
+
+- The handover is the last entry for these slots in the source's log. The tail commits it after all
+  earlier entries, when every replica has it. A replica that has it queries the tail for each read
+  of these slots, and after the commit the tail replies that they have moved. No chunk is sent
+  before the commit.
+- The chunks depend only on the log up to the handover, so any later head of the source sends the
+  same chunks. The target's log records which chunks it has.
+- Each client's last completed request moves with the keys, so a retry at the target gets the
+  original reply. An older request is a delayed duplicate.
+- A head accepts only requests with its own chain's epoch, so a request that was sent to one chain
+  is never executed by the other.
 """
 
 from __future__ import annotations
@@ -44,20 +45,21 @@ MIGRATION_MESSAGES = (MigrationChunk, MigrationAck)
 
 
 class SlotMigrator:
-    """What a node does for the move that is under way, and what it knows of the slots' places."""
+    """The part of a node that tracks slot ownership and takes part in the active migration."""
 
-    chunk_size = 32  # keys or requests of a part
+    chunk_size = 32  # Keys or requests per chunk.
 
     def __init__(self, node: ChainReplica) -> None:
         self.node = node
-        self.acked_progress = (0, 0)  # the number of a move, and how many parts its target has
-        # the number of the last move of which the manager was told at once
+        self.acked_progress = (0, 0)  # (migration ID, chunks that the target has acknowledged)
+        # The ID of the last migration whose completion triggered an immediate report to the
+        # manager.
         self.reported_migration = 0
 
-    # -- where a key is --
+    # -- key ownership --
 
     def owns_key(self, key: Any) -> bool:
-        """Whether a key is this chain's, by the log as far as it goes."""
+        """Return whether this chain owns `key`, counting uncommitted log entries."""
         slot = key_to_slot(key)
         ownership = self.node.store.migrated_slots.get(slot)
         if ownership is not None:
@@ -65,24 +67,23 @@ class SlotMigrator:
         return initial_slot_owner(slot, len(self.node.layout.chains)) == self.node.log_chain_id
 
     def is_ownership_committed(self, key: Any) -> bool:
-        """Whether the entry that says where a key is now is known to be committed."""
+        """Return whether the last change to the ownership of `key`, if any, is committed."""
         ownership = self.node.store.migrated_slots.get(key_to_slot(key))
         return ownership is None or ownership.seq <= self.node.store.committed_seq
 
     def owns_key_committed(self, key: Any) -> bool:
-        """Whether a key is this chain's, and that is known to be committed."""
+        """Return whether this chain owns `key`, and that ownership is committed."""
         return self.owns_key(key) and self.is_ownership_committed(key)
 
     def can_write_key(self, key: Any) -> bool:
-        """At the head: whether a key is this chain's, and not about to go."""
+        """Return whether this chain owns `key` and is not migrating it away."""
         migration = self.node.layout.migration
         if migration is not None and migration.source == self.node.position.chain_id:
             return self.owns_key(key) and not migration.includes_slot(key_to_slot(key))
         return self.owns_key(key)
 
     def can_accept_write(self, request: Request) -> bool:
-        """At the head: whether its first key is this chain's to write, and so are all others that
-        no other chain is asked for."""
+        """Return whether the first key is local and all the request's local keys are writable."""
         first_key, *other_keys = request_keys(request.f, request.key, request.value)
         chain_id_for_key, chain_id = self.node.layout.chain_id_for_key, self.node.position.chain_id
         local_keys = (key for key in other_keys if chain_id_for_key(key) == chain_id)
@@ -91,18 +92,24 @@ class SlotMigrator:
         )
 
     def redirect(self, request: Request) -> Send:
-        """Where the (first) key is now, or that it is nowhere yet."""
+        """Redirect the client to the owner of the request's first key, or reply NotReady.
+
+        NotReady means that the layout assigns the key to this chain, but a migration is in
+        progress.
+        """
         node, client = self.node, request.client
         key = request_keys(request.f, request.key, request.value)[0]
         if node.layout.chain_id_for_key(key) != node.position.chain_id:
             return Send(client, Redirect(request.id, node.layout))
         return Send(client, NotReady(request.id, node.epoch))
 
-    # -- the move that is under way --
+    # -- the active migration --
 
     def advance(self, now: Nanos) -> list[Effect]:
-        """What this node has to do for it: once it knows of it, of what is committed, and again
-        and again."""
+        """Take this node's next step in the active migration.
+
+        Called when the layout changes, after each commit, and on each tick.
+        """
         migration = self.node.layout.migration
         assert migration is not None
         if migration.source == self.node.position.chain_id and self.node.is_active_head:
@@ -115,7 +122,7 @@ class SlotMigrator:
     def receive(
         self, source: NodeId, message: MigrationChunk | MigrationAck, now: Nanos
     ) -> list[Effect]:
-        """Take a message of the other chain's head: a part, or that one has come."""
+        """Handle a chunk or an acknowledgment from the other chain's head."""
         migration = self.node.layout.migration
         if migration is None:
             return []
@@ -124,7 +131,7 @@ class SlotMigrator:
         return self._on_migration_ack(migration, message, now)
 
     def finished_migration_id(self) -> int:
-        """The number of the present move, if this chain is its target and has taken all."""
+        """Return the active migration's ID if its last chunk is committed here, or else 0."""
         entry = self.final_takeover_entry()
         if entry is None or entry.seq > self.node.store.committed_seq:
             return 0
@@ -132,8 +139,7 @@ class SlotMigrator:
         return entry.migration.migration_id
 
     def final_takeover_entry(self) -> ChainEntry | None:
-        """Where this chain is the target of the present move: its last part, once it is in the
-        log."""
+        """Return the entry with the active migration's last chunk, if this chain has logged it."""
         migration = self.node.layout.migration
         if migration is None or migration.target != self.node.log_chain_id:
             return None
@@ -144,8 +150,10 @@ class SlotMigrator:
     # -- the source's head --
 
     def _hand_over(self, migration: SlotMigration, now: Nanos) -> list[Effect]:
-        """End the slots' part of this log, and deliver it once it is committed: the next part, or
-        the last again until the manager knows."""
+        """Log the handover and, once it is committed, send the next chunk to the target.
+
+        The last chunk is resent until the manager finishes the migration.
+        """
         node = self.node
         if migration.id not in node.store.handovers:
             handover = SlotHandover(migration.id, migration.first_slot, migration.end_slot)
@@ -161,11 +169,11 @@ class SlotMigrator:
         return [Send(node.layout.chains[migration.target].nodes[0], chunk)]
 
     def _can_hand_over(self, migration: SlotMigration) -> bool:
-        """Whether no transaction over several chains has one of its keys."""
+        """Return whether none of the migrating keys is locked by a multi-chain transaction."""
         return not any(migration.includes_slot(key_to_slot(key)) for key in self.node.store.locks)
 
     def _committed_handover(self, migration: SlotMigration) -> HandoverState | None:
-        """What is to be delivered, if it is known that the Handover is committed."""
+        """Return the state to transfer, or None if the handover is not yet committed."""
         state = self.node.store.handovers.get(migration.id)
         return state if state is not None and state.seq <= self.node.store.committed_seq else None
 
@@ -175,7 +183,7 @@ class SlotMigrator:
     def make_chunk(
         self, migration: SlotMigration, state: HandoverState, chunk_number: int
     ) -> MigrationChunk:
-        """A part, from 1, of what is handed over: the keys first, then the requests."""
+        """Build one chunk of the migrating state. Chunks are numbered from 1, with keys first."""
         start, end, num_keys = (
             (chunk_number - 1) * self.chunk_size,
             chunk_number * self.chunk_size,
@@ -192,12 +200,12 @@ class SlotMigrator:
     def _on_migration_ack(
         self, migration: SlotMigration, ack: MigrationAck, now: Nanos
     ) -> list[Effect]:
-        """The target has so many parts: go on with the next one."""
+        """Record the target's progress, and send the next chunk."""
         if migration.id != ack.migration_id:
             return []
         previous, self.acked_progress = self.acked_progress, (ack.migration_id, ack.chunks_received)
         if self.acked_progress <= previous:
-            return []  # a copy: to answer each, whose answer is copied, too, would never end
+            return []  # A duplicate. Replying to duplicates would multiply them forever.
         state = self.node.store.handovers.get(migration.id)
         is_complete = state is not None and ack.chunks_received >= self._count_chunks(state)
         return [] if is_complete else self.advance(now)
@@ -207,7 +215,7 @@ class SlotMigrator:
     def _on_migration_chunk(
         self, migration: SlotMigration, source: NodeId, chunk: MigrationChunk, now: Nanos
     ) -> list[Effect]:
-        """Take the next part, and say how many there are."""
+        """Log the chunk if it is the next one, and reply with the number of chunks received."""
         node, takeover = self.node, chunk.takeover
         is_target_head = migration.target == node.position.chain_id and node.is_active_head
         if not is_target_head or migration.id != takeover.migration_id:
@@ -228,7 +236,7 @@ class SlotMigrator:
         return takeover.chunk_number == self.count_received_chunks(takeover.migration_id) + 1
 
     def count_received_chunks(self, migration_id: int) -> int:
-        """How many parts of a move are in the log."""
+        """Return the number of chunks of a migration that are in the log."""
         entry = self.node.store.takeovers.get(migration_id)
         return (
             entry.migration.chunk_number

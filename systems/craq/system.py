@@ -1,4 +1,4 @@
-"""CRAQ as a system: its nodes, its managers and their ensemble, its clients, what it promises."""
+"""The CRAQ system: its options, its client, and the construction of its nodes."""
 
 from __future__ import annotations
 
@@ -54,9 +54,9 @@ from weaklink.systems.zookeeper.state_machine import ZooKeeperStateMachine
 from weaklink.systems.zookeeper.system import TICKS_PER_SESSION_TIMEOUT, BundledZooKeeper
 
 OPERATIONS = frozenset({"read", "write", "cas", "append", "increment", "txn"})
-# times the timeout of other operations: how long an administrator's may take
+# The timeout of an admin operation, as a multiple of the normal timeout.
 ADMIN_TIMEOUT_FACTOR = 4
-RETRY_BACKOFF: Nanos = 20 * MS  # between two tries that found nobody ready
+RETRY_BACKOFF: Nanos = 20 * MS  # After a node rejects a request.
 
 
 class CraqOptions(Options):
@@ -125,24 +125,25 @@ class CraqOptions(Options):
 class Craq(StateMachineSystem):
     """Chains of replicas, with managers that reconfigure them when a node fails.
 
-    With the default options, a failed node is out of its chain about 0.7 s after its last
-    heartbeat. The administrative operations are add-node and remove-node, which take a node's
-    name, and begin-move and move-range, which take slots and a chain (systems.craq.administration).
+    With the default options, a failed node is evicted about 0.7 s after its last heartbeat. The
+    admin operations are add-node and remove-node, which take a node name, and begin-move and
+    move-range, which take a slot range and a chain (see systems.craq.administration).
 
-    `append`, `increment` and `txn` start from the newest version of a key, and are refused where it
-    is no list, or no number. A transaction of one chain is one entry of its log; one over
-    several is decided by two-phase commit between their heads (systems.craq.across): it fails as
-    `busy` where another has one of its keys in another chain, and has then done nothing.
+    `append`, `increment` and `txn` apply to the newest version of a key, and fail if its value has
+    the wrong type. A single-chain transaction is one log entry. A multi-chain transaction uses
+    two-phase commit between the heads (see systems.craq.two_phase_commit). It fails with `busy`,
+    and has no effect, if another transaction has locked one of its keys in a participant chain.
 
-    `read_mode` (section 2.3 of the paper) says what a replica may answer from its own store:
+    `read_mode` (section 2.3 of the CRAQ paper) determines what a replica may return locally:
 
-    - `strong`: only what is known to be the newest.
-    - `eventual`: the newest version that it knows to be committed, with or without a lease, as long
-      as it does not know that it is in the chain no more. A node never goes back to an older
-      version, but a client that changes nodes may, and may not see what it has written itself.
-    - `bounded`: the same, where it is known to be behind by no more than `bound` (a time), and by
-      no more than `bound_versions` of the key, of what was committed when the read began; else as
-      `strong`. By time a node answers for so long after its lease's end; by versions only under it.
+    - `strong`: only a version that is known to be the latest.
+    - `eventual`: the newest version that it knows to be committed, even without a lease, until it
+      learns that it was evicted. Reads at one node are monotonic, but a client that switches nodes
+      may see older versions and miss its own writes.
+    - `bounded`: like `eventual` if the version is known to be within `bound` (a time) and
+      `bound_versions` of what was committed when the read began, and like `strong` otherwise. A
+      time bound allows reads for that long after the lease expires. A version bound requires a
+      valid lease.
     """
 
     name = "craq"
@@ -192,7 +193,7 @@ class Craq(StateMachineSystem):
         )
 
     def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
-        """A fresh replica, manager, or server of the ensemble."""
+        """Create the state machine of a replica, a manager or a ZooKeeper server."""
         if node_id in self.zookeeper_servers:
             return self._make_zookeeper_server(node_id, rng)
         if node_id in self.manager_nodes:
@@ -225,7 +226,7 @@ class Craq(StateMachineSystem):
         )
 
     def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
-        """A client that may also administer."""
+        """Create a client that supports both data and admin operations."""
         client = CraqClient(client_id, home, self.nodes, self.timeout, apportioned=self.apportioned)
         admin_client = CoroutineClient(
             CraqAdminClient(self.manager_nodes).run, timeout=ADMIN_TIMEOUT_FACTOR * self.timeout
@@ -233,24 +234,22 @@ class Craq(StateMachineSystem):
         return CraqAdminRouter(CoroutineClient(client.run, timeout=self.timeout), admin_client)
 
     def invariants(self) -> InvariantChecker:
-        """A fresh watcher."""
         return ChainInvariants()
 
 
 class CraqClient:
-    """Learns the layout as it goes, and asks the right node.
+    """A coroutine client that learns the layout from redirects and routes requests with it.
 
-    Reads go to the home node (plain chain replication: to the tail), updates to the head; who
-    does not answer is passed over. The same request keeps its id however often it is sent, so it is
-    done once.
+    Updates go to the head. Reads go to the home node or, in plain chain replication, to the tail.
+    If a node does not reply, the client tries the next one. Retries keep the request ID, so each
+    request is executed at most once.
 
-    Of a key that another chain answers for, reads go to a node of that one. A transaction goes to
-    the chain of its first key; one that does no more than read a key is a read of it.
+    If another chain owns the key, a read goes to a node of that chain. A transaction goes to the
+    chain of its first key. A transaction that consists of one read is sent as a plain read.
 
-    An operation with `op.node` set asks that node and no other, if it is of the key's chain or to
-    join it; else one of that chain's, always the same. Where that node sends it on (an
-    update to the head; with plain chain replication a read to the tail) the answer comes from
-    there, and the completion's `node` still is the one that was asked.
+    An operation with `op.node` is pinned to that node if the node is in the key's chain or assigned
+    to join it, and otherwise to a fixed member of that chain. The completion's `node` is the pinned
+    node, even if that node forwarded the request and another one replied.
     """
 
     def __init__(
@@ -265,14 +264,14 @@ class CraqClient:
         self.client_id = client_id
         self.nodes = nodes
         self.home_index = nodes.index(home)
-        self.node_index = self.home_index  # whose turn it is to be asked
+        self.node_index = self.home_index  # The next node to try.
         self.attempt_timeout = timeout // 4
         self.apportioned = apportioned
         self.layout = ClusterLayout()
         self.request_id = 0
 
     def run(self, op: Op, now: Nanos) -> ClientCoroutine:
-        """One operation; see harness.client.coroutine."""
+        """Execute one operation, retrying until a node replies (see harness.client.coroutine)."""
         self.request_id += 1
         f, key, value = _op_to_request_fields(op)
         routing_key = value[0][1] if f == TXN and value else key
@@ -295,7 +294,7 @@ class CraqClient:
                 yield Sleep(RETRY_BACKOFF)
 
     def _choose_node(self, f: str, chain: Sequence[NodeId], is_first_attempt: bool) -> NodeId:
-        """The node that should know best, at the first try; then one after another."""
+        """Return the preferred node for the first attempt, and the next in turn for retries."""
         if is_first_attempt and chain:
             if f != "read":
                 return chain[0]
@@ -306,7 +305,7 @@ class CraqClient:
         return self.nodes[self.node_index]
 
     def _resolve_pinned_node(self, node: NodeId, key: Any) -> NodeId:
-        """The node that was named, or who stands in for it in another chain."""
+        """Return `node` if it is assigned to the key's chain, or else a fixed member of it."""
         chain_id = self.layout.chain_id_for_key(key)
         if chain_id == NO_CHAIN or self.layout.assigned_chain_id(node, self.nodes) == chain_id:
             return node
@@ -318,7 +317,7 @@ class CraqClient:
             self.node_index = (self.node_index + 1) % len(self.nodes)
 
     def _adopt_layout(self, layout: ClusterLayout) -> bool:
-        """Whether this layout is newer than ours; if so home is asked first again."""
+        """Adopt `layout` and switch back to the home node; return False if it is not newer."""
         if layout.version <= self.layout.version:
             return False
         self.layout = layout
@@ -328,7 +327,7 @@ class CraqClient:
 
 
 def _op_to_request_fields(op: Op) -> tuple[str, Any, Any]:
-    """What a request is to say of an operation: f, key and value."""
+    """Return the `(f, key, value)` of the Request for `op`."""
     if op.f == TXN and len(op.value) == 1 and op.value[0][0] == "r":
         return "read", op.value[0][1], None
     return op.f, None if op.key is UNSET else op.key, op.value

@@ -1,21 +1,21 @@
-"""Transactions over several chains: two-phase commit between their heads (CRAQ, section 2.4.2).
+"""Multi-chain transactions: two-phase commit between chain heads (CRAQ paper, section 2.4.2).
 
-    home    begin: its own keys are locked -> Prepare to the other heads -> all vote yes: commit
-            (written, and answered at the tail) -> Decided to the others; a no: abort
-    others  prepare: keys locked, reads done -> committed: vote yes -> Decided -> commit or abort
+    coordinator   logs BEGIN, which locks its keys, and sends TxnPrepare to the other heads
+    participant   logs PREPARE, which locks and reads its keys, and votes yes
+    coordinator   logs COMMIT if all vote yes, or else ABORT; replies and sends TxnDecision
+    participant   logs COMMIT or ABORT
 
-- *All of it is in the chains' logs*, and said only once it is committed there. So a new head goes
-  on where the old one stopped: it asks again for the votes it has not heard, and tells its own
-  vote until it hears what was decided.
-- *A locked key waits.* From the place in the log where a transaction takes its keys to where it
-  ends, an update of them waits at the head. Another transaction's Prepare does not: it is voted
-  down as busy, so none ever waits for another while it holds locks, and there is no deadlock. (One
-  that has not begun holds none, and waits as updates do.)
-- *Nobody reads what is not decided.* What is to be written is dirty at every replica that the
-  Prepare has passed, and it has passed all before the vote. The tail holds back its answer about
-  such a key until the end is committed. So once any chain shows a transaction, no chain answers
-  with what was before it. Its point in the order is the commit at home: all its keys are locked.
-- A transaction that has not got its votes in time is aborted, so that its keys are free again.
+- *Every step is logged*, and is announced only after the chain commits it. A new head can therefore
+  resume the protocol. It requests missing votes again, and repeats its own vote until it receives
+  the decision.
+- *Updates of locked keys wait* at the head until the transaction ends. A conflicting TxnPrepare is
+  instead rejected as busy. No transaction waits while it holds locks, so there is no deadlock. A
+  transaction that has not begun holds no locks, and waits like an update.
+- *Undecided writes are never read.* Before a chain votes, the prepared writes are dirty at all its
+  replicas. The tail defers version queries for these keys until the outcome is committed. Once any
+  chain exposes the transaction, no chain returns the earlier values. The linearization point is the
+  coordinator's commit, when all keys are locked.
+- A transaction whose votes do not arrive in time is aborted, which releases its locks.
 """
 
 from __future__ import annotations
@@ -48,40 +48,40 @@ TXN_MESSAGES = (TxnPrepare, TxnVote, TxnDecision)
 
 
 class TwoPhaseCommit:
-    """What a node does for transactions over several chains while it is the head of its own."""
+    """The part of a chain's head that coordinates and takes part in multi-chain transactions."""
 
-    vote_timeout: Nanos = SECOND  # for the votes
+    vote_timeout: Nanos = SECOND
 
     def __init__(self, node: ChainReplica, migrator: SlotMigrator) -> None:
         self.node = node
         self.migrator = migrator
-        self.votes: dict[TxnId, dict[int, Any]] = {}  # of what was begun: what each chain was told
-        self.started_at: dict[TxnId, Nanos] = {}  # when this head first saw what was begun
-        self.blocked_requests: dict[str, Request] = {}  # client -> its update of a locked key
+        self.votes: dict[TxnId, dict[int, Any]] = {}  # The results from each participant chain.
+        self.started_at: dict[TxnId, Nanos] = {}  # When this head first saw the committed BEGIN.
+        self.blocked_requests: dict[str, Request] = {}  # Updates of locked keys, by client.
 
     # -- a client's update --
 
     def is_blocked(self, request: Request) -> bool:
-        """Whether this update has to wait for a transaction that has one of its keys."""
+        """Return whether a transaction has locked any key of this request."""
         keys = request_keys(request.f, request.key, request.value)
         return any(key in self.node.store.locks for key in keys)
 
     def defer(self, request: Request) -> None:
-        """Keep an update of a locked key until `give_back`."""
+        """Hold an update of a locked key until `take_blocked_requests` is called."""
         self.blocked_requests[request.client] = request
 
     def take_blocked_requests(self) -> list[Request]:
-        """The updates that waited, which are to be tried again; none waits any more."""
+        """Remove and return the updates that were waiting for locks."""
         blocked, self.blocked_requests = self.blocked_requests, {}
         return list(blocked.values())
 
     def chain_ids_for(self, micro_ops: Iterable[Any]) -> tuple[int, ...]:
-        """The number of the chain that each part of a transaction is for."""
+        """Return the ID of the chain that owns each micro-operation's key."""
         chain_id_for_key = self.node.layout.chain_id_for_key
         return tuple(chain_id_for_key(key) for _, key, _ in micro_ops)
 
     def begin(self, request: Request, chain_ids: tuple[int, ...], now: Nanos) -> list[Effect]:
-        """A transaction of which this chain is to decide."""
+        """Begin a multi-chain transaction, with this chain as its coordinator."""
         coordinator, micro_ops = self.node.position.chain_id, tuple(request.value)
         outcome = evaluate_txn(
             _micro_ops_for_chain(coordinator, micro_ops, chain_ids), self.node.latest_version
@@ -89,12 +89,12 @@ class TwoPhaseCommit:
         txn_phase = None if outcome.error else TxnPhase(BEGIN, coordinator, chain_ids, micro_ops)
         return self.node.append_txn_entry(request.client, request.id, outcome, now, txn_phase)
 
-    # -- what is committed in this chain --
+    # -- committed phases --
 
     def on_phase_committed(
         self, entry: ChainEntry, txn_phase: TxnPhase, now: Nanos
     ) -> list[Effect]:
-        """A stage is committed in this chain: tell the others what follows from it."""
+        """Send the prepare, vote or decision messages for a newly committed phase."""
         txn_id = (entry.client, entry.id)
         if txn_phase.kind == BEGIN:
             self.started_at.setdefault(txn_id, now)
@@ -112,7 +112,10 @@ class TwoPhaseCommit:
         ]
 
     def tick(self, now: Nanos) -> list[Effect]:
-        """Go on with what is open: a message may be lost, or this head be new."""
+        """Resend prepares and votes, and abort transactions whose votes are overdue.
+
+        This recovers from lost messages and from a change of head.
+        """
         effects: list[Effect] = []
         for txn_id, entry in list(self.node.store.open_txns.items()):
             assert entry.txn_phase is not None
@@ -126,10 +129,10 @@ class TwoPhaseCommit:
                 effects += self._send_prepares(entry, entry.txn_phase)
         return effects
 
-    # -- what other heads say --
+    # -- messages from other heads --
 
     def receive(self, message: TxnPrepare | TxnVote | TxnDecision, now: Nanos) -> list[Effect]:
-        """Of interest to the head alone; who says it will say it again."""
+        """Handle a two-phase commit message if this node is the head. The sender retries."""
         if not self.node.is_active_head or message.target_chain != self.node.position.chain_id:
             return []
         if isinstance(message, TxnPrepare):
@@ -154,11 +157,11 @@ class TwoPhaseCommit:
         if txn_id in store.finished_txns or (
             last_request is not None and last_request.id >= prepare.id
         ):
-            return []  # it is over, and this a late copy
+            return []  # A delayed duplicate for a finished transaction.
         outcome = evaluate_txn(prepare.micro_ops, self.node.latest_version)
         error = outcome.error
         if not all(self.migrator.can_write_key(key) for _, key, _ in prepare.micro_ops):
-            error = BUSY  # the key is another chain's, or about to be
+            error = BUSY  # The key has migrated, or is migrating.
         if any(key in store.locks for _, key, _ in prepare.micro_ops):
             error = BUSY
         if error:
@@ -202,12 +205,12 @@ class TwoPhaseCommit:
             txn_id, outcome, TxnPhase(kind, entry.txn_phase.coordinator), now
         )
 
-    # -- what this head does of it --
+    # -- decisions and outgoing messages --
 
     def _decide(
         self, entry: ChainEntry, txn_phase: TxnPhase, error: str, now: Nanos
     ) -> list[Effect]:
-        """End a transaction that was begun here: commit it, or abort it for `error`."""
+        """Log the coordinator's decision: abort if `error` is set, and commit otherwise."""
         txn_id = (entry.client, entry.id)
         if error:
             final_phase = TxnPhase(ABORT, txn_phase.coordinator, txn_phase.chains)
@@ -225,14 +228,14 @@ class TwoPhaseCommit:
     def _append_decision(
         self, txn_id: TxnId, outcome: UpdateOutcome, txn_phase: TxnPhase, now: Nanos
     ) -> list[Effect]:
-        """The keys are free: whoever waited tries again."""
+        """Log a transaction's outcome, which releases its locks, and retry blocked updates."""
         effects = self.node.append_txn_entry(*txn_id, outcome, now, txn_phase)
         for request in self.take_blocked_requests():
             effects += self.node.receive(request.client, request, now)
         return effects
 
     def _send_prepares(self, entry: ChainEntry, txn_phase: TxnPhase) -> list[Effect]:
-        """Ask the chains that have not voted yet."""
+        """Send TxnPrepare to each participant that has not voted yet."""
         votes = self.votes.get((entry.client, entry.id), {})
         effects: list[Effect] = []
         for chain in _remote_participants(txn_phase):
@@ -260,7 +263,7 @@ class TwoPhaseCommit:
 
 
 def _remote_participants(txn_phase: TxnPhase) -> list[int]:
-    """The chains that have a part in it beside its home."""
+    """Return the IDs of the transaction's chains, except the coordinator."""
     return sorted(set(txn_phase.chains) - {txn_phase.coordinator})
 
 

@@ -1,13 +1,13 @@
-"""What an update does to its keys, as the head decides it at the update's place in the log.
+"""Evaluation of updates at the head of a chain.
 
-    write, cas    one value
-    append        one element at the end of a list; None counts as the empty one
-    increment     an amount added to a number; None counts as 0
-    txn           reads, appends and writes of several keys, all at one place in the log
+    write, cas    set the value
+    append        append an element to a list; None counts as the empty list
+    increment     add an amount to a number; None counts as 0
+    txn           read, append to and write several keys in one log entry
 
-They start from the newest version of a key, be it dirty: what that version is of comes before this
-update in the log, and is committed before it or not at all. What goes down the chain are whole
-values, so nobody after the head has anything to decide.
+An update applies to the key's newest version, even if it is dirty. This is safe because that
+version precedes the update in the log, so the update cannot commit without it. The head propagates
+complete values, so other nodes evaluate nothing.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from msgspec import Struct
 
 from weaklink.systems.craq.message import VersionedWrite
 
-LatestVersionLookup = Callable[[Any], tuple[int, Any]]  # of a key: its newest version and value
+LatestVersionLookup = Callable[[Any], tuple[int, Any]]  # Returns a key's newest (version, value).
 
 TXN = "txn"
 
 
 class UpdateOutcome(Struct, frozen=True, gc=False):
-    """What an update writes, and what its client is told: see Entry."""
+    """The writes of an update and the reply to its client; see `ChainEntry` for the fields."""
 
     writes: tuple[VersionedWrite, ...]
     value: Any
@@ -34,18 +34,18 @@ class UpdateOutcome(Struct, frozen=True, gc=False):
 
 
 class UpdateRejectedError(Exception):
-    """An update that cannot be done to what is there; says with which code."""
+    """An update cannot be applied to the current value. The message is the error code."""
 
 
 def request_keys(f: str, key: Any, value: Any) -> tuple[Any, ...]:
-    """The keys that a request reads or writes, each once."""
+    """Return the distinct keys that a request reads or writes, in order."""
     return tuple(dict.fromkeys(micro_op[1] for micro_op in value)) if f == TXN and value else (key,)
 
 
 def evaluate_update(
     f: str, key: Any, value: Any, latest_version: LatestVersionLookup
 ) -> UpdateOutcome:
-    """An update of one key that is neither a write nor a compare-and-set."""
+    """Evaluate an append or an increment against the key's newest version."""
     version, old = latest_version(key)
     try:
         new = apply_update(f, old, value)
@@ -56,8 +56,11 @@ def evaluate_update(
 
 
 def evaluate_txn(micro_ops: Sequence[Any], latest_version: LatestVersionLookup) -> UpdateOutcome:
-    """A transaction: every part sees those before it, and each key gets one new version. The client
-    is told the parts with their reads filled in."""
+    """Evaluate a transaction's micro-operations in order, against the newest versions.
+
+    Each written key gets one new version. The outcome's value is the list of micro-operations, with
+    the results of the reads filled in.
+    """
     versions: dict[Any, int] = {}
     values: dict[Any, Any] = {}
     written: dict[Any, None] = {}
@@ -80,7 +83,11 @@ def evaluate_txn(micro_ops: Sequence[Any], latest_version: LatestVersionLookup) 
 
 
 def apply_update(f: str, old: Any, value: Any) -> Any:
-    """The new value, made of the old one, which stays as it is. Raises Refused."""
+    """Return the result of applying the update `f` to `old`, which is not modified.
+
+    Raises:
+        UpdateRejectedError: If a value has the wrong type, or `f` is not supported.
+    """
     if f in ("write", "w"):
         return value
     if f == "append":

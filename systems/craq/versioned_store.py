@@ -1,4 +1,4 @@
-"""What a replica holds: the log of updates, and for each key its versions, clean and dirty."""
+"""A replica's storage: the update log, and the clean and dirty versions of each key."""
 
 from __future__ import annotations
 
@@ -20,14 +20,17 @@ from weaklink.systems.craq.message import (
     VersionedWrite,
 )
 
-FINISHED_ELSEWHERE = TxnPhase(ABORT, NO_CHAIN)  # of a request that is over, whatever came of it
-TxnId = tuple[str, int]  # a transaction's client and id
+# Marks a finished request for which another chain has the reply.
+FINISHED_ELSEWHERE = TxnPhase(ABORT, NO_CHAIN)
+TxnId = tuple[str, int]  # (client, request ID)
 EpochEnds = tuple[tuple[int, int], ...]
 
 
 class KeyVersions:
-    """One key: its committed version and value, and the dirty ones (forwarded, not acknowledged)
-    by version, oldest first. A key that was never written is version 0, None."""
+    """The clean (committed) version of one key, and its dirty (unacknowledged) versions.
+
+    `dirty` maps versions to values, oldest first. An unwritten key has version 0 and value None.
+    """
 
     __slots__ = ("dirty", "value", "version")
 
@@ -42,7 +45,7 @@ class KeyVersions:
         return next(reversed(self.dirty), self.version)
 
     def mark_clean(self, version: int) -> None:
-        """This version is committed. Only older ones go; newer dirty ones stay."""
+        """Make `version` the clean version and drop older ones. Newer versions stay dirty."""
         if version > self.version:
             self.value = self.dirty.pop(version)
             self.version = version
@@ -51,23 +54,24 @@ class KeyVersions:
                     del self.dirty[older]
 
     def install_migrated(self, version: int, value: Any) -> None:
-        """This version was committed by another chain, which had the key meanwhile."""
+        """Set the clean version to one that the key's previous chain committed."""
         self.version, self.value = version, value
         for older in [v for v in self.dirty if v <= version]:
             del self.dirty[older]
 
 
 class SlotOwnership(Struct, frozen=True):
-    """A slot that a move has touched: by the entry of which seq last, and whether the chain has it
-    since."""
+    """Whether this chain owns a migrated slot, as of the log entry `seq` that last moved it."""
 
     seq: int
     is_owned: bool
 
 
 class HandoverState(Struct, frozen=True):
-    """What a Handover hands over: the keys as they were at its place in the log, and the requests
-    that were done by then, both in an order of their own."""
+    """The keys and completed requests to transfer for the handover at log entry `seq`.
+
+    Both are sorted, so that every replica produces the same chunks.
+    """
 
     seq: int
     writes: tuple[VersionedWrite, ...]
@@ -75,17 +79,18 @@ class HandoverState(Struct, frozen=True):
 
 
 class VersionedStore:
-    """The log (`log[i]` has seq i + 1), of which the first `committed_seq` are known to be at the tail,
-    and what follows from it. `log[committed:]` is the paper's `sent`.
+    """A replica's log, and the state derived from it.
 
-    `last_requests` is the table of requests: of each client the last one in the log, in whatever state. A
-    client numbers its requests upwards and has one open at a time, so one that is older than its
-    last is a late copy of one that is over, and nothing more need be known of it. The table holds
-    no more than one reference a client, to an entry that the log keeps anyway.
-
-    Of transactions over several chains `open_txns` are those that are open here, and `locks` the keys
-    of their parts. What one is to write is a dirty version from then on: until its end is committed
-    the tail, too, holds that key for dirty. `finished_txns` are those that ended here.
+    Attributes:
+        log: The entries; `log[i]` has sequence number i + 1.
+        committed_seq: The number of entries known to have reached the tail. The remaining entries
+            are the list Sent of the chain replication paper.
+        last_requests: Each client's last request in the log, committed or not. A client has one
+            outstanding request and increasing IDs, so any older request is a delayed duplicate.
+        open_txns: The undecided multi-chain transactions. Their writes are dirty, even at the tail,
+            until the outcome is committed.
+        locks: The keys that undecided transactions have locked.
+        finished_txns: The final entry of each multi-chain transaction that ended in this chain.
     """
 
     cell_type: type[KeyVersions] = KeyVersions
@@ -94,30 +99,30 @@ class VersionedStore:
         self.log: list[ChainEntry] = []
         self.committed_seq = 0
         self.versions_by_key: dict[Any, KeyVersions] = {}
-        self.last_requests: dict[str, ChainEntry] = {}  # client -> its last request in the log
+        self.last_requests: dict[str, ChainEntry] = {}
         self.open_txns: dict[TxnId, ChainEntry] = {}
         self.locks: dict[Any, TxnId] = {}
         self.finished_txns: dict[TxnId, ChainEntry] = {}
-        self.migrated_slots: dict[int, SlotOwnership] = {}  # those that were ever moved
-        # number of a move -> what this chain hands over
+        self.migrated_slots: dict[int, SlotOwnership] = {}  # Only slots that have ever migrated.
+        # The state to transfer, by migration ID.
         self.handovers: dict[int, HandoverState] = {}
-        self.takeovers: dict[int, ChainEntry] = {}  # number of a move -> the last part in the log
-        self._epoch_ends: dict[int, int] = {}  # epoch -> its last seq, oldest first
+        self.takeovers: dict[int, ChainEntry] = {}  # The latest chunk, by migration ID.
+        self._epoch_ends: dict[int, int] = {}  # The last seq of each epoch, oldest first.
 
     @property
     def last_seq(self) -> int:
-        """The seq of the last entry; 0 for none."""
+        """The sequence number of the last entry, or 0 if the log is empty."""
         return len(self.log)
 
     def versions_for(self, key: Any) -> KeyVersions:
-        """The key's cell, made when first needed."""
+        """Return the versions of `key`, creating an empty record if there is none."""
         versions = self.versions_by_key.get(key)
         if versions is None:
             versions = self.versions_by_key[key] = self.cell_type()
         return versions
 
     def append(self, entry: ChainEntry) -> None:
-        """The next entry; its version is dirty until it is committed."""
+        """Append the next entry to the log. Its writes are dirty until it is committed."""
         assert entry.seq == len(self.log) + 1, f"{entry} after {len(self.log)}"
         self.log.append(entry)
         if entry.txn_phase is not None:
@@ -133,7 +138,7 @@ class VersionedStore:
             self.apply_takeover(entry, entry.migration)
 
     def apply_handover(self, entry: ChainEntry, handover: SlotHandover) -> None:
-        """As from this entry the slots are not this chain's: note what goes with them."""
+        """Give up ownership of the handed-over slots, and capture the state to transfer."""
         writes = [
             VersionedWrite(
                 key,
@@ -157,7 +162,7 @@ class VersionedStore:
         )
 
     def apply_takeover(self, entry: ChainEntry, takeover: SlotTakeover) -> None:
-        """The requests count as done; with the last part the slots come."""
+        """Record a chunk's completed requests and, with the last chunk, take over the slots."""
         self.takeovers[takeover.migration_id] = entry
         for request in takeover.completed_requests:
             known = self.last_requests.get(request.client)
@@ -184,10 +189,10 @@ class VersionedStore:
             )
 
     def _apply_txn_phase(self, entry: ChainEntry, txn_phase: TxnPhase) -> None:
-        """A transaction over several chains is open now, or has ended."""
+        """Lock the keys of a transaction that begins, or unlock those of one that ends."""
         txn_id = (entry.client, entry.id)
         last_request = self.last_requests.get(entry.client)
-        # the end may come when the client is further on
+        # The client may have sent later requests before this transaction ends.
         if last_request is None or last_request.id <= entry.id:
             self.last_requests[entry.client] = entry
         if txn_phase.is_open:
@@ -200,12 +205,11 @@ class VersionedStore:
             return
         for _, key, _ in open_entry.value:
             self.locks.pop(key, None)
-        for write in open_entry.writes:  # a commit brings them again
+        for write in open_entry.writes:  # A COMMIT entry repeats them.
             self.versions_by_key[write.key].dirty.pop(write.version, None)
 
     def commit(self, seq: int) -> Sequence[ChainEntry]:
-        """All up to this seq is at the tail: mark it clean. Returns what had not been, oldest
-        first."""
+        """Commit the entries up to `seq`, and return the newly committed ones in order."""
         if seq <= self.committed_seq:
             return ()
         assert seq <= len(self.log), f"commit {seq} of {len(self.log)}"
@@ -215,7 +219,7 @@ class VersionedStore:
         return newly_committed
 
     def mark_clean(self, entries: Iterable[ChainEntry]) -> None:
-        """Mark clean what these entries have written: they are committed."""
+        """Mark the versions that these newly committed entries wrote as clean."""
         for entry in entries:
             if entry.txn_phase is not None and entry.txn_phase.is_open:
                 continue
@@ -229,9 +233,11 @@ class VersionedStore:
                 self.drop_migrated_keys(entry.seq, entry.migration)
 
     def drop_migrated_keys(self, seq: int, handover: SlotHandover) -> None:
-        """The slots that went with this Handover, the entry `seq`, are not this chain's. What is on
-        its way back, or has come back since, stays: if nobody wrote a key meanwhile it is the very
-        version that is here, and the next one has to follow it."""
+        """Delete the keys in the slots that the handover at entry `seq` gave up.
+
+        Slots that a later entry takes back are kept. A key that was not written in the meantime
+        returns with the same version, and its next version must follow that one.
+        """
         dropped_slots = set(range(handover.first_slot, handover.end_slot))
         for entry in self.takeovers.values():
             if entry.seq > seq and type(entry.migration) is SlotTakeover:
@@ -242,8 +248,10 @@ class VersionedStore:
             del self.versions_by_key[key]
 
     def restore(self, log: Sequence[ChainEntry], committed_seq: int) -> None:
-        """A store that is empty holds this log now, as if it had come entry by entry. Of what is
-        committed only the newest version of a key matters, whatever was between."""
+        """Load a log into this empty store, with the same result as appending each entry.
+
+        If the committed entries are all plain writes, only each key's last write is applied.
+        """
         assert not self.log and committed_seq <= len(log), f"{committed_seq} of {len(log)} restored"
         clean = log[:committed_seq]
         if not _are_plain_writes(clean):
@@ -263,7 +271,7 @@ class VersionedStore:
         self.extend(log[committed_seq:])
 
     def truncate(self, last_seq: int) -> None:
-        """Cut the log back to `last_seq`."""
+        """Discard the entries after `last_seq`, and undo their effects."""
         removed = self.log[last_seq:]
         if not removed:
             return
@@ -293,14 +301,14 @@ class VersionedStore:
             self.append(entry)
 
     def epoch_ends(self) -> EpochEnds:
-        """(epoch, last seq of that epoch), oldest first: what tells two logs apart."""
+        """Summarize the log as one `(epoch, last seq)` pair per epoch, oldest first."""
         return tuple(self._epoch_ends.items())
 
     def common_prefix_length(self, epoch_ends: EpochEnds) -> int:
-        """Up to which seq the log that these describe is the same as this one.
+        """Return the length of the prefix shared with the log that `epoch_ends` summarizes.
 
-        An epoch has one head, which gives each seq once: two logs that have an entry of one epoch
-        in common agree on all before it. So the newest epoch that both have decides.
+        Each epoch has one head, which assigns each sequence number once. Two logs that share an
+        entry therefore agree on all earlier entries, and only their newest common epoch matters.
         """
         for epoch, last_seq in reversed(epoch_ends):
             if epoch in self._epoch_ends:
@@ -308,7 +316,7 @@ class VersionedStore:
         return 0
 
     def dump(self) -> NodeState:
-        """The committed log, and every key's committed version and value."""
+        """Return the committed log, and each key's committed version and value."""
         log = [
             [e.seq, [[w.key, w.version, w.value] for w in e.writes], e.error]
             for e in self.log[: self.committed_seq]
@@ -318,8 +326,11 @@ class VersionedStore:
 
 
 def _to_completed_request(entry: ChainEntry) -> CompletedRequest:
-    """What another chain is to know of a client's last request. Of a transaction over several
-    chains only its home knows the outcome; one that is open is not over, but all before it is."""
+    """Convert a client's last request to the form in which it migrates to another chain.
+
+    Only the coordinator has the reply to a multi-chain transaction. If the transaction is
+    undecided, the client's previous request is reported as the last completed one.
+    """
     txn_phase = entry.txn_phase
     if txn_phase is None or (txn_phase.chains and not txn_phase.is_open):
         return CompletedRequest(
@@ -329,15 +340,18 @@ def _to_completed_request(entry: ChainEntry) -> CompletedRequest:
 
 
 def _are_plain_writes(entries: Iterable[ChainEntry]) -> bool:
-    """Whether these only write: no transaction over several chains, no move."""
+    """Return whether no entry belongs to a multi-chain transaction or a migration."""
     return all(entry.txn_phase is None and entry.migration is None for entry in entries)
 
 
 def _find_last_requests(
     log: Sequence[ChainEntry], clients: set[str]
 ) -> dict[str, ChainEntry] | None:
-    """The last request in the log of each of these clients that has one. None where it is not so
-    simple."""
+    """Return the last request in `log` of each of `clients` that has one.
+
+    Return None if the search reaches a multi-chain transaction or a migration. The caller must then
+    replay the log.
+    """
     requests: dict[str, ChainEntry] = {}
     for entry in reversed(log):
         if len(requests) == len(clients):

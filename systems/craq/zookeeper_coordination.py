@@ -1,16 +1,15 @@
-"""What managers and replicas do with the coordination service, a ZooKeeper-like ensemble.
+"""Manager election, layout storage and replica registration in ZooKeeper.
 
-    /manager    ephemeral of the manager that leads; it writes it again and again, to know that its
-                session lives
-    /config     the layout; changed only at the version that was read
-    /nodes      the replicas' ephemerals: /nodes/n1 is there as long as n1's session lives; a
-                restarted n1 takes the place of its earlier self
+    /manager    the leader's ephemeral znode, which it rewrites to confirm that its session is live
+    /config     the layout; each write is conditional on the version that was last read
+    /nodes      one ephemeral znode per replica; a restarted replica replaces its old znode
 
-    standby --/manager is free--> elected --/config read--> leads --session lost--> standby
+    standby --creates /manager--> elected --reads /config--> leader --loses session--> standby
 
-Why a deposed manager does no harm: its writes of /config are refused, as its session is over by the
-time at which another is elected; and it grants no lease that outlives its own, which is counted
-from when it sent the last write that the ensemble acknowledged, and ends before the session can.
+A deposed manager is harmless for two reasons. Its writes to /config fail, because its session has
+ended before another manager is elected. And it never grants a lease that outlasts its own. Its own
+lease counts from when it sent the last write that ZooKeeper acknowledged, and expires before the
+session can.
 """
 
 from __future__ import annotations
@@ -46,23 +45,23 @@ from weaklink.systems.zookeeper.message import (
 )
 
 LEADER_PATH, CONFIG_PATH, NODES_PATH = "/manager", "/config", "/nodes"
-CAMPAIGN_TIMER, REGISTER_TIMER = "stand", "register"  # timers
+CAMPAIGN_TIMER, REGISTER_TIMER = "stand", "register"
 CAMPAIGN_RETRY_DELAY: Nanos = 100 * MS
-REGISTER_RETRY_DELAY: Nanos = 200 * MS  # between two tries
-ZK_TIMER_PREFIX = "ensemble "  # of its timers' names
+REGISTER_RETRY_DELAY: Nanos = 200 * MS
+ZK_TIMER_PREFIX = "ensemble "  # Marks the embedded client's timers.
 ZK_SERVER_MESSAGES = frozenset({StreamItem, ConnectResponse, SessionRejected, SessionPong})
 
 OpCallback = Callable[[Op, Nanos], Iterable[Effect]]
 
 
 class EmbeddedZkClient:
-    """A client of the service inside a core that does something else: a manager, a replica.
+    """A ZooKeeper client that runs inside the state machine of a manager or a replica.
 
-    It is the client of systems.zookeeper as it is. Its effects pass through the core's own; what it
-    completes goes to the function that asked, what it observes to `on_event`.
+    It wraps `ZkSessionClient`, whose effects the owner returns with its own. Completions go to the
+    callback of each operation, and watch and session events go to `on_event`.
 
-    `session` (ns) is the session's timeout, and the time an operation may take: one that takes
-    longer has lost its session anyway.
+    `session_timeout` (in nanoseconds) is also the timeout of each operation, because a slower
+    operation has lost its session anyway.
     """
 
     def __init__(
@@ -82,7 +81,10 @@ class EmbeddedZkClient:
         self._callbacks: dict[Any, OpCallback] = {}
 
     def start(self, now: Nanos) -> None:
-        """Before all else: a client that is not taken for that of an earlier incarnation."""
+        """Create the client, with connection IDs that no earlier incarnation has used.
+
+        This must be called before any other method.
+        """
         servers, session_timeout = self._servers, self._session_timeout
         home = servers[sum(self._node_id.encode()) % len(servers)]
         self._client = ZkSessionClient(
@@ -95,7 +97,7 @@ class EmbeddedZkClient:
         )
 
     def submit(self, f: str, value: Any, callback: OpCallback, now: Nanos) -> list[Effect]:
-        """Begin an operation; `callback` is given its completion, whatever its type."""
+        """Start an operation. `callback` receives its completion, whether ok, fail or info."""
         process = next(self._process_ids)
         self._callbacks[process] = callback
         return self._translate_effects(
@@ -103,18 +105,18 @@ class EmbeddedZkClient:
         )
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> list[Effect]:
-        """Take a message of one of the servers."""
+        """Handle a message from a ZooKeeper server."""
         return self._translate_effects(self._client.receive(source, message, now), now)
 
     def on_timer(self, name: str, now: Nanos) -> list[Effect]:
-        """One of its timers (`is_timer`) has fired."""
+        """Handle a timer for which `owns_timer` is true."""
         return self._translate_effects(
             self._client.on_timer(name.removeprefix(ZK_TIMER_PREFIX), now), now
         )
 
     @staticmethod
     def owns_timer(name: str) -> bool:
-        """Whether a timer is one of its own."""
+        """Return whether the timer `name` belongs to the embedded client."""
         return name.startswith(ZK_TIMER_PREFIX)
 
     def _translate_effects(self, effects: Iterable[Effect], now: Nanos) -> list[Effect]:
@@ -134,8 +136,10 @@ class EmbeddedZkClient:
 
 
 class RegisteredCraqNode(CraqNode):
-    """A replica that says in the service that it is there, by an ephemeral of its own. It has a
-    session at `servers`, whose timeout is `session` ns."""
+    """A CRAQ replica that registers itself in ZooKeeper with an ephemeral znode.
+
+    `servers` are the ZooKeeper servers, and `session_timeout` is in nanoseconds.
+    """
 
     def __init__(
         self, *args: Any, servers: Sequence[NodeId], session_timeout: Nanos, **options: Any
@@ -147,18 +151,18 @@ class RegisteredCraqNode(CraqNode):
         self._path = f"{NODES_PATH}/{self.node_id}"
 
     def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
-        """Begin as ever, and register."""
+        """Recover the replica's state, and register in ZooKeeper."""
         self._zookeeper.start(now)
         return [*super().start(records, now), *self._register(now)]
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
-        """A message of the chain, a client, a manager or the coordination service."""
+        """Route a message to the ZooKeeper client or to the replica."""
         if type(message) in ZK_SERVER_MESSAGES:
             return self._zookeeper.receive(source, message, now)
         return super().receive(source, message, now)
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """A timer of the node's, of its session's, or to register again."""
+        """Route a timer to the ZooKeeper client or the replica, or retry the registration."""
         if EmbeddedZkClient.owns_timer(name):
             return self._zookeeper.on_timer(name, now)
         return self._register(now) if name == REGISTER_TIMER else super().on_timer(name, now)
@@ -173,7 +177,7 @@ class RegisteredCraqNode(CraqNode):
             return []
         if op.error == "no-node":
             return self._zookeeper.submit("create", [NODES_PATH, None], self._schedule_retry, now)
-        if op.error == "node-exists":  # an earlier incarnation's
+        if op.error == "node-exists":  # Left by an earlier incarnation.
             ops = [["delete", self._path, -1], ["create", self._path, None, "e"]]
             return self._zookeeper.submit("multi", ops, self._on_replace_result, now)
         return [SetTimer(REGISTER_TIMER, REGISTER_RETRY_DELAY)]
@@ -185,14 +189,13 @@ class RegisteredCraqNode(CraqNode):
         return [SetTimer(REGISTER_TIMER, REGISTER_RETRY_DELAY)]
 
     def _on_zookeeper_event(self, event: Op, now: Nanos) -> list[Effect]:
-        """A session that has ended took the ephemeral with it."""
+        """Register again if the session has ended, because that deletes the ephemeral znode."""
         has_ended = event.f == "session" and event.value in ("expired", "closed")
         return [SetTimer(REGISTER_TIMER, REGISTER_RETRY_DELAY)] if has_ended else []
 
 
 class ElectedManager(ChainManager):
-    """The core of one manager of several: the one that is elected leads. `session` (ns) is its
-    session's timeout."""
+    """The state machine of one of several managers, which elect a leader through ZooKeeper."""
 
     def __init__(
         self,
@@ -205,8 +208,8 @@ class ElectedManager(ChainManager):
     ) -> None:
         super().__init__(node_id, nodes, initial_layout, timeouts)
         self.is_leader = False
-        self.lease_expiry: Nanos = 0  # this manager's own
-        # replicas whose ephemeral is there no more
+        self.lease_expiry: Nanos = 0  # Of this manager's leadership.
+        # Replicas whose ephemeral znode has disappeared.
         self.deregistered: frozenset[NodeId] = frozenset()
         self._session_timeout = session_timeout
         self._zookeeper = EmbeddedZkClient(
@@ -215,19 +218,19 @@ class ElectedManager(ChainManager):
         self._registered: frozenset[NodeId] = frozenset()
         self._config_znode_version = 0  # of /config
         self._is_writing = False
-        self._last_renewal_at: Nanos = 0  # when the last renewal was sent
+        self._last_renewal_at: Nanos = 0  # When the last renewal was sent.
         self._is_renewing = False
 
-    # -- the core's contract --
+    # -- the NodeStateMachine interface --
 
     def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
-        """A manager keeps nothing itself."""
+        """Start as a standby and run for election. All durable state is in ZooKeeper."""
         self.last_tick_at = now
         self._zookeeper.start(now)
         return [*self._announce("standby"), SetTimer("tick", TICK_INTERVAL), *self._campaign(now)]
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
-        """The ensemble, or the ping of a replica."""
+        """Handle a ZooKeeper message or, as the leader, a lease or admin request."""
         if type(message) in ZK_SERVER_MESSAGES:
             return self._zookeeper.receive(source, message, now)
         if self.is_leader:
@@ -237,7 +240,7 @@ class ElectedManager(ChainManager):
         return ()
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """A timer of the session's; or time to stand again, or to look at the chain."""
+        """Handle a ZooKeeper timer, an election retry, or the periodic tick."""
         if EmbeddedZkClient.owns_timer(name):
             return self._zookeeper.on_timer(name, now)
         if name == CAMPAIGN_TIMER:
@@ -266,8 +269,11 @@ class ElectedManager(ChainManager):
         return [SetTimer(CAMPAIGN_TIMER, CAMPAIGN_RETRY_DELAY)]
 
     def _on_leader_exists(self, op: Op, now: Nanos) -> list[Effect]:
-        """Somebody leads: wait for the event of the watch, unless it has gone already. It may be
-        this manager, which stopped when it was not answered in time, and could not say so."""
+        """Wait for the watch on the leader's znode, or retry if the znode is already gone.
+
+        This manager may own the znode itself, if an earlier request timed out and it could not
+        close its session. It then resumes leadership.
+        """
         if op.type != OK or op.value is None:
             return [SetTimer(CAMPAIGN_TIMER, CAMPAIGN_RETRY_DELAY)]
         if op.value["ephemeralOwner"] == op.session:
@@ -295,8 +301,10 @@ class ElectedManager(ChainManager):
     def _become_leader(
         self, layout: ClusterLayout, znode_version: int, healthy_at: Nanos, now: Nanos
     ) -> list[Effect]:
-        """Go on with the layout as it is; what was granted under it is not known. All nodes
-        are taken for well at the time `healthy_at`."""
+        """Start leading with `layout`, treating all nodes as healthy at time `healthy_at`.
+
+        The previous leader's grants are unknown, so every lease is assumed to start now.
+        """
         self.is_leader, self._is_writing = True, False
         self.evicting, self.lease_requests = frozenset(), {}
         self.last_granted_at = dict.fromkeys(self.nodes, now)
@@ -305,7 +313,7 @@ class ElectedManager(ChainManager):
         return [*self._announce(), *self._watch_nodes(now)]
 
     def _step_down(self, now: Nanos) -> list[Effect]:
-        """Close the session, so that somebody else can be elected at once."""
+        """Close the session, so that another manager can be elected immediately."""
 
         def on_closed(op: Op, completed_at: Nanos) -> list[Effect]:
             return [SetTimer(CAMPAIGN_TIMER, CAMPAIGN_RETRY_DELAY)]
@@ -317,7 +325,7 @@ class ElectedManager(ChainManager):
         return self._announce("standby")
 
     def _on_zookeeper_event(self, event: Op, now: Nanos) -> list[Effect]:
-        """A watch has fired, or the session is over."""
+        """Handle a watch event or the end of the session."""
         if event.f == "session":
             has_ended = event.value in ("expired", "closed")
             return (
@@ -330,10 +338,10 @@ class ElectedManager(ChainManager):
             return self._watch_nodes(now) if self.is_leader else []
         return [] if self.is_leader or path != LEADER_PATH else self._campaign(now)
 
-    # -- its own lease --
+    # -- the manager's own lease --
 
     def _renew_lease(self, now: Nanos) -> list[Effect]:
-        """Show the ensemble that this manager lives, and learn from its answer that it knows."""
+        """Rewrite the leader's znode when due, and extend this manager's lease on success."""
         if self._is_renewing or now - self._last_renewal_at < self.timeouts.lease // 3:
             return []
         self._last_renewal_at, self._is_renewing = now, True
@@ -351,10 +359,10 @@ class ElectedManager(ChainManager):
         self.lease_expiry = sent_at + round(self._session_timeout / (1 + self.timeouts.drift))
 
     def lease_duration_for(self, node: NodeId, now: Nanos) -> Nanos:
-        """None longer than what remains of this manager's own."""
+        """Return the node's lease duration, capped at the rest of this manager's own lease."""
         return max(0, min(super().lease_duration_for(node, now), self.lease_expiry - now))
 
-    # -- the replicas' ephemerals --
+    # -- replica registration --
 
     def _watch_nodes(self, now: Nanos) -> list[Effect]:
         return self._zookeeper.submit("getChildren", [NODES_PATH, True], self._on_nodes_listed, now)
@@ -380,12 +388,11 @@ class ElectedManager(ChainManager):
     # -- layouts --
 
     def _reconfigure(self, now: Nanos) -> list[Effect]:
-        """Not while a layout is being written: who is left out by it stays without a
-        lease."""
+        """Reconfigure unless a layout write is pending, so that evicted nodes stay fenced."""
         return [] if self._is_writing else super()._reconfigure(now)
 
     def publish_layout(self, layout: ClusterLayout, now: Nanos) -> list[Effect]:
-        """Write it at the version that was read; it begins when that is acknowledged."""
+        """Write `layout` to ZooKeeper conditionally, and adopt it once the write succeeds."""
         if self._is_writing:
             return []
         self._is_writing = True

@@ -1,1 +1,1 @@
-"""Programs written for Maelstrom, as a system."""
+"""Support for running programs that were written for Maelstrom."""

@@ -1,8 +1,7 @@
-"""Maelstrom's services, which its programs may ask: lin-kv, seq-kv, lww-kv and lin-tso.
+"""Maelstrom's built-in services: lin-kv, seq-kv, lww-kv and lin-tso.
 
-The first three are key-value stores. They differ in which value of a key a request meets: the
-newest; one not older than what the same program has met; or that of one of several replicas, which
-tell one another only now and then.
+The first three are key-value stores with linearizable, sequential and last-write-wins consistency.
+The last is a timestamp oracle.
 """
 
 from __future__ import annotations
@@ -16,13 +15,14 @@ from msgspec import UNSET, json
 from weaklink.harness.contracts.stdio_node import BuiltinService, MessageBody
 from weaklink.harness.history.node_state import NodeId
 
-MAX_RETAINED_VERSIONS = 32  # versions of a sequential store that may still be met
-LWW_REPLICA_COUNT = 5  # of a last-write-wins store
+MAX_RETAINED_VERSIONS = 32  # The number of recent states that seq-kv may read from.
+LWW_REPLICA_COUNT = 5
 
 
 def apply_kv_request(body: MessageBody, current: Any) -> tuple[MessageBody, Any]:
-    """The answer to a request that meets this value of its key (UNSET: none), and the key's new
-    value (UNSET: it stays).
+    """Apply a read, write or cas request to a key's `current` value (UNSET if it has none).
+
+    Return the response and the key's new value, which is UNSET if nothing was written.
 
     >>> apply_kv_request({"type": "cas", "key": 1, "from": 2, "to": 3}, 2)
     ({'type': 'cas_ok'}, 3)
@@ -31,7 +31,7 @@ def apply_kv_request(body: MessageBody, current: Any) -> tuple[MessageBody, Any]
     if f == "write":
         return {"type": "write_ok"}, body["value"]
     if f not in ("read", "cas"):
-        return _make_error(10, f"a key-value store has no {f!r}"), UNSET
+        return _make_error(10, f"a key-value store does not support the request type {f!r}"), UNSET
     if current is UNSET and not (f == "cas" and body.get("create_if_not_exists")):
         return _make_error(20, "key does not exist"), UNSET
     if f == "read":
@@ -46,28 +46,27 @@ def _make_error(code: int, text: str) -> MessageBody:
 
 
 class KvService:
-    """A key-value store. `execute` says how a request finds its key, and keeps what it makes of it."""
+    """The base class of the key-value services. `execute` defines the consistency model."""
 
     def handle_request(self, source: NodeId, body: MessageBody) -> MessageBody:
-        """The answer to a request; one that lacks something is told so."""
+        """Return the response to a request, or error 12 if a required field is missing."""
         try:
             return self.execute(source, json.encode(body["key"]), body)
         except KeyError as missing:
-            return _make_error(12, f"a {body.get('type')} needs {missing}")
+            return _make_error(12, f"a {body.get('type')} request requires the field {missing}")
 
     def execute(self, source: NodeId, key: bytes, body: MessageBody) -> MessageBody:
-        """The answer."""
+        """Execute a request on the JSON-encoded `key`, and return the response."""
         raise NotImplementedError
 
 
 class LinearizableKvService(KvService):
-    """lin-kv: every request meets the newest value."""
+    """The lin-kv service, in which every request sees the latest value."""
 
     def __init__(self) -> None:
         self._values: dict[bytes, Any] = {}
 
     def execute(self, source: NodeId, key: bytes, body: MessageBody) -> MessageBody:
-        """The answer by the newest value."""
         response, new_value = apply_kv_request(body, self._values.get(key, UNSET))
         if new_value is not UNSET:
             self._values[key] = new_value
@@ -75,18 +74,20 @@ class LinearizableKvService(KvService):
 
 
 class SequentialKvService(KvService):
-    """seq-kv: a request may meet a past state of the whole store, though none before the last that
-    its program has met. What changes something happens to the newest."""
+    """The seq-kv service, in which a request may see a past state of the whole store.
+
+    A node never sees an older state than it saw before. Changes always apply to the latest state.
+    """
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
-        self._latest_version = 0  # the number of the state
+        self._latest_version = 0  # Counts the writes to all keys.
         self._last_seen_version: dict[NodeId, int] = {}
-        # by key: (since which state, value)
+        # For each key: (store version of the write, value), oldest first.
         self._versions: dict[bytes, list[tuple[int, Any]]] = {}
 
     def execute(self, source: NodeId, key: bytes, body: MessageBody) -> MessageBody:
-        """The answer by some state that is new enough."""
+        """Execute a request on a random state that is no older than the node's last one."""
         oldest = max(
             self._last_seen_version.get(source, 0), self._latest_version - MAX_RETAINED_VERSIONS + 1
         )
@@ -114,9 +115,11 @@ class SequentialKvService(KvService):
 
 
 class LastWriteWinsKvService(KvService):
-    """lww-kv: a request meets the value of any replica. At each of them, one replica tells another
-    all that it knows; of two values the one with the later (Lamport) time stays, and of two with
-    the same time that of the replica with the higher number."""
+    """The lww-kv service, in which each request goes to a random replica.
+
+    Before each request, one random replica gossips its state to another. The value with the higher
+    Lamport timestamp wins, and the higher replica number breaks ties.
+    """
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
@@ -126,7 +129,7 @@ class LastWriteWinsKvService(KvService):
         self._clocks = [0] * LWW_REPLICA_COUNT
 
     def execute(self, source: NodeId, key: bytes, body: MessageBody) -> MessageBody:
-        """The answer by some replica."""
+        """Run one gossip step, and execute the request on a random replica."""
         sender, receiver, target = (self._rng.randrange(LWW_REPLICA_COUNT) for _ in range(3))
         receiver_data = self._replicas[receiver]
         for gossip_key, entry in self._replicas[sender].items():
@@ -142,21 +145,23 @@ class LastWriteWinsKvService(KvService):
 
 
 class TimestampOracle:
-    """lin-tso: numbers from 0 on, each given once."""
+    """The lin-tso service, which issues increasing timestamps from 0."""
 
     def __init__(self) -> None:
         self._next = 0
 
     def handle_request(self, source: NodeId, body: MessageBody) -> MessageBody:
-        """The next number."""
+        """Return a response with the next timestamp."""
         if body.get("type") != "ts":
-            return _make_error(10, f"lin-tso has no {body.get('type')!r}")
+            return _make_error(
+                10, f"lin-tso does not support the request type {body.get('type')!r}"
+            )
         self._next += 1
         return {"type": "ts_ok", "ts": self._next - 1}
 
 
 def create_services(rng: Random) -> Mapping[NodeId, BuiltinService]:
-    """All four, new."""
+    """Create new instances of Maelstrom's four services, keyed by node name."""
     return {
         "lin-kv": LinearizableKvService(),
         "seq-kv": SequentialKvService(rng),

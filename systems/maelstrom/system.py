@@ -1,10 +1,11 @@
-"""Programs written for Maelstrom (github.com/jepsen-io/maelstrom), unchanged, as a system.
+"""A system that runs unmodified Maelstrom programs (github.com/jepsen-io/maelstrom).
 
-Its protocol: doc/protocol.md there. A program is told `init`, and `topology` where the workload has
-one; then it answers clients and talks to other nodes and to services (services.py).
+Maelstrom's doc/protocol.md defines the protocol. Each program receives `init`, and `topology` if
+the workload has one. It then serves clients, and may send messages to other nodes and to the
+built-in services.
 
-The system has one operation, `rpc`: a request's body, answered by the reply's. Workloads make it of
-their own operations (weaklink.workloads.maelstrom).
+The only operation is `rpc`, which sends a request body and returns the reply's body.
+weaklink.workloads.maelstrom translates workload operations into it.
 """
 
 from __future__ import annotations
@@ -27,9 +28,10 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.systems.maelstrom.services import create_services
 
-# Errors after which an operation certainly did not happen; after all others it may have.
-DEFINITE_ERROR_CODES = (1, 10, 11, 12, 14, 20, 21, 22, 30)  # no set: a program may answer anything
-MIN_TIMEOUT_LATENCIES = 10  # latencies that a client waits at least
+# Errors that mean that the operation definitely did not happen. All others are indeterminate.
+# Not a set, because a program may return an unhashable code.
+DEFINITE_ERROR_CODES = (1, 10, 11, 12, 14, 20, 21, 22, 30)
+MIN_TIMEOUT_LATENCIES = 10  # The minimum client timeout, as a multiple of the mean latency.
 
 
 class MaelstromOptions(Options):
@@ -66,38 +68,40 @@ class MaelstromSystem(StdioSystem):
         self._topology = options.topology
 
     def init_messages(self, node_id: NodeId) -> Sequence[MessageBody]:
-        """Who it is; and its neighbours, where the workload has such."""
+        """Return the `init` message for a node, followed by `topology` if one is configured."""
         init = {"type": "init", "node_id": node_id, "node_ids": list(self.nodes)}
         if not self._topology:
             return [init]
         return [init, {"type": "topology", "topology": build_topology(self._topology, self.nodes)}]
 
     def sample_latency(self, rng: Random) -> Nanos:
-        """How long the next message takes."""
+        """Return a random latency for one message, in nanoseconds."""
         if not self._mean_latency or self._latency_dist == "constant":
             return self._mean_latency
         factor = rng.uniform(0, 2) if self._latency_dist == "uniform" else rng.expovariate(1)
         return round(factor * self._mean_latency)
 
     def create_services(self, rng: Random) -> Mapping[NodeId, BuiltinService]:
-        """Maelstrom's four."""
         return create_services(rng)
 
     def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
-        """A client that asks its home, or the node that an operation names."""
+        """Create a client that sends requests to `home`, or to `op.node` if it is set."""
         return MaelstromRpcClient(home, self._timeout).state_machine
 
 
 class MaelstromRpcClient:
-    """One request at a time, never asked twice."""
+    """A client that sends one request at a time and never retries."""
 
     def __init__(self, home_node: NodeId, timeout: Nanos) -> None:
         self._home_node, self._timeout, self._message_ids = home_node, timeout, count(1)
         self.state_machine = CoroutineClient(self.run, timeout=timeout, matches=_is_reply)
 
     def run(self, op: Op, now: Nanos) -> ClientCoroutine:
-        """Ok with the reply's body; an error as [code, text]. The `node` is the one that was asked:
-        it may have had another answer."""
+        """Send `op.value` as a request body, and complete with the reply's body.
+
+        An error is recorded as `[code, text]`. The completion's `node` is the recipient of the
+        request, even if another node replied.
+        """
         node = op.node or self._home_node
         reply = yield SendAndWait(
             node, {**op.value, "msg_id": next(self._message_ids)}, self._timeout
@@ -127,7 +131,8 @@ def _list_grid_neighbors(index: int, node_count: int) -> list[int]:
     return [index - side, *row, index + side]
 
 
-# By name: the numbers of a node's neighbours; those that there are not are left out.
+# Each function maps (node index, node count) to neighbor indexes, some of which may be out of
+# range.
 TOPOLOGIES: Mapping[str, Any] = {
     "grid": _list_grid_neighbors,
     "line": lambda i, n: [i - 1, i + 1],
@@ -140,7 +145,7 @@ TOPOLOGIES: Mapping[str, Any] = {
 
 
 def build_topology(topology: str, nodes: Sequence[NodeId]) -> dict[NodeId, list[NodeId]]:
-    """Each node's neighbours.
+    """Return each node's neighbors in the named topology.
 
     >>> build_topology("line", ["n0", "n1", "n2"])
     {'n0': ['n1'], 'n1': ['n0', 'n2'], 'n2': ['n1']}

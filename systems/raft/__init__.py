@@ -1,1 +1,1 @@
-"""Raft: a replicated log, and the register store on it."""
+"""The Raft consensus algorithm, and a key-value store built on it."""

@@ -1,6 +1,6 @@
-"""What Raft promises (paper, figure 3), watched in the simulator while it runs.
+"""Raft's safety properties (figure 3 of the Raft paper), checked during a simulated run.
 
-Each check looks only at what is new since the last, so it stays cheap however long the logs are.
+The checks are incremental, so their cost does not grow with the length of the logs.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ from weaklink.systems.raft.message import RaftConfiguration
 from weaklink.systems.raft.raft import RaftNode
 from weaklink.systems.raft.replicated_service import ReplicatedService
 
-# entries that are looked at again, since another may have been put before the last
+# The number of trailing entries to check again, because they may have been replaced.
 _RECHECKED_ENTRIES = 50
-_UNKNOWN_TERM = -1  # the term of an entry that was committed and left out between two looks
+_UNKNOWN_TERM = -1  # For an entry that was committed and compacted between two checks.
 
-_EntryIdentity = tuple[int, str, int]  # term of the entry before; client, seq
+_EntryIdentity = tuple[int, str, int]  # (term of the previous entry, client, seq)
 
 
 class RaftCheckProgress:
-    """How much of a node's incarnation was checked so far."""
+    """The part of one node incarnation's state that has already been checked."""
 
     def __init__(self, replica: NodeStateMachine) -> None:
         self.replica = replica
@@ -34,27 +34,30 @@ class RaftCheckProgress:
 
 
 class RaftInvariants:
-    """Election safety, one vote a term, log matching, leader completeness, state-machine safety,
-    and that what was committed is kept by a majority; replicas that applied the same entries hold
-    the same state."""
+    """An incremental checker for Raft's safety properties.
+
+    It checks Election Safety, Log Matching, Leader Completeness and State Machine Safety. It also
+    checks that a node votes once per term, that every majority retains the committed entries, and
+    that replicas with the same applied entries have the same state.
+    """
 
     def __init__(self) -> None:
-        # as committed last; none before the first look
+        # The latest committed configuration; empty before the first check.
         self._committed_config = RaftConfiguration({})
         self._progress: dict[NodeId, RaftCheckProgress] = {}
         self._leaders: dict[int, NodeId] = {}
-        self._votes: dict[tuple[int, NodeId], NodeId] = {}  # by term and voter, as counted
-        # its mark; the highest term of all by then
+        self._votes: dict[tuple[int, NodeId], NodeId] = {}  # Counted votes, by (term, voter).
+        # For each node: its disk ID, and the cluster's highest term when that ID was first seen.
         self._disk_ids: dict[NodeId, tuple[int, int]] = {}
         self._highest_term = 0
         self._entries: dict[tuple[int, int], _EntryIdentity] = {}  # by (index, term)
         self._committed_terms: list[int] = [0]  # term of the committed entry at each index
-        # a term by which that entry was committed; never falls
+        # For each index, a term by which the entry was committed. Non-decreasing.
         self._committed_by_term: list[int] = [0]
-        self._digests: list[int | None] = []  # the state after each index
+        self._digests: list[int | None] = []  # The state digest after each index.
 
     def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
-        """Look at the nodes that are up; raises InvariantViolated."""
+        """Check the running nodes, and raise InvariantViolationError on a violation."""
         replicas = {node: cast(ReplicatedService, core) for node, core in state_machines.items()}
         for node, replica in replicas.items():
             progress = self._progress.get(node)
@@ -73,8 +76,10 @@ class RaftInvariants:
     def _check_log_matching(
         self, node: NodeId, raft: RaftNode[object], progress: RaftCheckProgress
     ) -> None:
-        """Log matching: index and term name an entry and, by induction, all before it. The
-        configurations that a node goes by are those of its log."""
+        """Check Log Matching: an index and a term identify an entry and all earlier entries.
+
+        Also check that terms never decrease, and that the node's configurations match its log.
+        """
         if raft.term < progress.term:
             raise InvariantViolationError(
                 f"{node} went back from term {progress.term} to {raft.term}",
@@ -100,14 +105,15 @@ class RaftInvariants:
             entry = log.entry_at(index)
             if entry.term < prev_term:
                 raise InvariantViolationError(
-                    f"{node}'s log falls to term {entry.term} at {index}",
+                    f"the term in {node}'s log decreases to {entry.term} at index {index}",
                     code="raft-log-term-order",
                     node=node,
                 )
             identity = (prev_term, entry.client, entry.seq)
             if self._entries.setdefault((index, entry.term), identity) != identity:
                 raise InvariantViolationError(
-                    f"log matching: {node} holds another entry {index} of term {entry.term}",
+                    f"log matching: {node} has a conflicting entry at index {index} of term "
+                    f"{entry.term}",
                     code="raft-log-matching",
                     node=node,
                 )
@@ -119,7 +125,7 @@ class RaftInvariants:
                 index <= last_index and log.entry_at(index).config == config
             ):
                 raise InvariantViolationError(
-                    f"{node} goes by members that its log does not hold",
+                    f"{node} uses a configuration that is not in its log",
                     code="raft-membership-not-in-log",
                     node=node,
                 )
@@ -127,12 +133,14 @@ class RaftInvariants:
     def _check_state_machine_safety(
         self, node: NodeId, replica: ReplicatedService, progress: RaftCheckProgress
     ) -> None:
-        """State-machine safety: nodes commit equal entries, and reach equal states. The members
-        are a part of that state (thesis, chapter 5)."""
+        """Check State Machine Safety: all nodes commit the same entries and reach equal states.
+
+        The configuration is part of that state (Raft dissertation, chapter 5).
+        """
         raft = replica.raft
         if raft.commit_index < progress.commit_index:
             raise InvariantViolationError(
-                f"{node} took back the commit of {progress.commit_index}",
+                f"{node}'s commit index decreased from {progress.commit_index}",
                 code="raft-commit-regressed",
                 node=node,
             )
@@ -148,7 +156,7 @@ class RaftInvariants:
         config = raft.config_log.config_at(raft.commit_index)
         if config.index < self._committed_config.index <= raft.commit_index:
             raise InvariantViolationError(
-                f"{node} missed the members of entry {self._committed_config.index}",
+                f"{node} missed the configuration change in entry {self._committed_config.index}",
                 code="raft-membership-missed",
                 node=node,
             )
@@ -156,7 +164,7 @@ class RaftInvariants:
             self._committed_config = config
 
     def _check_committed_entry(self, node: NodeId, replica: ReplicatedService, index: int) -> None:
-        """Check one committed entry of a node, or the last entry that its snapshot stands for."""
+        """Check one committed entry of a node, which may be the last entry of its snapshot."""
         term, digest = replica.raft.log.term_at(index), replica.digest_at(index)
         if digest is None:
             raise InvariantViolationError(
@@ -164,7 +172,7 @@ class RaftInvariants:
                 code="raft-committed-entry-not-applied",
                 node=node,
             )
-        while index > len(self._committed_terms):  # all who had these have snapshots in their place
+        while index > len(self._committed_terms):  # Compacted before they were observed.
             self._committed_terms.append(_UNKNOWN_TERM)
             self._committed_by_term.append(max(self._committed_by_term[-1], replica.raft.term))
             self._digests.append(None)
@@ -176,30 +184,37 @@ class RaftInvariants:
             self._committed_terms[index], self._digests[index] = term, digest
         if term != self._committed_terms[index]:
             raise InvariantViolationError(
-                f"{node} committed another entry at {index}", code="raft-commit-conflict", node=node
+                f"{node} committed a conflicting entry at index {index}",
+                code="raft-commit-conflict",
+                node=node,
             )
         if digest != self._digests[index]:
             raise InvariantViolationError(
-                f"{node} holds another state after entry {index}",
+                f"{node}'s state differs from that of other replicas after entry {index}",
                 code="raft-state-divergence",
                 node=node,
             )
 
     def _check_single_vote(self, node: NodeId, raft: RaftNode[object]) -> None:
-        """A node votes for one candidate a term (paper, 5.2). A candidate's vote for itself is left
-        out: it may be lost with the candidate before it is durable, and nobody has heard of it."""
+        """Check that each node votes for at most one candidate per term (Raft paper, 5.2).
+
+        A candidate's vote for itself is ignored, because a crash may erase it before it is durable
+        or visible to other nodes.
+        """
         for voter in sorted(raft.votes - {node}):
             candidate = self._votes.setdefault((raft.term, voter), node)
             if candidate != node:
                 detail = f"{voter} voted for {candidate} and for {node} in term {raft.term}"
                 raise InvariantViolationError(
-                    f"one vote a term: {detail}", code="raft-double-vote", node=voter
+                    f"at most one vote per term: {detail}", code="raft-double-vote", node=voter
                 )
 
     def _check_vote_durability(self, node: NodeId, raft: RaftNode[object]) -> None:
-        """A vote that was counted is remembered as long as the term lasts, also after a restart. A
-        node that has lost its disk since has another mark, and promised nothing: so its mark must
-        have been seen before there was such a term."""
+        """Check that a node remembers a counted vote for the whole term, even after a restart.
+
+        A node that lost its disk is exempt, so the check applies only if the node's disk ID was
+        observed before the term began.
+        """
         disk_id, term_when_first_seen = self._disk_ids.get(node, (None, 0))
         if disk_id != raft.identity.disk_id:
             self._disk_ids[node] = (raft.identity.disk_id, self._highest_term)
@@ -208,11 +223,11 @@ class RaftInvariants:
             if candidate != raft.voted_for:
                 detail = f"{node} forgot that it voted for {candidate} in term {raft.term}"
                 raise InvariantViolationError(
-                    f"one vote a term: {detail}", code="raft-vote-forgotten", node=node
+                    f"at most one vote per term: {detail}", code="raft-vote-forgotten", node=node
                 )
 
     def _check_leader_safety(self, node: NodeId, raft: RaftNode[object]) -> None:
-        """Election safety, and leader completeness for what was committed before its term."""
+        """Check Election Safety, and Leader Completeness for entries of earlier terms."""
         if not raft.has_leader_role:
             return
         if self._leaders.setdefault(raft.term, node) != node:
@@ -229,15 +244,17 @@ class RaftInvariants:
             and not raft.log.has_entry(index, term)
         ):
             raise InvariantViolationError(
-                f"{node} leads term {raft.term} without committed {index}",
+                f"{node} is the leader of term {raft.term}, but lacks committed entry {index}",
                 code="raft-leader-completeness",
                 node=node,
             )
 
     def _check_commit_durability(self, rafts: Mapping[NodeId, RaftNode[object]]) -> None:
-        """What was committed, and so what was acknowledged, is on every majority: those that may
-        vote (in the configuration that was committed last) and have lost it are none. Nodes that
-        are down get the benefit of the doubt."""
+        """Check that no majority of voters lacks the last committed entry.
+
+        The voters are those of the latest committed configuration. Nodes that are down are assumed
+        to have the entry.
+        """
         index = len(self._committed_terms) - 1
         term = self._committed_terms[index]
         nodes_without_entry = [

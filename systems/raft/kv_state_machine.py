@@ -1,8 +1,8 @@
-"""The store's state machine: keys and values, changed one command at a time.
+"""The replicated state machine of the Raft key-value store.
 
-A key that was never written is None, which counts as an empty list and as 0. A command on a value
-of the wrong kind is refused, and a transaction is done whole or not at all. Values are never
-changed in place, so that a snapshot may share them with the state it was taken from.
+An unwritten key has the value None, which counts as an empty list and as 0. A command fails if the
+value has the wrong type, and transactions are atomic. Values are never modified in place, so a
+snapshot can share them with the live state.
 """
 
 from __future__ import annotations
@@ -16,22 +16,22 @@ from msgspec.structs import asdict
 
 from weaklink.systems.raft.message import RaftEntry
 
-READ, WRITE, APPEND = "r", "w", "append"  # the parts of a transaction
-# results kept for each client; one client has fewer requests open at a time
+READ, WRITE, APPEND = "r", "w", "append"  # The micro-operations of a transaction.
+# Per client. This must exceed the number of requests that a client has outstanding.
 MAX_CACHED_RESULTS = 32
 
 _encode = msgpack.Encoder().encode
 
 
 class Put(Struct, frozen=True, tag=True, gc=False):
-    """Command: set the key's value."""
+    """A command that sets a key's value."""
 
     key: Any
     value: Any
 
 
 class Swap(Struct, frozen=True, tag=True, gc=False):
-    """Command: if the key's value is `old`, it is now `new`."""
+    """A compare-and-set command, which sets the key to `new` if its value is `old`."""
 
     key: Any
     old: Any
@@ -39,34 +39,37 @@ class Swap(Struct, frozen=True, tag=True, gc=False):
 
 
 class Extend(Struct, frozen=True, tag=True, gc=False):
-    """Command: the key's list has one more element at its end."""
+    """A command that appends an element to a key's list."""
 
     key: Any
     element: Any
 
 
 class Add(Struct, frozen=True, tag=True, gc=False):
-    """Command: the key's number is so much more; the result is the new one."""
+    """A command that adds `amount` to a key's number, and returns the sum."""
 
     key: Any
     amount: int
 
 
 class Txn(Struct, frozen=True, tag=True):
-    """Command: several reads ("r"), writes ("w") and appends, each [f, key, value], at once; the
-    result has the values read in place of the nulls."""
+    """A command that executes several `[f, key, value]` micro-operations atomically.
+
+    `f` is "r", "w" or "append". The result is the same list, with the values of the reads filled
+    in.
+    """
 
     parts: list[tuple[str, Any, Any]]
 
 
 class KvGet(Struct, frozen=True, tag=True, gc=False):
-    """Query: read the key's value."""
+    """A query for a key's value."""
 
     key: Any
 
 
 class KvResult(Struct, frozen=True, tag=True, gc=False):
-    """Result: the key's value, for a Swap before it; and whether the command was done."""
+    """The result of a command or a query. For a Swap or a failure, `value` is the old value."""
 
     value: Any
     succeeded: bool = True
@@ -76,7 +79,7 @@ KvCommand = Put | Swap | Extend | Add | Txn
 
 
 class KvStateMachine:
-    """The state machine: key to value, and what was done for which client."""
+    """A key-value map, with a table that deduplicates client requests."""
 
     def __init__(self) -> None:
         self.values: dict[Any, Any] = {}
@@ -84,13 +87,16 @@ class KvStateMachine:
         self.digest = 0
 
     def estimate_size(self, command: KvCommand) -> int:
-        """The bytes of the texts in a command."""
+        """Return the total length of the strings in a command, as an estimate of its size."""
         if isinstance(command, Txn):
             return sum(_string_size(value) for _, _, value in command.parts)
         return sum(map(_string_size, asdict(command).values()))
 
     def apply(self, entry: RaftEntry[KvCommand], position: int) -> AppliedRequest | None:
-        """Carry out a command, once; None for a request that is too old to be answered."""
+        """Apply an entry's command at most once, and return its new or cached result.
+
+        Return None if the request is so old that its result has been evicted.
+        """
         request_id = (entry.client, entry.seq)
         applied = self.dedup.find(*request_id)
         if applied is None and not self.dedup.is_evicted(*request_id):
@@ -100,7 +106,7 @@ class KvStateMachine:
         return applied
 
     def execute(self, command: KvCommand) -> KvResult:
-        """Carry out a command; returns its result."""
+        """Execute a command without deduplication, and return its result."""
         if isinstance(command, Txn):
             return self.execute_txn(command.parts)
         key = command.key
@@ -121,7 +127,7 @@ class KvStateMachine:
         return KvResult(current, False)
 
     def execute_txn(self, micro_ops: Sequence[tuple[str, Any, Any]]) -> KvResult:
-        """Carry out the parts in order, on a copy of what they touch until all are done."""
+        """Execute micro-operations in order, and apply their writes only if all succeed."""
         staged = {key: self.values.get(key) for _, key, _ in micro_ops}
         results = []
         for f, key, value in micro_ops:
@@ -135,20 +141,20 @@ class KvStateMachine:
         return KvResult(results)
 
     def query(self, query: KvGet) -> KvResult:
-        """The value of a key; None for one that was never written."""
+        """Return a key's value, which is None if the key was never written."""
         return KvResult(self.values.get(query.key))
 
     def dump_state(self) -> list[list[Any]]:
-        """[key, value] pairs in an order that follows from the keys."""
+        """Return all `[key, value]` pairs, sorted by key."""
         return [[k, self.values[k]] for k in sorted(self.values, key=lambda k: (str(type(k)), k))]
 
     def snapshot(self) -> Iterator[bytes]:
-        """The values, and the window."""
+        """Capture the values and the deduplication table, as lazily encoded chunks."""
         values, dedup = list(self.values.items()), self.dedup.copy()
         return (msgpack.encode(chunk) for chunk in (values, dedup))
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the state by the one that was saved."""
+        """Replace the state with the chunks that `snapshot` produced."""
         values, dedup = chunks
         self.values, self.digest = {}, 0
         for key, value in msgpack.decode(values):
@@ -161,7 +167,7 @@ class KvStateMachine:
     def describe_entry(
         self, entry: RaftEntry[KvCommand], position: int, result: AppliedRequest | None
     ) -> dict[str, Any]:
-        """The entry as a line of the log's dump: the client's request and its result."""
+        """Return the entry's client, sequence number and command, for the log dump."""
         command = entry.command
         assert command is not None
         return {
@@ -191,35 +197,36 @@ def _is_number(value: Any) -> bool:
 
 
 class AppliedRequest(Struct, frozen=True, gc=False):
-    """A request that was applied: at which position, with which result."""
+    """The log position and the result of an applied request."""
 
     position: int
     result: Any
 
 
 class DeduplicationTable(Struct):
-    """What makes every request count once: part of the replicated state, so every node holds the
-    same one after the same entries.
+    """The cached results that make each request execute at most once.
 
-    `results` are the results by client and request, `evicted_seq` each client's highest request whose
-    result is forgotten.
+    The table is part of the replicated state, so it is identical on all nodes.
+
+    Attributes:
+        results: The recent results, by client and sequence number.
+        evicted_seq: For each client, the highest sequence number whose result was evicted.
     """
 
     results: dict[str, dict[int, AppliedRequest]] = {}
     evicted_seq: dict[str, int] = {}
 
     def find(self, client: str, seq: int) -> AppliedRequest | None:
-        """The result of this request, if it was applied and is remembered."""
+        """Return the cached result of a request, or None if there is none."""
         results = self.results.get(client)
         return None if results is None else results.get(seq)
 
     def is_evicted(self, client: str, seq: int) -> bool:
-        """Whether this request is so old that its result would be forgotten: its client has
-        long gone on, and it must not be applied (again)."""
+        """Return whether a request is too old to be cached, and so must not be applied."""
         return seq <= self.evicted_seq.get(client, -1)
 
     def add(self, client: str, seq: int, applied: AppliedRequest) -> None:
-        """Remember a result, and forget the client's oldest where there are too many."""
+        """Cache a result, and evict the client's oldest one if there are too many."""
         results = self.results.setdefault(client, {})
         results[seq] = applied
         if len(results) > MAX_CACHED_RESULTS:
@@ -228,7 +235,7 @@ class DeduplicationTable(Struct):
             self.evicted_seq[client] = max(oldest, self.evicted_seq.get(client, -1))
 
     def copy(self) -> DeduplicationTable:
-        """A copy that later additions do not change."""
+        """Return a copy that later additions do not affect."""
         return DeduplicationTable(
             {client: dict(results) for client, results in self.results.items()},
             dict(self.evicted_seq),
@@ -236,9 +243,9 @@ class DeduplicationTable(Struct):
 
 
 def hash_item(*parts: Any) -> int:
-    """A 64-bit number of one item of a state. The digest of a state is the exclusive or over its
-    items, so that to change one item is to take its old mark out and put the new one in: the cost
-    does not grow with the state.
+    """Return a 64-bit hash of one item of a state.
+
+    A state's digest is the XOR of its items' hashes, so it can be updated in constant time.
 
     >>> hash_item("a", 1) ^ hash_item("b", 2) ^ hash_item("b", 2) == hash_item("a", 1)
     True

@@ -1,15 +1,17 @@
-"""RaftStore: keys and values on the replicated log, with linearizable reads through any node.
+"""A key-value store on Raft, with linearizable reads at any node.
 
-Operations: read, write, cas ((old, new)), append (one element), increment (an amount; ok with the
-new number), each of `op.key`; txn (parts ["r", key, None], ["w", key, x], ["append", key, x]; ok
-with the reads filled in); add-node, remove-node and transfer (see Administrator).
-- All but a read is an entry of the log; whichever node is asked answers when it has applied it.
-- A cas is compared where it stands in the log, so a refusal is `precondition-failed` with what was
-  observed there. What does not fit the value's kind is `refused`, also there.
-- A read waits for a read index (Raft thesis, 6.4), or for none where the leader has a lease
-  (`read_mode: lease`, see raft.Lease), and is answered from the asked node's state.
-`position` is the log index: of an entry, and of the state a read was answered from. `session` is
-the client.
+The operations on `op.key` are read, write, cas (with the value `(old, new)`), append and increment
+(which returns the new number). A txn has the micro-operations `["r", key, None]`, `["w", key, x]`
+and `["append", key, x]`. For add-node, remove-node and transfer, see `RaftAdminClient`.
+
+- Every operation except a read is a log entry. The node that received it replies after applying it.
+- A cas is evaluated when it is applied. A mismatch fails with `precondition-failed` and the
+  observed value. An operation on a value of the wrong type fails with `refused`.
+- A read waits for a read index (Raft dissertation, 6.4), which a leader with a lease (`read_mode:
+  lease`) grants without a round trip. The node that received the read serves it.
+
+A completion's `position` is the log index of the entry, or of the state that was read. Its
+`session` is the client ID.
 """
 
 from __future__ import annotations
@@ -75,16 +77,16 @@ from weaklink.systems.raft.raft import RaftTimeouts
 from weaklink.systems.raft.replicated_service import LogRetention, ReplicatedService
 
 RAFT_ADMIN_OPERATIONS = frozenset({"add-node", "remove-node", "transfer"})
-ATTEMPTS_PER_OP = 4  # nodes a client can try within the time of one operation
-ADMIN_TIMEOUT_FACTOR = 5  # an administrator's time limit, in those of other operations
-FORWARD_RETRY_WINDOW = 2 * SECOND  # so long a request is passed on to each new leader
+ATTEMPTS_PER_OP = 4  # The number of nodes that a client can try within one timeout.
+ADMIN_TIMEOUT_FACTOR = 5  # The timeout of an admin operation, as a multiple of the normal one.
+FORWARD_RETRY_WINDOW = 2 * SECOND  # Older requests are not resent to a new leader.
 
-QueryT = TypeVar("QueryT")  # a state machine's queries
-ResultT = TypeVar("ResultT")  # and the results of commands and queries
+QueryT = TypeVar("QueryT")  # The queries of a state machine.
+ResultT = TypeVar("ResultT")  # The results of commands and queries.
 
 
 class KvWrite(Struct, Generic[CommandT], frozen=True, tag=True, array_like=True, gc=False):
-    """Client to any node, and that to the leader: apply this once, however often it is sent."""
+    """A request to apply `command` at most once. A follower forwards it to the leader."""
 
     client: str
     seq: int
@@ -92,7 +94,7 @@ class KvWrite(Struct, Generic[CommandT], frozen=True, tag=True, array_like=True,
 
 
 class KvRead(Struct, Generic[QueryT], frozen=True, tag=True, array_like=True, gc=False):
-    """Client to any node: answer from a state that has every write acknowledged before now."""
+    """A request for a linearizable read, which any node can serve."""
 
     client: str
     seq: int
@@ -100,7 +102,7 @@ class KvRead(Struct, Generic[QueryT], frozen=True, tag=True, array_like=True, gc
 
 
 class KvReply(Struct, Generic[ResultT], frozen=True, tag=True, array_like=True, gc=False):
-    """Node to client. `position`: of a write its entry's, of a read the state's that was read."""
+    """A reply to a client. `position` is that of the write's entry or of the state read."""
 
     seq: int
     position: int
@@ -128,7 +130,7 @@ class RaftOptions(Options):
         spares: The number of nodes, counted from the last, that are not members until added.
         bug: The name of a seeded bug, which the runner injects. Requires a source checkout.
         read_mode: With `index`, the leader confirms its leadership for each read. With `lease`, it
-            answers at once while its lease is valid.
+            answers immediately while its lease is valid.
         drift: The maximum relative difference between the rates of two clocks that leases tolerate.
     """
 
@@ -172,14 +174,13 @@ class RaftStore(StateMachineSystem):
         self.machine_type: type[KvStateMachine] = KvStateMachine
 
     def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
-        """A new node."""
         machine = self.machine_type()
         return self.node_type(
             node_id, self.nodes, machine, rng, self.timeouts, self.retention, spares=self.spares
         )
 
     def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
-        """A client that asks `home` first."""
+        """Create a client that contacts `home` first, and also supports admin operations."""
         kv_client = CoroutineClient(
             RaftKvClient(client_id, home, self.nodes, self.timeout // ATTEMPTS_PER_OP).run,
             timeout=self.timeout,
@@ -190,30 +191,28 @@ class RaftStore(StateMachineSystem):
         )
 
     def invariants(self) -> InvariantChecker:
-        """The promises of Raft."""
         return RaftInvariants()
 
 
-PendingKvRead = tuple[NodeId, Any, Nanos]  # a client, the Read it sent, and when
+PendingKvRead = tuple[NodeId, Any, Nanos]  # (client, its KvRead, time received)
 
 
 class KvReplica(ReplicatedService):
-    """One incarnation of a node, with a machine that remembers what it did for whom (its
-    `window`) and answers queries.
+    """One incarnation of a node of the key-value store.
 
-    Any node takes any request. A write goes to the leader and comes back through the log: the node
-    that was asked answers once it has applied the entry itself, so its client reads its own writes
-    there. A read is answered from the node's own state, after a read index of the leader, so that
-    it is linearizable.
+    Any node accepts any request. A write is forwarded to the leader, and the receiving node replies
+    once it has applied the entry itself, so its client reads its own writes there. A read is served
+    from local state after it reaches the leader's read index, which makes it linearizable.
     """
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self._pending_writes: dict[tuple[str, int], tuple[NodeId, KvWrite[Any], Nanos]] = {}
-        self._proposed: set[tuple[str, int]] = set()  # by this leader in this term, not applied
-        # token of a read index: who waits for it
+        # Proposed by this leader, but not yet applied.
+        self._proposed: set[tuple[str, int]] = set()
+        # By read index token.
         self._reads_awaiting_index: dict[int, PendingKvRead] = {}
-        # heap: reads above `applied`
+        # A heap of reads whose read index is not yet applied.
         self._reads_awaiting_apply: list[tuple[int, int, NodeId, KvRead[Any]]] = []
         self._handlers |= {KvWrite: self._on_write, KvRead: self._on_read}
 
@@ -230,8 +229,11 @@ class KvReplica(ReplicatedService):
         self._propose_or_forward(source, write)
 
     def _propose_or_forward(self, source: NodeId, write: KvWrite[Any]) -> None:
-        """Put a write into the log, or send it to who can. A node that is passed a write and does
-        not lead drops it: the node that was asked will send it again."""
+        """Propose a write if this node is the leader, or else forward it to the leader.
+
+        A write is forwarded only once. The node that received it from the client resends it when
+        the leader changes.
+        """
         request_id = (write.client, write.seq)
         dedup = self.machine.dedup
         if self.raft.is_active_leader:
@@ -248,10 +250,10 @@ class KvReplica(ReplicatedService):
     def _start_read(self, pending: PendingKvRead) -> None:
         self._reads_awaiting_index[self.request_read_index()] = pending
 
-    # --- what has come of it
+    # --- callbacks from ReplicatedService
 
     def on_applied(self, entry: RaftEntry[Any], result: Any) -> None:
-        """Answer the client that asked for this entry."""
+        """Reply to the client if it sent the entry's request to this node."""
         request_id = (entry.client, entry.seq)
         self._proposed.discard(request_id)
         pending = self._pending_writes.pop(request_id, None)
@@ -259,7 +261,7 @@ class KvReplica(ReplicatedService):
             self._send_reply(pending[0], entry.seq, result)
 
     def on_read_index(self, token: int, position: int) -> None:
-        """Answer a read, now or once the entry at its index is applied."""
+        """Queue a read until the entry at its read index is applied."""
         pending = self._reads_awaiting_index.pop(token, None)
         if pending is None:
             return
@@ -267,7 +269,7 @@ class KvReplica(ReplicatedService):
         heappush(self._reads_awaiting_apply, (position_to_index(position), token, source, read))
 
     def on_caught_up(self) -> None:
-        """Answer the reads whose index is applied."""
+        """Serve the reads whose read index has been applied."""
         while self._reads_awaiting_apply and self._reads_awaiting_apply[0][0] <= self.last_applied:
             _, _, source, read = heappop(self._reads_awaiting_apply)
             self._send_reply(
@@ -277,7 +279,7 @@ class KvReplica(ReplicatedService):
             )
 
     def on_leader_change(self) -> None:
-        """Send a new leader all requests that wait for one. Sending a request twice is harmless."""
+        """Resend recent pending requests to the new leader. Duplicates are harmless."""
         self._proposed.clear()
         if self.raft.leader is None:
             return
@@ -296,8 +298,11 @@ class KvReplica(ReplicatedService):
 
 
 class RaftKvClient:
-    """Turns operations into numbered requests to `home`. Where nothing is heard for `wait` ns the
-    same request goes to the next node, which is home from then on."""
+    """A coroutine client that sends numbered requests to its home node.
+
+    After `attempt_timeout` nanoseconds without a reply, it retries the request at the next node,
+    which becomes its new home.
+    """
 
     def __init__(
         self, client_id: str, home: NodeId, nodes: Sequence[NodeId], attempt_timeout: Nanos
@@ -311,7 +316,7 @@ class RaftKvClient:
         self._seq = 0
 
     def run(self, op: Op, now: Nanos) -> ClientCoroutine:
-        """Carry out one operation. One that names a node asks that first; a read stays there."""
+        """Execute one operation, starting at `op.node` if set. Such a read is never rerouted."""
         self._seq += 1
         request: Message
         if op.f == "read":
@@ -353,24 +358,25 @@ def _make_completion(op: Op, session: str, reply: ReceivedReply) -> Op:
     if not result.succeeded:
         if op.f == "cas":
             return fail(op, "precondition-failed", observed=result.value, **fields)
-        return fail(op, ["refused", "the value is of another kind"], **fields)
+        return fail(op, ["refused", "the key's value has the wrong type"], **fields)
     returns_result = op.f in ("read", "increment", "txn")
     return ok(op, result.value if returns_result else op.value, **fields)
 
 
 def _is_reply_to(request: Message, reply: Message) -> bool:
-    """Whether `reply` is the Answer to `request`."""
     return bool(getattr(reply, "seq", None) == request.seq)
 
 
 ADMIN_TIMER = "administer"
-ADMIN_REPLY_TIMEOUT = 200 * MS  # for an answer, before another node is asked
-ADMIN_POLL_INTERVAL = 40 * MS  # between two looks whether it is so yet
+ADMIN_REPLY_TIMEOUT = 200 * MS  # After this, the client tries the next node.
+ADMIN_POLL_INTERVAL = 40 * MS
 
 
 class RaftAdminRouter:
-    """A client core that can administer, too. `place` turns a position into the one that
-    completions carry."""
+    """A client that routes each operation to either the data client or the admin client.
+
+    `convert_position` converts a Raft position to the `position` of a completion.
+    """
 
     def __init__(
         self,
@@ -385,26 +391,26 @@ class RaftAdminRouter:
         )
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
-        """Begin this operation."""
+        """Start `op` on the client that handles its function."""
         if op.f in RAFT_ADMIN_OPERATIONS:
             return _use_admin_timer(self._admin_client.invoke(op, now))
         return self._client.invoke(op, now)
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
-        """Handle a message from a node."""
+        """Pass a message to the client that it is for."""
         if isinstance(message, RaftAdminReply):
             return _use_admin_timer(self._admin_client.receive(source, message, now))
         return self._client.receive(source, message, now)
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Handle a timer that has fired."""
+        """Pass a timer event to the client that set the timer."""
         if name == ADMIN_TIMER:
             return _use_admin_timer(self._admin_client.on_timer(COROUTINE_TIMER, now))
         return self._client.on_timer(name, now)
 
 
 def _use_admin_timer(effects: Iterable[Effect]) -> list[Effect]:
-    """The effects with a timer's name of their own, since another script may run in this client."""
+    """Rename the timers in `effects`, so that they do not clash with the data client's."""
     renamed: list[Effect] = []
     for effect in effects:
         if isinstance(effect, SetTimer):
@@ -416,9 +422,11 @@ def _use_admin_timer(effects: Iterable[Effect]) -> list[Effect]:
 
 
 class RaftAdminClient:
-    """Adds and removes nodes, and hands leadership over: the value is a node's name. It asks until
-    it is so. The answer is the list of voters, or the new leader's name, and the position up to
-    which the leader's log was applied then."""
+    """A coroutine client that adds or removes a node, or transfers leadership to it.
+
+    An operation's value is the node's name. The result is the list of voters or, for a transfer,
+    the new leader. The completion's `position` is the last one that the leader had applied.
+    """
 
     def __init__(self, nodes: Sequence[NodeId], convert_position: Callable[[int], int]) -> None:
         self._nodes = nodes
@@ -426,7 +434,7 @@ class RaftAdminClient:
         self._request_id = 0
 
     def run(self, op: Op, now: Nanos) -> ClientCoroutine:
-        """Carry out one such operation."""
+        """Repeat an admin request until the leader reports that it is done or rejected."""
         self._request_id += 1
         node = self._nodes[0]
         while True:
@@ -449,5 +457,5 @@ class RaftAdminClient:
 
 
 def _next_node(nodes: Sequence[NodeId], node: NodeId) -> NodeId:
-    """The next of these nodes; after the last the first."""
+    """Return the node after `node`, wrapping around at the end."""
     return nodes[(nodes.index(node) + 1) % len(nodes)]

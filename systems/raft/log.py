@@ -1,4 +1,4 @@
-"""A node's log, its entries numbered from 1, and the configurations of members that it holds."""
+"""A Raft node's log, and the cluster configurations that it contains."""
 
 from __future__ import annotations
 
@@ -12,8 +12,10 @@ from weaklink.systems.raft.message import CommandT, RaftConfiguration, RaftEntry
 
 
 class RaftLog(Generic[CommandT]):
-    """Entries 1 to `last_index`. The first `snapshot_index` are left out, since a snapshot stands for them; the
-    last of those is of term `snapshot_term`."""
+    """A log of entries with indexes from 1 to `last_index`.
+
+    A snapshot replaces the entries up to `snapshot_index`, whose term is `snapshot_term`.
+    """
 
     def __init__(self, snapshot_index: int = 0, snapshot_term: int = 0) -> None:
         self.snapshot_index = snapshot_index
@@ -31,7 +33,7 @@ class RaftLog(Generic[CommandT]):
         return self.entries[-1].term if self.entries else self.snapshot_term
 
     def term_at(self, index: int) -> int:
-        """The term of the entry at an index from `base` to `last`."""
+        """Return the term at `index`, which must be from `snapshot_index` to `last_index`."""
         return (
             self.snapshot_term
             if index == self.snapshot_index
@@ -39,42 +41,42 @@ class RaftLog(Generic[CommandT]):
         )
 
     def entry_at(self, index: int) -> RaftEntry[CommandT]:
-        """The entry at an index from `base` + 1 to `last`."""
+        """Return the entry at `index`, which must be in the log and after the snapshot."""
         return self.entries[index - self.snapshot_index - 1]
 
     def append(self, entry: RaftEntry[CommandT]) -> int:
-        """Add an entry at the end; returns its index."""
+        """Append an entry, and return its index."""
         self.entries.append(entry)
         return self.snapshot_index + len(self.entries)
 
     def replace_suffix(self, first_index: int, entries: Iterable[RaftEntry[CommandT]]) -> None:
-        """Replace the log from index `first_index` on by these entries."""
+        """Replace all entries from `first_index` onward with `entries`."""
         assert self.snapshot_index < first_index <= self.last_index + 1, (
             f"a gap: {first_index} after {self.last_index}"
         )
         self.entries[first_index - self.snapshot_index - 1 :] = entries
 
     def compact(self, index: int) -> None:
-        """Leave out everything up to an index from `base` to `last`."""
+        """Discard the entries up to and including `index`, which a snapshot now covers."""
         term = self.term_at(index)
         del self.entries[: index - self.snapshot_index]
         self.snapshot_index, self.snapshot_term = index, term
 
     def reset(self, snapshot_index: int, snapshot_term: int) -> None:
-        """Drop all entries, and begin after a snapshot."""
+        """Discard all entries, and continue the log after the given snapshot."""
         self.snapshot_index, self.snapshot_term, self.entries = snapshot_index, snapshot_term, []
 
     def entries_after(self, index: int, limit: int) -> tuple[RaftEntry[CommandT], ...]:
-        """At most `limit` entries that follow an index."""
+        """Return up to `limit` entries that follow `index`."""
         offset = index - self.snapshot_index
         return tuple(self.entries[offset : offset + limit])
 
     def has_entry(self, index: int, term: int) -> bool:
-        """Whether there is an entry of this term at this index (or the log begins there)."""
+        """Return whether the entry at `index` has `term`. The snapshot's last entry counts."""
         return self.snapshot_index <= index <= self.last_index and self.term_at(index) == term
 
     def first_index_of_term(self, index: int) -> int:
-        """The first index of the term of the entry at `index`. Terms never fall along a log."""
+        """Return the first uncompacted index that has the same term as the entry at `index`."""
         return (
             self.snapshot_index
             + 1
@@ -83,15 +85,15 @@ class RaftLog(Generic[CommandT]):
 
 
 class ConfigurationLog:
-    """The configurations that a node's log (and the snapshot before it) holds, oldest first.
+    """The cluster configurations in a node's snapshot and log, oldest first.
 
-        outside --add--> learner --caught up--> voter --lost its disk--> learner
-           ^--------------remove---------------------+
+        non-member --add--> learner --caught up--> voter --lost its disk--> learner
+           ^-----------------remove------------------+
 
-    A learner is sent the log and counts for nothing. Two configurations that follow one another
-    differ by one voter, so any majority of the one meets any majority of the other (thesis, section
-    4.1). One holds from the moment it is in the log, committed or not; one that is cut off there
-    never was.
+    A learner receives the log but does not count toward majorities. Consecutive configurations
+    differ by at most one voter, so their majorities overlap (Raft dissertation, 4.1). A
+    configuration takes effect as soon as it is in the log, even if uncommitted, and is reverted if
+    its entry is overwritten.
     """
 
     def __init__(self, initial_voters: Iterable[NodeId]) -> None:
@@ -99,7 +101,7 @@ class ConfigurationLog:
 
     @property
     def current(self) -> RaftConfiguration:
-        """The configuration in force, which is the last in the log."""
+        """The active configuration, which is the last one in the log."""
         return self._configs[-1]
 
     @property
@@ -108,7 +110,7 @@ class ConfigurationLog:
         return tuple(self._configs)
 
     def config_at(self, index: int) -> RaftConfiguration:
-        """The configuration in force when the log ended at an index (not before the snapshot)."""
+        """Return the configuration that was active at `index`, or else the oldest one known."""
         return next(
             config
             for config in reversed(self._configs)
@@ -116,29 +118,29 @@ class ConfigurationLog:
         )
 
     def previous_config(self) -> RaftConfiguration:
-        """The configuration before the last; the last where no earlier one is known."""
+        """Return the configuration before the current one, or the current one if it is first."""
         return self._configs[max(0, len(self._configs) - 2)]
 
     def replace_suffix(self, first_index: int, entries: Iterable[RaftEntry[Any]]) -> None:
-        """Take the configurations of these entries, which replace the log from index `first_index` on."""
+        """Replace the configurations from `first_index` onward with those in `entries`."""
         while self._configs[-1].index >= first_index:
             self._configs.pop()
         self._configs += [entry.config for entry in entries if entry.config is not None]
 
     def compact(self, index: int) -> None:
-        """Nobody will ask for what held before an index."""
+        """Discard the configurations that were superseded at or before `index`."""
         self._configs = [
             self.config_at(index),
             *(config for config in self._configs if config.index > index),
         ]
 
     def reset(self, config: RaftConfiguration) -> None:
-        """Keep only a snapshot's configuration."""
+        """Replace all configurations with that of a snapshot."""
         self._configs = [config]
 
 
 def with_learner(config: RaftConfiguration, node: NodeId, index: int) -> RaftConfiguration:
-    """The members with this node as a learner since the entry at `index`; it no longer votes."""
+    """Return the configuration for entry `index`, in which `node` is a learner, not a voter."""
     voters = {voter: disk_id for voter, disk_id in config.voters.items() if voter != node}
     return RaftConfiguration(voters, (*config.learners, node), index)
 
@@ -146,13 +148,13 @@ def with_learner(config: RaftConfiguration, node: NodeId, index: int) -> RaftCon
 def with_voter(
     config: RaftConfiguration, node: NodeId, disk_id: int, index: int
 ) -> RaftConfiguration:
-    """A learner is a voter now: the incarnation of it that has this mark."""
+    """Return the configuration for entry `index`, in which `node` votes under `disk_id`."""
     learners = tuple(learner for learner in config.learners if learner != node)
     return RaftConfiguration({**config.voters, node: disk_id}, learners, index)
 
 
 def without_member(config: RaftConfiguration, node: NodeId, index: int) -> RaftConfiguration:
-    """The members without this node."""
+    """Return the configuration for entry `index`, from which `node` is removed."""
     voters = {member: disk_id for member, disk_id in config.voters.items() if member != node}
     return RaftConfiguration(
         voters, tuple(member for member in config.learners if member != node), index

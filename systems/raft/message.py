@@ -1,4 +1,4 @@
-"""What Raft nodes say to one another, and what they write down."""
+"""The messages and persistent records of Raft."""
 
 from __future__ import annotations
 
@@ -8,12 +8,17 @@ from msgspec import Struct
 
 from weaklink.harness.history.node_state import NodeId
 
-CommandT = TypeVar("CommandT")  # a state machine's commands: one tagged union of Structs
+CommandT = TypeVar("CommandT")  # The commands of a state machine: a tagged union of Structs.
 
 
 class RaftConfiguration(Struct, frozen=True, array_like=True):
-    """A configuration: who votes, each with the mark of the incarnation that does (0: the first;
-    see Identity), who is only sent the log, and the index of the entry that says so."""
+    """The members of a Raft cluster.
+
+    Attributes:
+        voters: The disk ID under which each voter counts; 0 for a founder (see `RaftIdentity`).
+        learners: The members that receive the log but do not vote.
+        index: The index of the log entry that contains this configuration.
+    """
 
     voters: dict[NodeId, int]
     learners: tuple[NodeId, ...] = ()
@@ -21,18 +26,20 @@ class RaftConfiguration(Struct, frozen=True, array_like=True):
 
     @property
     def majority(self) -> int:
-        """More than half of the voters."""
+        """The smallest number of voters that is more than half."""
         return len(self.voters) // 2 + 1
 
     def peers(self, node_id: NodeId) -> tuple[NodeId, ...]:
-        """All nodes that are sent the log, except `node_id`."""
+        """Return all voters and learners except `node_id`."""
         return tuple(node for node in (*self.voters, *self.learners) if node != node_id)
 
 
 class RaftEntry(Struct, Generic[CommandT], frozen=True, array_like=True, gc=False):
-    """One entry of the log: a client's request `seq`, or without a command the no-op with which a
-    leader begins its term, or a configuration. (client, seq) names the request, however often it is
-    in the log. `time_ms` is when its leader made it, in ms, for state machines that need one."""
+    """A log entry: a client's command, a configuration, or a new leader's no-op.
+
+    `(client, seq)` identifies the request, which may appear in the log more than once. `time_ms` is
+    the leader's clock when it created the entry, in milliseconds.
+    """
 
     term: int
     client: str
@@ -43,10 +50,10 @@ class RaftEntry(Struct, Generic[CommandT], frozen=True, array_like=True, gc=Fals
 
 
 class AppendEntries(Struct, Generic[CommandT], frozen=True, tag=True, array_like=True, gc=False):
-    """Leader to follower: the entries after `prev_log_index`, and heartbeat (paper, section 5.3).
+    """The leader's request to append entries, which is also its heartbeat (Raft paper, 5.3).
 
-    `round` numbers the leader's rounds; an answer to round r proves that its sender still followed
-    this leader after r had begun (thesis, section 6.4).
+    `round` is the leader's heartbeat round. A reply with round r proves that the follower still
+    accepted this leader after round r began (Raft dissertation, 6.4).
     """
 
     term: int
@@ -58,7 +65,10 @@ class AppendEntries(Struct, Generic[CommandT], frozen=True, tag=True, array_like
 
 
 class AppendAccepted(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Follower to leader: my log equals yours up to `match_index`. `disk_id` is what Identity says."""
+    """A follower's reply that its log matches the leader's up to `match_index`.
+
+    `disk_id` is the follower's `RaftIdentity.claimed_disk_id`.
+    """
 
     term: int
     match_index: int
@@ -67,9 +77,9 @@ class AppendAccepted(Struct, frozen=True, tag=True, array_like=True, gc=False):
 
 
 class AppendRejected(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Follower to leader: I have not your entry at `prev_log_index`; try again from `conflict_index`.
+    """A follower's reply that it lacks the leader's entry at `prev_log_index`.
 
-    To a leader of an older term only `term` matters.
+    The leader should retry from `conflict_index`. A leader of an older term uses only `term`.
     """
 
     term: int
@@ -80,8 +90,7 @@ class AppendRejected(Struct, frozen=True, tag=True, array_like=True, gc=False):
 
 
 class InstallSnapshot(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Leader to follower: part `chunk_index` of `total_chunks` of the state after entry `last_included_index` of `last_included_term`,
-    for one that needs entries which the leader no longer has (paper, section 7)."""
+    """One chunk of a snapshot, for a follower that needs compacted entries (Raft paper, 7)."""
 
     term: int
     last_included_index: int
@@ -94,7 +103,7 @@ class InstallSnapshot(Struct, frozen=True, tag=True, array_like=True, gc=False):
 
 
 class InstallSnapshotReply(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Follower to leader: I have the first `chunks_received` parts of that state."""
+    """A follower's reply that it has the first `chunks_received` chunks of the snapshot."""
 
     term: int
     last_included_index: int
@@ -104,16 +113,18 @@ class InstallSnapshotReply(Struct, frozen=True, tag=True, array_like=True, gc=Fa
 
 
 class CommitNotice(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Leader to follower: everything up to `commit_index` is committed. Never answered."""
+    """The leader's notice that the entries up to `commit_index` are committed. It has no reply."""
 
     term: int
     commit_index: int
 
 
 class RequestVote(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Candidate to all voters: vote for me in `term`; or with `pre_vote`, would you? (thesis, 9.6).
-    `disk_id` is the one under which the candidate's configuration names the voter; with `is_transfer` the
-    leader itself told the candidate to stand."""
+    """A candidate's request for a vote in `term`, or for a pre-vote (Raft dissertation, 9.6).
+
+    `disk_id` is the recipient's disk ID in the candidate's configuration. `is_transfer` means that
+    the leader started this election with TimeoutNow.
+    """
 
     term: int
     last_log_index: int
@@ -124,7 +135,10 @@ class RequestVote(Struct, frozen=True, tag=True, array_like=True, gc=False):
 
 
 class RequestVoteReply(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """The answer to Ask. A granted trial carries the term asked for, a refusal the voter's own."""
+    """The reply to RequestVote.
+
+    `term` is the requested term if a pre-vote is granted, and the voter's term otherwise.
+    """
 
     term: int
     granted: bool
@@ -132,41 +146,41 @@ class RequestVoteReply(Struct, frozen=True, tag=True, array_like=True, gc=False)
 
 
 class TimeoutNow(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Leader to follower: stand for election at once (thesis, 3.10)."""
+    """The leader's instruction to start an election immediately (Raft dissertation, 3.10)."""
 
     term: int
 
 
 class Enroll(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """A node that started with nothing stored, to the first members: this is my mark."""
+    """The announcement of a new disk ID to the initial members; see `RaftIdentity`."""
 
     disk_id: int
 
 
 class EnrollReply(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """The answer: the mark noted for you, or 0."""
+    """The first disk ID that the sender recorded for the enrolling node, or 0 from a joiner."""
 
     disk_id: int
 
 
 class ReadIndex(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Follower to leader: up to where must I have applied the log to answer a read that began
-    before now?"""
+    """A follower's request for the index that it must apply before it serves a read."""
 
     token: int
 
 
 class ReadIndexReply(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Leader to follower: up to the index in `position`, and a majority has confirmed since you
-    asked that I lead."""
+    """The leader's read index, as a position, sent after it has confirmed its leadership."""
 
     token: int
     position: int
 
 
 class RaftAdminRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Administrator to the leader: see to it that `node` is a member ("add-node"), is none
-    ("remove-node") or leads ("transfer"). To be asked again until it is so."""
+    """A request to the leader to "add-node", "remove-node" or "transfer" leadership to `node`.
+
+    The client repeats it until the reply says that it is done.
+    """
 
     id: int
     action: str
@@ -174,8 +188,16 @@ class RaftAdminRequest(Struct, frozen=True, tag=True, array_like=True, gc=False)
 
 
 class RaftAdminReply(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """The answer: whether it is so, by a log that is committed up to `position`; why it never will
-    be; and who leads, as far as is known here."""
+    """The status of an admin request.
+
+    Attributes:
+        id: The ID of the request.
+        done: Whether the change is complete.
+        error: The reason why the request was rejected, or "".
+        leader: The leader, if the sender knows it.
+        voters: The voters in the sender's configuration.
+        position: The position up to which the sender has applied its log.
+    """
 
     id: int
     done: bool
@@ -186,36 +208,39 @@ class RaftAdminReply(Struct, frozen=True, tag=True, array_like=True, gc=False):
 
 
 class HardState(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Written down: the term, and whom this node votes for in it."""
+    """The persistent record of a node's current term and vote."""
 
     term: int
     voted_for: NodeId | None
 
 
 class IdentityRecord(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Written down: this node's mark, and what it is (see Identity)."""
+    """The persistent record of a node's disk ID and kind; see `RaftIdentity`."""
 
     disk_id: int
     kind: str
 
 
 class PeerIdentityRecord(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Written down: another node's mark."""
+    """The persistent record of the first disk ID that another node enrolled with."""
 
     node: NodeId
     disk_id: int
 
 
 class LogSuffix(Struct, Generic[CommandT], frozen=True, tag=True, array_like=True, gc=False):
-    """Written down: the log from index `first_index` on is now `entries`; what was there is void."""
+    """The persistent record that `entries` replace the log from `first_index` onward."""
 
     first_index: int
     entries: tuple[RaftEntry[CommandT], ...]
 
 
 class SnapshotRecord(Struct, Generic[CommandT], frozen=True, tag=True, array_like=True):
-    """Written down in place of all before: term and vote, the state after entry `snapshot_index` in parts,
-    the configuration there and the log from there on; who this node is, and the marks it knows."""
+    """A node's complete persistent state, which supersedes all earlier records.
+
+    `chunks` and `config` are the state machine and the configuration at `snapshot_index`. `entries`
+    is the rest of the log.
+    """
 
     term: int
     voted_for: NodeId | None
@@ -230,7 +255,7 @@ class SnapshotRecord(Struct, Generic[CommandT], frozen=True, tag=True, array_lik
 
 
 def raft_message_union(command_type: Any) -> Any:
-    """The union of all messages of a Raft whose commands are of this type."""
+    """Return the union of all Raft message types, for commands of `command_type`."""
     return (
         AppendEntries[command_type]
         | AppendAccepted
@@ -251,7 +276,7 @@ def raft_message_union(command_type: Any) -> Any:
 
 
 def raft_record_union(command_type: Any) -> Any:
-    """The union of all records of a Raft whose commands are of this type."""
+    """Return the union of all Raft record types, for commands of `command_type`."""
     return (
         HardState
         | IdentityRecord
@@ -265,10 +290,10 @@ INDEX_BITS = 32
 
 
 def make_position(term: int, index: int) -> int:
-    """Term and index of an entry in one integer that grows along the log: ZooKeeper's zxid."""
+    """Pack an entry's term and index into one increasing integer, like ZooKeeper's zxid."""
     return term << INDEX_BITS | index
 
 
 def position_to_index(position: int) -> int:
-    """The index in a position."""
+    """Extract the log index from a position that `make_position` returned."""
     return position & ((1 << INDEX_BITS) - 1)

@@ -1,20 +1,24 @@
-"""Raft: several nodes agree on one log, and each entry that is committed stays (USENIX ATC 2014).
+"""The Raft consensus algorithm (Ongaro and Ousterhout, USENIX ATC 2014).
 
-    follower --election timer--> trial --majority would vote--> candidate --majority voted--> leader
-        ^---- a leader of this term, or any higher term -----------+---------------------------+
-        ^---- no majority heard of for a while -------------------------------------------------+
+    follower --timeout--> pre-candidate --wins pre-vote--> candidate --wins election--> leader
+        ^---- a leader of this term, or any higher term -------+--------------------------+
+        ^---- no contact with a majority -------------------------------------------------+
 
-Departures from the paper:
-- A trial vote comes first (thesis, 9.6), so that a node that was cut off does not depose a leader.
-- A leader that hears of no majority steps down (thesis, 6.2), so that its clients look elsewhere.
-- The leader sends an entry before it has written it down itself (thesis, 10.2.1): the writing is
-  over before it counts an answer, as Persist is a barrier.
-- A configuration is an entry, in force as soon as it is in the log (thesis, 4.1), and changes one
-  voter; which members remember what they promised is in Identity.
-- `CommitNotice` tells followers at once of a commit; one trusts it as far as its log has been
-  compared with this leader's.
-- Read index (thesis, 6.4): a read waits for a round of appends *begun after it came*, and for the
-  leader's first entry of its own term to be committed. With leases (6.4.1) it waits for no round.
+"The dissertation" is Ongaro, "Consensus: Bridging Theory and Practice" (2014). Differences from the
+paper:
+
+- Pre-vote (dissertation, 9.6) prevents a node that was partitioned from deposing the leader.
+- A leader without contact with a majority steps down (dissertation, 6.2), so that its clients try
+  other nodes.
+- The leader sends an entry before it persists it (dissertation, 10.2.1). Persist is a barrier, so
+  the write completes before the leader counts any reply.
+- A configuration takes effect as soon as it is in the log, and changes one voter at a time
+  (dissertation, 4.1). `RaftIdentity` handles members that lose their disk.
+- `CommitNotice` announces a commit immediately. A follower commits only as far as its log is known
+  to match the leader's.
+- With read index (dissertation, 6.4), a read waits for a heartbeat round that *began after it
+  arrived*, and for the leader to commit an entry of the current term. With a lease (6.4.1), it does
+  not wait for a round.
 """
 
 from __future__ import annotations
@@ -72,31 +76,31 @@ from weaklink.systems.raft.message import (
 )
 
 FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = "follower", "trial", "candidate", "leader"
-ELECTION_TIMER, HEARTBEAT_TIMER = "election", "heartbeat"  # timers
-UNENROLLED, FOUNDER, JOINER = "new", "first", "later"  # see Identity
-UNKNOWN_DISK_ID = -1  # what a new node says of itself
-MAX_PROMOTION_LAG = 64  # a learner this few entries behind the commit is as good as complete
-MAX_BATCH_ENTRIES = 256  # entries in one Append at most
-MAX_BATCH_BYTES = 1_000_000  # of the clients' data in one Append, unless its first entry has more
-# Appends with entries on their way to one follower at most; later entries wait
+ELECTION_TIMER, HEARTBEAT_TIMER = "election", "heartbeat"
+UNENROLLED, FOUNDER, JOINER = "new", "first", "later"  # See RaftIdentity.
+UNKNOWN_DISK_ID = -1  # Claimed by an unenrolled node.
+MAX_PROMOTION_LAG = 64  # A learner is promoted once it is at most this many entries behind.
+MAX_BATCH_ENTRIES = 256  # Per AppendEntries.
+MAX_BATCH_BYTES = 1_000_000  # Per AppendEntries, unless its first entry is larger.
+# The maximum number of unacknowledged, non-empty AppendEntries per follower.
 MAX_INFLIGHT_APPENDS = 4
 
-PendingReadIndex = tuple[NodeId | None, int]  # who asked (None: this node) and its token
+PendingReadIndex = tuple[NodeId | None, int]  # (requester, or None for this node; token)
 
 
 class LeaderLease:
-    """A leader's lease: for so long nobody else can have been elected, so that it may answer reads
-    at once (Raft thesis, 6.4.1).
+    """A period in which no other leader can be elected, so that reads need no round trip.
 
-    A voter that has heard of a leader votes for nobody (but whom that leader named itself, see
-    TimeoutNow) until `Timing.steadfast` has passed on its own clock; one that has just started does
-    not know whom it heard, and waits as long (see Election). So nobody is elected before that time
-    has passed since the leader *sent* what a majority has answered. The lease counts from there, on
-    the leader's clock, and is shorter by as much as two clocks' speeds may differ. A leader that
-    has told another to lead has none for the rest of its term: whom it told may stand at any time.
+    See section 6.4.1 of the Raft dissertation. After contact with a leader, a voter denies votes
+    for `RaftTimeouts.leader_stickiness` on its own clock, except in a leadership transfer. A
+    restarted voter does not know its last contact, so it waits equally long. No other node can
+    therefore be elected until that time has passed since the leader *sent* a message that a
+    majority acknowledged. The lease counts from then, on the leader's clock, and is shortened by
+    the maximum clock drift. After TimeoutNow, the leader has no lease for the rest of its term,
+    because the recipient may start an election at any time.
 
-    It keeps when each of its leader's rounds began: a round's Appends were sent then or later.
-    `duration` is 0 where there are no leases.
+    The class records when each heartbeat round began, which is a lower bound on when the round's
+    messages were sent. A `duration` of 0 disables leases.
     """
 
     def __init__(self, duration: Nanos) -> None:
@@ -104,7 +108,7 @@ class LeaderLease:
         self._round_starts: dict[int, Nanos] = {}
 
     def start_round(self, round_: int, now: Nanos) -> None:
-        """Note the start of a round; rounds that are too old to matter are forgotten."""
+        """Record the start time of a round, and forget rounds whose lease has expired."""
         if not self.duration:
             return
         for expired_round in [
@@ -114,21 +118,23 @@ class LeaderLease:
         self._round_starts[round_] = now
 
     def round_start_time(self, round_: int, now: Nanos) -> Nanos:
-        """The time from which a voter's answer to a round, heard now, counts; 0 if it no longer
-        counts."""
+        """Return the time from which a reply to `round_` extends the lease, or 0 if expired."""
         return self._round_starts.get(round_, 0)
 
     def is_valid(self, sent_at: Nanos, now: Nanos) -> bool:
-        """Whether it still runs, of what a majority has answered that was sent at `sent_at`."""
+        """Return whether the lease still holds for a round that began at `sent_at`.
+
+        A majority must have acknowledged that round.
+        """
         return now < sent_at + self.duration
 
     def revoke(self) -> None:
-        """No more leases in this term."""
+        """Disable the lease for the rest of this term."""
         self.duration = 0
 
 
 class FollowerProgress:
-    """A follower as its leader knows it."""
+    """The leader's replication state for one follower."""
 
     __slots__ = (
         "acked_round",
@@ -144,69 +150,73 @@ class FollowerProgress:
     )
 
     def __init__(self, next_index: int, now: Nanos) -> None:
-        self.next_index = next_index  # the first entry not sent yet
-        self.match_index = 0  # its log equals the leader's up to here, for certain
-        self.inflight = 0  # Appends with entries that are not answered yet, about
+        self.next_index = next_index  # The first entry not yet sent.
+        self.match_index = 0  # The follower's log is known to match up to here.
+        self.inflight = 0  # The approximate number of unacknowledged, non-empty AppendEntries.
         self.last_heard_at = now
-        self.disk_id: int | None = None  # what it says of itself, once it has answered
-        self.acked_round = 0  # the last round it has answered
-        self.acked_round_start: Nanos = 0  # when that round began, or later
-        self.chunks_installed = 0  # parts of the snapshot that it has, while it needs one
-        self.has_advanced = False  # whether `match` has grown since the last heartbeat
-        self.last_reply = (-1, 0)  # the last answer that `is_news`: its round, and its step in that
+        self.disk_id: int | None = None  # As claimed by the follower; None until it replies.
+        self.acked_round = 0
+        self.acked_round_start: Nanos = 0  # When `acked_round` began.
+        self.chunks_installed = 0  # Progress of the snapshot transfer, if any.
+        self.has_advanced = False  # Whether the follower has progressed since the last heartbeat.
+        self.last_reply = (-1, 0)  # The last (round, step) that `accept_if_newer` accepted.
 
     def accept_if_newer(self, round_: int, step: int) -> bool:
-        """Whether an answer is of a later round or step than the last one to which this was true.
-        A copy is not, and asks for no other message: those would be copied, too, without end."""
+        """Record a reply's `(round_, step)`, and return whether it is the newest so far.
+
+        Duplicates must not trigger new messages, or duplication would multiply them forever.
+        """
         if (round_, step) <= self.last_reply:
             return False
         self.last_reply = (round_, step)
         return True
 
     def reset_inflight_if_stalled(self) -> None:
-        """At a heartbeat: Appends that nothing came of are lost. What they carried is found to
-        be missing by the next one, whose `prev` the follower then has not."""
+        """Treat in-flight appends as lost if there was no progress since the last heartbeat.
+
+        The follower rejects the next AppendEntries, which causes a retransmission.
+        """
         if not self.has_advanced:
             self.inflight = 0
         self.has_advanced = False
 
 
 class ReadIndexQueue:
-    """Reads that wait until a majority has confirmed a round begun after they came.
+    """Reads that wait for a majority to acknowledge a round that began after they arrived.
 
-    One round with reads is under way at a time; those that come meanwhile share the next.
+    Reads that arrive while a round with reads is in flight are batched into the next round.
     """
 
     def __init__(self) -> None:
-        self.round = 0  # the last round begun; every Append carries it
-        # until the leader has committed in its own term
+        self.round = 0  # The current heartbeat round, which every AppendEntries carries.
+        # Reads that wait for the leader's first commit in its term.
         self._deferred: list[PendingReadIndex] = []
         self._queued: list[tuple[PendingReadIndex, int]] = []
         self._in_flight: deque[tuple[int, PendingReadIndex, int]] = deque()
 
     def defer(self, read: PendingReadIndex) -> None:
-        """Keep a read that came before the leader's first commit."""
+        """Hold a read that arrived before the leader's first commit in its term."""
         self._deferred.append(read)
 
     def take_deferred(self) -> list[PendingReadIndex]:
-        """The reads kept back, which are so no longer."""
+        """Remove and return the reads that were passed to `defer`."""
         deferred, self._deferred = self._deferred, []
         return deferred
 
     def enqueue(self, read: PendingReadIndex, position: int) -> bool:
-        """Let a read wait for the next round; True where that should begin at once."""
+        """Queue a read for the next round, and return whether that round should start now."""
         self._queued.append((read, position))
         return not self._in_flight
 
     def start_round(self) -> None:
-        """A round begins, for all reads that have come."""
+        """Start a new round, and assign all queued reads to it."""
         self.round += 1
         if self._queued:
             self._in_flight.extend((self.round, read, position) for read, position in self._queued)
             self._queued = []
 
     def take_confirmed(self, confirmed_round: int) -> list[tuple[NodeId | None, int, int]]:
-        """The reads of all rounds up to `confirmed_round`: who asked, the token, the position."""
+        """Remove the reads up to `confirmed_round`; return `(requester, token, position)`s."""
         reads: list[tuple[NodeId | None, int, int]] = []
         while self._in_flight and self._in_flight[0][0] <= confirmed_round:
             _, (requester, token), position = self._in_flight.popleft()
@@ -215,40 +225,41 @@ class ReadIndexQueue:
 
     @property
     def needs_round(self) -> bool:
-        """Whether reads wait and no round is under way."""
+        """Whether reads are queued and no round with reads is in flight."""
         return bool(self._queued) and not self._in_flight
 
 
 class RaftIdentity:
-    """Whether a node remembers all that it ever promised: what it may say of itself after a start.
+    """A node's disk identity, which keeps Raft safe when a node loses its disk.
 
-    A node that lost its disk has forgotten votes it gave and entries it acknowledged. If it went on
-    under its old name, a leader could be elected without an entry that was acknowledged. So a node
-    draws a random *mark* when it starts with nothing stored, and is one of three:
+    Such a node has forgotten its votes and the entries that it acknowledged. If it still counted as
+    the same voter, a leader could be elected without a committed entry. A node that starts with an
+    empty disk therefore generates a random *disk ID*, and is one of three kinds:
 
-        new    nothing was stored, and nobody has said yet what that means: it promises nothing
-        first  one of the first members, in the incarnation that began the service
-        later  any other: it counts where the configuration in the log names its very mark
+        UNENROLLED  its status is not yet known; its votes and acknowledgments do not count
+        FOUNDER     an initial member that still has its original disk
+        JOINER      any other node; it counts only if the configuration names its disk ID
 
-    A new node enrols: each of the first members notes (durably, once and for all) the first mark it
-    hears for each name, and answers with what it has noted. With the same answer from all the
-    others it is `first`; with any other answer it is `later`. One that is `later` itself vouches
-    for nobody.
+    An unenrolled node sends its ID to the other initial members. Each of them durably records the
+    first ID that it receives from that node, and replies with the recorded ID. The node is a
+    founder if all replies match its ID, and a joiner otherwise. A joiner confirms no ID.
 
-    Why this is sound while a minority at a time loses its disk:
-    - A `first` node's mark was noted by all others before it promised anything. When it comes back
-      empty, all others would have to say the new mark: none that is `first` does, for it has noted
-      the old one, and none that is `later` does. So all the others would have to be new at once.
-    - A voter that is not `first` is named in the configuration by its mark, and answers and votes
-      count under that mark only. Its leader had it as a learner before, by a committed entry; so no
-      candidate without that entry can win any more, and none that has it counts the old
-      incarnation's vote, nor does a leader that has it count the old incarnation's answers: what
-      was forgotten is asked for no longer. Before that, the old incarnation's answers that are
-      still on their way count for what they are, as if they had come sooner: the new one adds
-      nothing to them.
-    The price: a new ensemble begins when all its members have once been up together.
+    This is safe as long as only a minority loses its disks at a time:
 
-    `peer_disk_ids` are the marks that it has noted for others.
+    - All other initial members recorded a founder's ID before it voted or acknowledged anything. To
+      become a founder again after losing its disk, it would need all of them to confirm its new ID.
+      Founders have recorded the old ID and joiners confirm none, so all of them would have to be
+      unenrolled simultaneously.
+    - The configuration names a joiner by its disk ID, and its votes and acknowledgments count only
+      under that ID. Before it became a voter, a committed entry made it a learner. No candidate
+      without that entry can win, and no candidate or leader with it counts the old disk's votes or
+      acknowledgments, so the forgotten state is no longer needed. Until then, messages from the old
+      incarnation that are still in flight count as if they had arrived earlier, and the new
+      incarnation adds nothing to them.
+
+    The cost is that a new cluster cannot start until all initial members have been up together.
+
+    `peer_disk_ids` holds the IDs that this node has recorded for other nodes.
     """
 
     def __init__(self, raft: RaftNode[Any], initial_members: Sequence[NodeId], rng: Random) -> None:
@@ -263,19 +274,18 @@ class RaftIdentity:
 
     @property
     def claimed_disk_id(self) -> int:
-        """The mark that a node's answers carry: 0 for a first member, its mark for a later one, or
-        UNSURE."""
+        """The ID sent in replies: 0 for a founder, `disk_id` for a joiner, or UNKNOWN_DISK_ID."""
         if self.kind == FOUNDER:
             return 0
         return self.disk_id if self.kind == JOINER else UNKNOWN_DISK_ID
 
     @property
     def record(self) -> IdentityRecord:
-        """The record of this identity."""
+        """The persistent form of this identity."""
         return IdentityRecord(self.disk_id, self.kind)
 
     def load(self, record: WalRecord) -> None:
-        """Something an earlier incarnation wrote down."""
+        """Restore identity state from a WAL record. Unrelated records are ignored."""
         if isinstance(record, IdentityRecord):
             self.disk_id, self.kind = record.disk_id, record.kind
         elif isinstance(record, PeerIdentityRecord):
@@ -285,7 +295,7 @@ class RaftIdentity:
             self.peer_disk_ids = dict(record.peer_disk_ids)
 
     def start(self, now: Nanos) -> None:
-        """After a start: draw a mark where none is stored, and find out what this node is."""
+        """Generate a disk ID if none was stored, and enroll if this node is unenrolled."""
         if not self.disk_id:
             self.disk_id = 1 + self._rng.getrandbits(44) + now
             self._set_kind(self._initial_kind())
@@ -298,13 +308,13 @@ class RaftIdentity:
         return UNENROLLED if self._other_founders else FOUNDER
 
     def enroll(self) -> None:
-        """Ask the first members that have not answered yet."""
+        """Send this node's disk ID to the initial members that have not yet confirmed it."""
         for node in self._other_founders:
             if node not in self._confirmed_by:
                 self._raft.send(node, Enroll(self.disk_id))
 
     def on_enroll(self, source: NodeId, message: Enroll, now: Nanos) -> None:
-        """Note a mark, and say what is noted."""
+        """Record the sender's disk ID if it is the first, and reply with the recorded one."""
         if source not in self.peer_disk_ids:
             self.peer_disk_ids[source] = message.disk_id
             self._raft.effects.append(Persist(PeerIdentityRecord(source, message.disk_id)))
@@ -312,7 +322,7 @@ class RaftIdentity:
         self._raft.send(source, EnrollReply(disk_id))
 
     def on_enroll_reply(self, source: NodeId, message: EnrollReply, now: Nanos) -> None:
-        """What one of the first members has noted for this node."""
+        """Become a joiner on a mismatch, or a founder once all others have confirmed the ID."""
         if self.kind != UNENROLLED or source not in self._other_founders:
             return
         if message.disk_id != self.disk_id:
@@ -329,26 +339,26 @@ class RaftIdentity:
 
 
 class RaftElection:
-    """How long a node waits for its leader, the votes it gives, and the votes it gets."""
+    """A node's election timer, and its behavior as a candidate and as a voter."""
 
     def __init__(self, raft: RaftNode[Any]) -> None:
         self.raft = raft
-        self._last_contact: Nanos = 0  # from a leader, or gave a vote
-        self._randomized_timeout: Nanos = 0  # this time's random election timeout
+        self._last_contact: Nanos = 0  # The last leader message or granted vote.
+        self._randomized_timeout: Nanos = 0
         self._votes: set[NodeId] = set()
 
     def on_leader_contact(self, now: Nanos) -> None:
-        """Note that the leader lives."""
+        """Postpone the election timeout after a message from the leader."""
         self._last_contact = now
 
     @property
     def votes(self) -> frozenset[NodeId]:
-        """The nodes known to have voted for this node, in the term in which it stands or leads."""
+        """The nodes that voted for this node; empty unless it is a candidate or the leader."""
         has_campaigned = self.raft.role in (CANDIDATE, LEADER)
         return frozenset(self._votes) if has_campaigned else frozenset()
 
     def reset_timer(self, now: Nanos) -> None:
-        """Wait a new random time for a leader; a new node waits to hear what it is."""
+        """Start a new random election timeout or, if unenrolled, the enrollment retry timer."""
         raft = self.raft
         min_timeout = raft.timeouts.election
         self._last_contact, self._randomized_timeout = (
@@ -360,7 +370,7 @@ class RaftElection:
         raft.effects.append(SetTimer(ELECTION_TIMER, delay))
 
     def on_timer(self, now: Nanos) -> None:
-        """The time is over, unless a leader was heard of since the timer was set."""
+        """Start a pre-vote if the election timeout has elapsed, or retry the enrollment."""
         raft = self.raft
         remaining = self._last_contact + self._randomized_timeout - now
         if raft.identity.kind == UNENROLLED:
@@ -371,10 +381,10 @@ class RaftElection:
         else:
             self._start_pre_vote(now)
 
-    # --- a candidate
+    # --- as a candidate
 
     def _start_pre_vote(self, now: Nanos) -> None:
-        """Ask whether the others would vote for this node, if it may stand."""
+        """Start a pre-vote for the next term, if this node is eligible for election."""
         raft = self.raft
         raft.leader = None
         if not self._can_campaign():
@@ -390,7 +400,7 @@ class RaftElection:
             self._request_votes(raft.term + 1, pre_vote=True)
 
     def _start_election(self, now: Nanos, *, is_transfer: bool = False) -> None:
-        """Ask for votes in a new term; `is_transfer` if the leader wants it so."""
+        """Increment the term and request votes. `is_transfer` is true after TimeoutNow."""
         raft = self.raft
         raft.set_term(raft.term + 1, raft.node_id)
         raft.role = CANDIDATE
@@ -402,8 +412,11 @@ class RaftElection:
             self._request_votes(raft.term, pre_vote=False, is_transfer=is_transfer)
 
     def _can_campaign(self) -> bool:
-        """A voter may; so may one that the last entry has made none, as long as that is not known
-        to be committed: it may be the only one that can bring it about (thesis, 4.2.2)."""
+        """Return whether this node is a voter, or its removal is not yet committed.
+
+        In the second case, it may be the only node that can commit the removal (Raft dissertation,
+        4.2.2).
+        """
         raft = self.raft
         configs = [raft.config]
         if raft.config.index > raft.commit_index:
@@ -426,7 +439,7 @@ class RaftElection:
                 )
 
     def on_request_vote_reply(self, source: NodeId, reply: RequestVoteReply, now: Nanos) -> None:
-        """Count the answer to an Ask."""
+        """Count a vote or a pre-vote, and advance to the next role on a majority."""
         raft = self.raft
         if reply.term > raft.term and not (reply.pre_vote and reply.granted):
             raft.become_follower(reply.term, None, now)
@@ -442,21 +455,21 @@ class RaftElection:
                 raft.become_leader(now)
 
     def on_timeout_now(self, source: NodeId, message: TimeoutNow, now: Nanos) -> None:
-        """The leader wants this node to lead; nobody needs to be asked first."""
+        """Start an election without a pre-vote, because the leader is transferring leadership."""
         raft = self.raft
         if message.term == raft.term and raft.leader == source and self._can_campaign():
             self._start_election(now, is_transfer=True)
 
-    # --- a voter
+    # --- as a voter
 
     def on_request_vote(self, source: NodeId, request: RequestVote, now: Nanos) -> None:
-        """Answer a candidate, or a node that may become one."""
+        """Grant or deny a vote or a pre-vote."""
         raft = self.raft
         if request.pre_vote:
             raft.send(source, self._decide_pre_vote(request, now))
             return
         if self.is_leader_sticky(now) and not request.is_transfer:
-            # as if it had not been asked
+            # Deny the vote without adopting the candidate's term.
             raft.send(source, RequestVoteReply(raft.term, False, False))
             return
         if request.term > raft.term:
@@ -469,7 +482,7 @@ class RaftElection:
         raft.send(source, RequestVoteReply(raft.term, granted, False))
 
     def _decide_pre_vote(self, request: RequestVote, now: Nanos) -> RequestVoteReply:
-        """Not while a leader is alive, nor for a log that is behind."""
+        """Grant a pre-vote unless a leader is alive or the candidate's log is behind."""
         raft = self.raft
         is_contact_recent = now - self._last_contact < raft.timeouts.leader_stickiness
         has_live_leader = raft.role == LEADER or (raft.leader is not None and is_contact_recent)
@@ -478,18 +491,21 @@ class RaftElection:
         return RequestVoteReply(request.term if granted else raft.term, granted, True)
 
     def is_leader_sticky(self, now: Nanos) -> bool:
-        """Whether a leader may have a lease that counts on this voter (see Lease)."""
+        """Return whether this node must deny votes because a leader's lease may rely on it."""
         return self.raft.is_in_lease_window(now)
 
     def _can_vote_for(self, request: RequestVote) -> bool:
-        """Whether the candidate's log is not behind, and means this very incarnation (whatever
-        this node's own log says: its vote may be needed before it has heard that it is one)."""
+        """Return whether the request names this node's disk ID and has an up-to-date log.
+
+        This node's own configuration is not consulted, because its vote may be needed before it
+        learns that it is a voter.
+        """
         return request.disk_id == self.raft.identity.claimed_disk_id and self.is_log_up_to_date(
             request
         )
 
     def is_log_up_to_date(self, request: RequestVote) -> bool:
-        """Paper, 5.4.1: a later last term wins, then the longer log."""
+        """Return whether the candidate's log is at least as up-to-date (Raft paper, 5.4.1)."""
         return (request.last_log_term, request.last_log_index) >= (
             self.raft.log.last_term,
             self.raft.log.last_index,
@@ -497,23 +513,23 @@ class RaftElection:
 
 
 class RaftFollower(Generic[CommandT]):
-    """What a node knows of its log compared with that of the term's leader."""
+    """The follower's side of log replication and snapshot transfer."""
 
     def __init__(self, raft: RaftNode[CommandT]) -> None:
         self._raft = raft
-        self._match_index = 0  # the log equals this term's leader's up to here
-        self._leader_commit = 0  # this term's leader has committed up to here
-        # a snapshot's parts
+        self._match_index = 0  # The log matches the current leader's up to here.
+        self._leader_commit = 0  # The current leader's commit index.
+        # ((term, last included index), chunks received so far)
         self._incoming_snapshot: tuple[tuple[int, int], list[bytes]] = ((0, 0), [])
 
     def reset(self) -> None:
-        """A new term: nothing is known of its leader's log."""
+        """Forget the previous leader's match and commit indexes at the start of a new term."""
         self._match_index = self._leader_commit = 0
 
     def on_append_entries(
         self, source: NodeId, message: AppendEntries[CommandT], now: Nanos
     ) -> None:
-        """Take entries, which also show that the leader lives."""
+        """Check log consistency, append the entries, advance the commit index, and reply."""
         raft = self._raft
         if not self._accept_leader(source, message.term, message.prev_log_index, now):
             return
@@ -536,8 +552,7 @@ class RaftFollower(Generic[CommandT]):
         raft.send(source, AppendAccepted(raft.term, match_index, message.round, disk_id))
 
     def _accept_leader(self, source: NodeId, term: int, prev_index: int, now: Nanos) -> bool:
-        """Follow the leader that sent this; False for a leader of an older term, which is told
-        so."""
+        """Follow the sender and return True or, if its term is stale, reject its message."""
         raft = self._raft
         if term < raft.term:
             raft.send(
@@ -550,8 +565,10 @@ class RaftFollower(Generic[CommandT]):
         return True
 
     def _trim_compacted(self, message: AppendEntries[CommandT]) -> AppendEntries[CommandT]:
-        """An Append that begins before this log's base, without the entries that a snapshot
-        replaces: they are committed, so they are equal."""
+        """Return `message` without the entries that this node's snapshot already covers.
+
+        Those entries are committed, so they are known to match.
+        """
         log = self._raft.log
         overlap = log.snapshot_index - message.prev_log_index
         if overlap <= 0:
@@ -567,7 +584,7 @@ class RaftFollower(Generic[CommandT]):
         )
 
     def merge_entries(self, prev_index: int, entries: tuple[RaftEntry[CommandT], ...]) -> None:
-        """Write down the entries from the first that this log has not, or has otherwise."""
+        """Append and persist the entries that the log lacks, replacing any conflicting suffix."""
         raft, log = self._raft, self._raft.log
         skip = 0
         if prev_index < log.last_index:
@@ -583,19 +600,22 @@ class RaftFollower(Generic[CommandT]):
         )
         log.replace_suffix(first_index, new_entries)
         raft.config_log.replace_suffix(first_index, new_entries)
-        raft.persist_hard_state()  # no entry on disk is of a later term than the one that is there
+        raft.persist_hard_state()  # The stored term must never be behind a stored entry.
         raft.effects.append(Persist(LogSuffix(first_index, new_entries)))
 
     def _find_conflict_index(self, prev_index: int) -> int:
-        """Where the leader should try again: after the log's end, or where the term begins that
-        differs (paper, end of 5.3). What is committed never differs."""
+        """Return the index from which the leader should retry (Raft paper, end of 5.3).
+
+        It is the end of the log or the first index of the conflicting term. Committed entries never
+        conflict.
+        """
         log = self._raft.log
         if prev_index > log.last_index:
             return log.last_index + 1
         return max(log.first_index_of_term(prev_index), self._raft.commit_index + 1)
 
     def on_commit_notice(self, source: NodeId, message: CommitNotice, now: Nanos) -> None:
-        """Note that the leader has committed more."""
+        """Advance the commit index if the notice is from the current leader."""
         if message.term == self._raft.term and self._raft.leader == source:
             self._advance_commit(message.commit_index)
 
@@ -608,11 +628,11 @@ class RaftFollower(Generic[CommandT]):
     # --- snapshots
 
     def on_install_snapshot(self, source: NodeId, message: InstallSnapshot, now: Nanos) -> None:
-        """A part of a snapshot, from a leader that no longer has the entries before it."""
+        """Store a chunk of the leader's snapshot, and reply with the number received."""
         raft = self._raft
         if not self._accept_leader(source, message.term, message.last_included_index, now):
             return
-        chunks_received = message.total_chunks  # it is here already
+        chunks_received = message.total_chunks  # Unless the snapshot is still needed.
         if message.last_included_index > raft.commit_index:
             chunks_received = self._store_chunk(message)
         disk_id = raft.identity.claimed_disk_id
@@ -624,8 +644,10 @@ class RaftFollower(Generic[CommandT]):
         )
 
     def _store_chunk(self, message: InstallSnapshot) -> int:
-        """Keep a part that follows the last; returns how many are here. Parts of two leaders'
-        snapshots are never mixed, as they may be cut elsewhere."""
+        """Store the next chunk, install the snapshot if complete, and return the chunk count.
+
+        Chunks from different leaders are never mixed, because their boundaries may differ.
+        """
         snapshot_id = (message.term, message.last_included_index)
         incoming_id, chunks = self._incoming_snapshot
         if incoming_id != snapshot_id or message.chunk_index == 0:
@@ -647,7 +669,7 @@ class RaftFollower(Generic[CommandT]):
     def install_snapshot(
         self, last_index: int, last_term: int, config: RaftConfiguration, chunks: tuple[bytes, ...]
     ) -> None:
-        """Install a whole snapshot. Later entries of the log stay if they belong to its history."""
+        """Install a complete snapshot. Keep later entries if the log contains its last entry."""
         raft, log = self._raft, self._raft.log
         if log.has_entry(last_index, last_term):
             log.compact(last_index)
@@ -662,28 +684,33 @@ class RaftFollower(Generic[CommandT]):
 
 
 class RaftReconfigurator:
-    """What one leader does about its members and its own place.
+    """The leader's handling of membership changes and leadership transfer.
 
-    One configuration follows another only when that is committed, and something of the leader's own
-    term is (the fix to the thesis's section 4.1). Who is added is a learner first, and votes once
-    its log is as good as complete; a voter that says it has lost its disk becomes a learner again
-    (see Identity). Any leader goes on with what another began, as learners are in the log.
+    A change starts only after the previous configuration and an entry of the leader's own term are
+    committed (the published fix to section 4.1 of the Raft dissertation). A new member is a learner
+    until it has nearly caught up. A voter that lost its disk becomes a learner again (see
+    `RaftIdentity`). Learners are recorded in the log, so a new leader can finish a change.
     """
 
     def __init__(self, leader: RaftLeader[Any], now: Nanos) -> None:
         self._leader = leader
-        self._transferee: NodeId | None = None  # who is to lead
+        self._transferee: NodeId | None = None  # The target of a leadership transfer.
         self._transfer_deadline: Nanos = 0
 
     def apply_admin_action(self, action: str, node: NodeId, now: Nanos) -> bool | str:
-        """See to "add-node", "remove-node" or "transfer"; True where it is so, or why it cannot
-        be."""
+        """Take the next step of an "add-node", "remove-node" or "transfer" action.
+
+        Returns:
+            True if it is complete, False if it is in progress, or the reason for rejecting it.
+        """
         if action == "add-node":
             return self._add_node(node, now)
         if action == "remove-node":
             return self._remove_node(node, now)
         return (
-            self._transfer_leadership(node, now) if action == "transfer" else f"unknown: {action}"
+            self._transfer_leadership(node, now)
+            if action == "transfer"
+            else f"unknown admin action {action}"
         )
 
     @property
@@ -691,7 +718,7 @@ class RaftReconfigurator:
         return self._leader.raft.config
 
     def _is_config_committed(self) -> bool:
-        """Whether the configuration is committed, in this leader's own term or since."""
+        """Return whether the configuration and an entry of the current term are committed."""
         return (
             self._config.index <= self._leader.raft.commit_index
             and self._leader.has_committed_in_term()
@@ -710,7 +737,7 @@ class RaftReconfigurator:
         if node not in config.voters and node not in config.learners:
             return self._is_config_committed()
         if config.voters.keys() == {node}:
-            return "it is the last"
+            return "the node is the last voter"
         if self._is_config_committed():
             self._leader.propose_config(without_member(config, node, self._next_index()), now)
         return False
@@ -719,7 +746,7 @@ class RaftReconfigurator:
         return self._leader.raft.log.last_index + 1
 
     def on_follower_reply(self, node: NodeId, progress: FollowerProgress, now: Nanos) -> None:
-        """A member has answered: perhaps it may vote now, or may no longer, or may lead."""
+        """Advance a transfer, promote a caught-up learner, or demote a voter with a new disk."""
         raft, disk_id = self._leader.raft, progress.disk_id
         if node == self._transferee and progress.match_index == raft.log.last_index:
             self._leader.send_timeout_now(node)
@@ -740,9 +767,11 @@ class RaftReconfigurator:
             self._leader.propose_config(with_learner(config, node, self._next_index()), now)
 
     def on_heartbeat(self, now: Nanos) -> None:
-        """Do what is due at a heartbeat. A leader whose removal is committed tells another node to
-        lead, and goes. A voter that handed over leadership leads on if the other node does not take
-        it."""
+        """Advance a leadership transfer, or abandon it after its deadline.
+
+        A leader whose removal is committed transfers leadership and steps down. A leader that is
+        still a voter resumes if the transfer times out.
+        """
         raft = self._leader.raft
         if raft.node_id not in self._config.voters and self._is_config_committed():
             if raft.is_active_leader:
@@ -758,12 +787,15 @@ class RaftReconfigurator:
             raft.become_follower(raft.term, None, now)
 
     def _transfer_leadership(self, node: NodeId, now: Nanos) -> bool | str:
-        """Let a voter lead; requests wait until it does, or an election timeout has passed."""
+        """Start a leadership transfer to `node`; see `apply_admin_action` for the result.
+
+        Requests wait until the transfer completes or an election timeout has passed.
+        """
         raft = self._leader.raft
         if node == raft.node_id:
             return self._leader.has_committed_in_term()
         if node not in self._config.voters:
-            return "it does not vote"
+            return "the node is not a voter"
         if self._transferee is None and self._is_config_committed():
             self._transferee, self._transfer_deadline = node, now + raft.timeouts.election
             raft.leader = None
@@ -771,20 +803,20 @@ class RaftReconfigurator:
         return False
 
     def _transfer_if_caught_up(self) -> None:
-        """Let the heir lead if it has all of the log; else its answers will show when it has."""
+        """Send TimeoutNow to the target of the transfer if it has the whole log."""
         if self._transferee is not None:
             progress = self._leader.progress.get(self._transferee)
             if progress is not None and progress.match_index == self._leader.raft.log.last_index:
                 self._leader.send_timeout_now(self._transferee)
 
     def _pick_transferee(self) -> NodeId | None:
-        """The voter that holds most of the log."""
+        """Return the other voter with the highest match index, or None if there is none."""
         voters = [n for n in self._config.voters if n in self._leader.progress]
         return max(voters, key=lambda n: self._leader.progress[n].match_index, default=None)
 
 
 class RaftLeader(Generic[CommandT]):
-    """One node's leadership of one term; gone when it steps down, and all that waited in it."""
+    """A leader's state for one term. It is discarded, with any pending reads, on stepping down."""
 
     max_batch_entries = MAX_BATCH_ENTRIES
     reconfigurator_type: type[RaftReconfigurator] = RaftReconfigurator
@@ -793,20 +825,20 @@ class RaftLeader(Generic[CommandT]):
     def __init__(self, raft: RaftNode[CommandT], now: Nanos) -> None:
         self.raft = raft
         self.progress: dict[NodeId, FollowerProgress] = {}
-        self._removed_nodes: list[NodeId] = []  # members no more, to be told when that is committed
+        self._removed_nodes: list[NodeId] = []  # To be notified when their removal is committed.
         self._reads = ReadIndexQueue()
         self._lease = self.lease_type(raft.timeouts.lease)
-        self._now = now  # a moment in the past, the last that is known
+        self._now = now  # The latest known time.
         self.reconfigurator = self.reconfigurator_type(self, now)
         self._sync_progress(now)
 
     def start(self, now: Nanos) -> None:
-        """Start with a no-op, whose commit is that of all that earlier terms left."""
+        """Start heartbeats, and append a no-op whose commit also commits earlier terms."""
         self.raft.effects.append(SetTimer(HEARTBEAT_TIMER, self.raft.timeouts.heartbeat))
         self.propose("", 0, None, now // MS)
 
     def _sync_progress(self, now: Nanos) -> None:
-        """Keep account of each member of the configuration, and of nobody else."""
+        """Update `progress` to cover exactly the peers in the current configuration."""
         raft, old_progress = self.raft, self.progress
         peers = raft.config.peers(raft.node_id)
         self._removed_nodes += [node for node in old_progress if node not in peers]
@@ -817,12 +849,11 @@ class RaftLeader(Generic[CommandT]):
     # --- the log
 
     def propose(self, client: str, seq: int, command: CommandT | None, time_ms: int) -> int:
-        """Append an entry to the log and send it on; returns its index. `time_ms` in ms."""
+        """Append and replicate a command, and return its index. `time_ms` is its timestamp."""
         return self._append_entry(RaftEntry(self.raft.term, client, seq, command, time_ms))
 
     def propose_config(self, config: RaftConfiguration, now: Nanos) -> None:
-        """Append a configuration, which is in force at once, and send it to all that are or were
-        in it."""
+        """Append and activate a configuration, and send it to both old and new members."""
         entry: RaftEntry[CommandT] = RaftEntry(self.raft.term, "", 0, None, now // MS, config)
         old_progress = self.progress
         self.raft.config_log.replace_suffix(config.index, (entry,))
@@ -846,7 +877,7 @@ class RaftLeader(Generic[CommandT]):
         return index
 
     def on_heartbeat(self, now: Nanos) -> None:
-        """Tell all that this leader lives, and step down where it has not heard of a majority."""
+        """Send heartbeats, or step down if a majority has not replied recently."""
         raft, self._now = self.raft, now
         cutoff = now - 2 * raft.timeouts.election
         contact_times = [now if p is None else p.last_heard_at for p in self._voter_progress()]
@@ -871,7 +902,7 @@ class RaftLeader(Generic[CommandT]):
         message: AppendAccepted | AppendRejected | InstallSnapshotReply,
         now: Nanos,
     ) -> None:
-        """A member has answered an Append or Install of this term."""
+        """Handle a reply to an AppendEntries or InstallSnapshot of the current term."""
         self._now = now
         progress = self._record_reply(source, message, now)
         if progress is None:
@@ -887,7 +918,7 @@ class RaftLeader(Generic[CommandT]):
     def _on_append_accepted(
         self, source: NodeId, progress: FollowerProgress, message: AppendAccepted
     ) -> None:
-        """A follower's log equals this one up to `match`."""
+        """Advance the follower's match index, commit if possible, and send more entries."""
         progress.inflight = max(0, progress.inflight - 1)
         if message.match_index > progress.match_index:
             progress.match_index = message.match_index
@@ -904,12 +935,12 @@ class RaftLeader(Generic[CommandT]):
     def _on_append_rejected(
         self, source: NodeId, progress: FollowerProgress, message: AppendRejected
     ) -> None:
-        """A follower's log is shorter or differs: try again further back."""
+        """Move the follower's next index back, and retry."""
         if (
             message.prev_log_index <= progress.match_index
             or progress.next_index <= self.raft.log.snapshot_index
         ):
-            return  # late: it has accepted more since; or it is being sent a snapshot
+            return  # The rejection is outdated, or a snapshot transfer is in progress.
         if not progress.accept_if_newer(message.round, -message.prev_log_index):
             return
         progress.next_index = max(
@@ -924,8 +955,10 @@ class RaftLeader(Generic[CommandT]):
         message: AppendAccepted | AppendRejected | InstallSnapshotReply,
         now: Nanos,
     ) -> FollowerProgress | None:
-        """A member has answered an Append of this round in this term; None for one that is none.
-        What an incarnation with another mark had does not hold for this one."""
+        """Record a reply's time and round; return the sender's progress, or None if removed.
+
+        A follower's progress is reset if its disk ID has changed.
+        """
         progress = self.progress.get(source)
         if progress is None:
             return None
@@ -945,13 +978,13 @@ class RaftLeader(Generic[CommandT]):
     def _on_install_snapshot_reply(
         self, source: NodeId, progress: FollowerProgress, message: InstallSnapshotReply
     ) -> None:
-        """A follower has taken parts of the snapshot: send the next, or what follows it."""
+        """Send the next snapshot chunk or, after the last one, the entries that follow."""
         log = self.raft.log
         if (
             message.last_included_index != log.snapshot_index
             or progress.match_index >= log.snapshot_index
         ):
-            return  # of an older snapshot, or late
+            return  # For an older snapshot, or outdated.
         if not progress.accept_if_newer(message.round, message.chunks_received):
             return
         progress.has_advanced = True
@@ -965,7 +998,7 @@ class RaftLeader(Generic[CommandT]):
         self._send_append_entries(source, progress)
 
     def _send_snapshot_chunk(self, node: NodeId, progress: FollowerProgress) -> None:
-        """Send the next part of the snapshot to a follower that is behind it."""
+        """Send the next snapshot chunk to a follower that needs compacted entries."""
         raft = self.raft
         progress.inflight = 1
         log, chunks = raft.log, raft.snapshot_chunks
@@ -992,7 +1025,7 @@ class RaftLeader(Generic[CommandT]):
             if with_entries and not progress.inflight:
                 self._send_snapshot_chunk(node, progress)
                 return
-            # it cannot follow, but it can answer
+            # The follower will reject this heartbeat, but its reply still proves contact.
             prev_index, with_entries = (raft.log.snapshot_index, False)
         entries = (
             self._limit_batch_size(raft.log.entries_after(prev_index, self.max_batch_entries))
@@ -1012,7 +1045,7 @@ class RaftLeader(Generic[CommandT]):
     def _limit_batch_size(
         self, entries: tuple[RaftEntry[CommandT], ...]
     ) -> tuple[RaftEntry[CommandT], ...]:
-        """The first entries, as many as fit in one message."""
+        """Return the longest prefix that fits in MAX_BATCH_BYTES, but at least one entry."""
         if len(entries) < 2:
             return entries
         bytes_left = MAX_BATCH_BYTES
@@ -1023,7 +1056,7 @@ class RaftLeader(Generic[CommandT]):
         return entries
 
     def is_follower_catching_up(self, index: int, now: Nanos) -> bool:
-        """See Raft.is_waited_for."""
+        """Return whether a responsive follower has not yet been sent the entry at `index`."""
         cutoff = now - 3 * self.raft.timeouts.heartbeat
         return any(
             p.next_index <= index and p.last_heard_at >= cutoff for p in self.progress.values()
@@ -1032,8 +1065,10 @@ class RaftLeader(Generic[CommandT]):
     # --- majorities
 
     def _voter_progress(self) -> list[FollowerProgress | None]:
-        """Each voter's account, and None for this node. One that answers under another mark than
-        its own, or has not answered yet, has an account where nothing counts."""
+        """Return the progress of each voter, with None for this node.
+
+        A voter that replies under the wrong disk ID gets an empty progress, so it does not count.
+        """
         raft = self.raft
         voter_progress: list[FollowerProgress | None] = []
         for node, disk_id in raft.config.voters.items():
@@ -1047,22 +1082,25 @@ class RaftLeader(Generic[CommandT]):
         return voter_progress
 
     def quorum_size(self) -> int:
-        """How many voters must hold an entry."""
+        """Return the number of voters that must store an entry to commit it."""
         return self.raft.config.majority
 
     def quorum_match_index(self) -> int:
-        """The last index that a majority holds."""
+        """Return the highest index that is stored on a majority of voters."""
         match_indexes = sorted(
             self.raft.log.last_index if p is None else p.match_index for p in self._voter_progress()
         )
         return match_indexes[len(match_indexes) - self.quorum_size()]
 
     def can_commit(self, index: int) -> bool:
-        """Only an entry of this term is committed by counting (paper, figure 8)."""
+        """Return whether entry `index` is of the current term (Raft paper, figure 8).
+
+        Only such entries may be committed by counting replicas.
+        """
         return self.raft.log.term_at(index) == self.raft.term
 
     def _advance_commit(self) -> None:
-        """Commit what a majority holds, if it is of this term."""
+        """Commit up to the majority's match index, if that entry is of the current term."""
         raft, index = self.raft, self.quorum_match_index()
         if index <= raft.commit_index or not self.can_commit(index):
             return
@@ -1074,7 +1112,7 @@ class RaftLeader(Generic[CommandT]):
             self.read_index(requester, token)
 
     def broadcast_commit(self) -> None:
-        """Tell all nodes of a commit at once."""
+        """Send the commit index to all peers, including those that were just removed."""
         raft = self.raft
         for node in (*self.progress, *self._removed_nodes):
             raft.send(node, CommitNotice(raft.term, raft.commit_index))
@@ -1082,12 +1120,14 @@ class RaftLeader(Generic[CommandT]):
     # --- reads
 
     def has_committed_in_term(self) -> bool:
-        """Whether something of this term is committed: it knows all that was committed before."""
+        """Return whether an entry of this term is committed, so the commit index is current."""
         return self.raft.log.term_at(self.raft.commit_index) == self.raft.term
 
     def read_index(self, requester: NodeId | None, token: int, now: Nanos | None = None) -> None:
-        """Confirm a read of this node (None) or another at once under a lease; else it waits for a
-        round that begins after now."""
+        """Confirm a read immediately under a lease, or else after the next heartbeat round.
+
+        `requester` is None for a read at this node. If `now` is None, the lease is not used.
+        """
         raft = self.raft
         if not self.has_committed_in_term():
             self._reads.defer((requester, token))
@@ -1097,7 +1137,7 @@ class RaftLeader(Generic[CommandT]):
             self._broadcast_round()
 
     def _has_lease(self, now: Nanos) -> bool:
-        """Whether a majority has answered what was sent so lately that nobody else leads."""
+        """Return whether a majority acknowledged a round that began within the lease duration."""
         self._now = now
         round_starts = sorted(
             now if p is None else p.acked_round_start for p in self._voter_progress()
@@ -1118,21 +1158,21 @@ class RaftLeader(Generic[CommandT]):
             self._confirm_ready_reads()
 
     def _confirm_ready_reads(self) -> None:
-        """Answer the reads whose round a majority has confirmed, and begin the next round."""
+        """Confirm the reads whose round a majority acknowledged, and start a round if needed."""
         for requester, token, position in self._reads.take_confirmed(self.quorum_round()):
             self._confirm_read(requester, token, position)
         if self._reads.needs_round:
             self._broadcast_round()
 
     def _confirm_read(self, requester: NodeId | None, token: int, position: int) -> None:
-        """Let a node (None: this one) answer a read once the entry at `position` is applied."""
+        """Give the read index `position` to `requester`, or to this node if that is None."""
         if requester is None:
             self.raft.confirmed_reads.append((token, position))
         else:
             self.raft.send(requester, ReadIndexReply(token, position))
 
     def quorum_round(self) -> int:
-        """The last round that a majority has answered."""
+        """Return the latest heartbeat round that a majority has acknowledged."""
         rounds = sorted(
             self._reads.round if p is None else p.acked_round for p in self._voter_progress()
         )
@@ -1141,15 +1181,19 @@ class RaftLeader(Generic[CommandT]):
     # --- members
 
     def send_timeout_now(self, node: NodeId) -> None:
-        """Tell a member that has all of the log to lead."""
+        """Give up the lease, and tell `node` to start an election immediately."""
         self._lease.revoke()
         self.raft.send(node, TimeoutNow(self.raft.term))
 
 
 class RaftTimeouts(Struct, frozen=True):
-    """An election begins after `election` to twice that without a leader; a leader is heard of
-    every `heartbeat`. `lease` is how long a leader may answer reads without asking (0: never, and
-    nobody minds; see Lease). All in ns."""
+    """The timing parameters of Raft, in nanoseconds.
+
+    Attributes:
+        election: The minimum election timeout. The actual timeout is random, up to twice this.
+        heartbeat: The interval between the leader's heartbeats.
+        lease: The duration of the leader's lease (see `LeaderLease`). 0 disables leases.
+    """
 
     election: Nanos = 300 * MS
     heartbeat: Nanos = 60 * MS
@@ -1162,14 +1206,17 @@ class RaftTimeouts(Struct, frozen=True):
 
 
 class RaftNode(Generic[CommandT]):
-    """One node's part, to be embedded in a core that hands it messages and timers, applies the
-    entries up to `commit_index` when that has grown, and takes `effects` to its driver. `estimate_size` says how
-    many bytes a command has about, so that no message is too long for a wire.
+    """The Raft module of one node, to be embedded in a node state machine.
 
-    `confirmed_reads` holds (token, position) of reads that may be answered once the entry at `position`
-    is applied; the owner empties it. `pending_restore` holds the parts of a snapshot that took the place
-    of the log's beginning, for the owner to take its state from; it sets None. `config` are those
-    the service begins with.
+    The owner passes in messages and timers, applies entries as `commit_index` grows, and returns
+    `effects` to its driver.
+
+    Attributes:
+        estimate_size: Returns a command's approximate size in bytes, to limit the size of messages.
+        confirmed_reads: The `(token, position)` of each read that may be served once `position` is
+            applied. The owner empties this list.
+        pending_restore: The chunks of a snapshot from which the owner must restore its state. The
+            owner then sets this to None.
     """
 
     leader_type: type[RaftLeader[Any]] = RaftLeader
@@ -1198,11 +1245,11 @@ class RaftNode(Generic[CommandT]):
         self.commit_index = 0
         self.confirmed_reads: list[tuple[int, int]] = []
         self.effects: list[Effect] = []
-        self.snapshot_chunks: tuple[bytes, ...] = ()  # of the state after entry log.base
+        self.snapshot_chunks: tuple[bytes, ...] = ()  # The state at `log.snapshot_index`.
         self.pending_restore: tuple[bytes, ...] | None = None
-        self.archived_log = b""  # lines of what was left out, written down with a snapshot
-        self._is_hard_state_dirty = False  # term or vote changed since they were last written down
-        self._last_leader_contact: Nanos = 0  # heard from a leader
+        self.archived_log = b""  # A dump of the compacted entries, stored with the snapshot.
+        self._is_hard_state_dirty = False  # The term or vote has not been persisted yet.
+        self._last_leader_contact: Nanos = 0
         self._election = self.election_type(self)
         self._leader_state: RaftLeader[CommandT] | None = None
         self._follower_state: RaftFollower[CommandT] = self.follower_type(self)
@@ -1222,31 +1269,30 @@ class RaftNode(Generic[CommandT]):
             ReadIndexReply: self._on_read_index_reply,
         }
 
-    # --- what the owner calls
+    # --- the owner's interface
 
     @property
     def is_active_leader(self) -> bool:
-        """Whether this node leads, as far as it knows, and takes requests: not while it hands its
-        leadership over."""
+        """Whether this node is the leader and accepts requests; false during a transfer."""
         return self.leader == self.node_id
 
     @property
     def has_leader_role(self) -> bool:
-        """Whether this node leads, be it that it takes no requests just now."""
+        """Whether this node is the leader, even during a leadership transfer."""
         return self._leader_state is not None
 
     @property
     def votes(self) -> frozenset[NodeId]:
-        """The nodes known to have voted for this node, in the term in which it stands or leads."""
+        """The nodes that voted for this node; empty unless it is a candidate or the leader."""
         return self._election.votes
 
     @property
     def config(self) -> RaftConfiguration:
-        """The configuration in force."""
+        """The active configuration."""
         return self.config_log.current
 
     def start(self, records: Sequence[WalRecord], now: Nanos) -> None:
-        """Begin, from what earlier incarnations wrote down."""
+        """Recover from the WAL `records`, and start as a follower."""
         for record in records:
             self.identity.load(record)
             if isinstance(record, HardState):
@@ -1262,7 +1308,7 @@ class RaftNode(Generic[CommandT]):
         self._election.reset_timer(now)
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> None:
-        """A message of another node's Raft has come."""
+        """Handle a Raft message from another node. Other messages are ignored."""
         handler = self._handlers.get(type(message))
         if handler is not None:
             handler(source, message, now)
@@ -1278,7 +1324,7 @@ class RaftNode(Generic[CommandT]):
         self.persist_hard_state()
 
     def _load_snapshot(self, snapshot: SnapshotRecord[CommandT]) -> None:
-        """Begin with a snapshot that was written down."""
+        """Restore the node's state from a persisted snapshot."""
         self.term, self.voted_for = snapshot.term, snapshot.voted_for
         self.log.reset(snapshot.snapshot_index, snapshot.snapshot_term)
         self.log.replace_suffix(snapshot.snapshot_index + 1, snapshot.entries)
@@ -1289,38 +1335,38 @@ class RaftNode(Generic[CommandT]):
         self.archived_log = snapshot.archived_log
 
     def propose(self, client: str, seq: int, command: CommandT | None, now: Nanos) -> int:
-        """Append a request to the log; returns its index. Only a leader may."""
+        """Append a client's command and return its index. This node must be the leader."""
         assert self._leader_state is not None
         return self._leader_state.propose(client, seq, command, now // MS)
 
     def is_in_lease_window(self, now: Nanos) -> bool:
-        """Whether this node has heard of a leader, or was started, so lately that a lease may run.
-        Only where there are leases."""
+        """Return whether a leader's lease may still rely on this node; False without leases."""
         return (
             bool(self.timeouts.lease)
             and now - self._last_leader_contact < self.timeouts.leader_stickiness
         )
 
     def last_leader_contact(self, now: Nanos) -> Nanos:
-        """The time when a leader was last heard of; `now` for a leader itself."""
+        """Return the time of the last contact with a leader, or `now` on the leader itself."""
         return now if self._leader_state is not None else self._last_leader_contact
 
     def compact(self, index: int, chunks: tuple[bytes, ...]) -> None:
-        """Replace the log up to a committed index by these parts of a snapshot."""
+        """Replace the log up to the committed `index` with the snapshot in `chunks`."""
         self.log.compact(index)
         self.config_log.compact(index)
         self.effects.append(CompactWal(self._make_snapshot_record(chunks)))
 
     def is_follower_catching_up(self, index: int, now: Nanos) -> bool:
-        """Whether this node leads, and a member that it hears of has not been sent all up to an
-        index: what is left out now it could only get by a snapshot, and by another after that."""
+        """Return whether this leader has yet to send entry `index` to a responsive follower.
+
+        Compacting now would force that follower to fetch a snapshot, possibly again and again.
+        """
         return self._leader_state is not None and self._leader_state.is_follower_catching_up(
             index, now
         )
 
     def persist_snapshot(self, chunks: tuple[bytes, ...]) -> None:
-        """Persist a snapshot of everything before the log's base, together with the rest of the
-        node's state."""
+        """Persist the snapshot in `chunks`, together with the rest of the node's state."""
         self.effects.append(PersistSnapshot(self._make_snapshot_record(chunks)))
         self._is_hard_state_dirty = False
 
@@ -1341,31 +1387,34 @@ class RaftNode(Generic[CommandT]):
         )
 
     def uncompacted_entries(self) -> tuple[RaftEntry[CommandT], ...]:
-        """The log after the snapshot."""
+        """Return the entries that follow the snapshot."""
         return self.log.entries_after(self.log.snapshot_index, len(self.log.entries))
 
     def read_index(self, token: int, now: Nanos) -> None:
-        """Ask for a read index: (token, position) comes to `confirmed`, or is lost on the way."""
+        """Request a read index, which arrives in `confirmed_reads` unless the request is lost."""
         if self._leader_state is not None:
             self._leader_state.read_index(None, token, now)
         elif self.leader is not None:
             self.send(self.leader, ReadIndex(token))
 
     def apply_admin_action(self, action: str, node: NodeId, now: Nanos) -> bool | str:
-        """See to "add-node", "remove-node" or "transfer"; True where it is so, or why it cannot be.
-        Only a leader may."""
+        """Take the next step of an admin action. This node must be the leader.
+
+        Returns:
+            True if it is complete, False if it is in progress, or the reason for rejecting it.
+        """
         assert self._leader_state is not None
         return self._leader_state.reconfigurator.apply_admin_action(action, node, now)
 
     def take_effects(self) -> list[Effect]:
-        """The effects since the last time, in order."""
+        """Remove and return the accumulated effects, in order."""
         effects, self.effects = self.effects, []
         return effects
 
     # --- roles
 
     def become_leader(self, now: Nanos) -> None:
-        """Begin to lead this term."""
+        """Become the leader of the current term."""
         self.persist_hard_state()
         self.role, self.leader = LEADER, self.node_id
         self._report_role()
@@ -1373,17 +1422,17 @@ class RaftNode(Generic[CommandT]):
         self._leader_state.start(now)
 
     def is_new_leader(self, source: NodeId, term: int) -> bool:
-        """Whether one that leads a term, not older than this node's, is not followed yet."""
-        assert not (self.role == LEADER and term == self.term), "two leaders a term"
+        """Return whether this node does not yet follow `source` as the leader of `term`."""
+        assert not (self.role == LEADER and term == self.term), "two leaders in one term"
         return term > self.term or self.leader != source or self.role != FOLLOWER
 
     def on_leader_contact(self, now: Nanos) -> None:
-        """Note that the leader lives."""
+        """Record a message from the leader, which postpones the election timeout."""
         self._last_leader_contact = now
         self._election.on_leader_contact(now)
 
     def become_follower(self, term: int, leader: NodeId | None, now: Nanos) -> None:
-        """Be a follower in this term, of this leader if it is known."""
+        """Become a follower in `term`. `leader` is None if the leader is not known."""
         if term > self.term:
             self.set_term(term, None)
         was_leader, self.role = self.role == LEADER, FOLLOWER
@@ -1393,16 +1442,16 @@ class RaftNode(Generic[CommandT]):
             self._report_role()
         if was_leader:
             self._last_leader_contact = now
-            self._election.reset_timer(now)  # its timer has run out while it led
+            self._election.reset_timer(now)  # The timer expired during its leadership.
 
     def set_term(self, term: int, voted_for: NodeId | None) -> None:
-        """A new term, in which this node votes so, or has not yet."""
+        """Enter a new term with the given vote, or with no vote if `voted_for` is None."""
         self.term, self.voted_for, self._is_hard_state_dirty = term, voted_for, True
         self.leader = None
         self._follower_state.reset()
 
     def grant_vote(self, node: NodeId) -> None:
-        """Vote for this node in the present term."""
+        """Vote for `node` in the current term."""
         self.voted_for, self._is_hard_state_dirty = node, True
 
     # --- leaders and reads
@@ -1432,7 +1481,7 @@ class RaftNode(Generic[CommandT]):
         self.effects.append(Send(to, message))
 
     def persist_hard_state(self) -> None:
-        """Write down term and vote, before anybody hears of them."""
+        """Persist the term and vote if they changed. This must precede any outgoing message."""
         if self._is_hard_state_dirty:
             self._is_hard_state_dirty = False
             self.effects.append(Persist(HardState(self.term, self.voted_for)))

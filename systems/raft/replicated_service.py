@@ -1,9 +1,8 @@
-"""A node that keeps a state machine on a Raft log: what every replicated service here shares.
+"""The base class of nodes that replicate a state machine with Raft.
 
-It applies what is committed, asks the leader for read indices, and lets snapshots of the machine
-take the place of the log's beginning. A service is a subclass that handles its clients' messages.
-A snapshot is an image that shares the machine's state; it is turned into bytes part by part, so
-that requests are answered in between.
+It applies committed entries, requests read indexes, and compacts the log with snapshots. A subclass
+adds the handling of client messages. Snapshots are serialized one chunk at a time, so that the node
+can serve requests in between.
 """
 
 from __future__ import annotations
@@ -36,50 +35,58 @@ from weaklink.systems.raft.message import (
 )
 from weaklink.systems.raft.raft import RaftNode, RaftTimeouts
 
-SNAPSHOT_TIMER = "snapshot"  # the timer between two parts of a snapshot
+SNAPSHOT_TIMER = "snapshot"  # Paces the serialization of chunks.
 SNAPSHOT_CHUNK_INTERVAL = 1 * MS
-# a log grows to so many times its usual length for a member that catches up
+# While a follower catches up, the log may grow to this multiple of `snapshot_every`.
 MAX_SNAPSHOT_DEFERRAL_FACTOR = 10
 
 
 class LogRetention(Struct, frozen=True):
-    """What a node keeps of its log: a snapshot takes its place after `snapshot_every` entries (0:
-    never). With `keep_log` what was left out is still in the dump at the end of a run."""
+    """The log compaction policy of a node.
+
+    Attributes:
+        snapshot_every: The number of entries between snapshots. 0 disables snapshots.
+        keep_log: Whether compacted entries still appear in the state dump at the end of a run.
+    """
 
     snapshot_every: int = 10_000
     keep_log: bool = False
 
 
 class ReplicatedStateMachine(Protocol):
-    """A deterministic state machine. `digest` is a number that follows from the state alone."""
+    """A deterministic state machine to which a `ReplicatedService` applies its log."""
 
     @property
     def digest(self) -> int:
-        """Equal on two nodes where their states are."""
+        """A hash of the state, which is equal on nodes with equal states."""
 
     def estimate_size(self, command: Any) -> int:
-        """About how many bytes of data a command carries."""
+        """Return the approximate size of a command's data, in bytes."""
 
     def apply(self, entry: Any, position: int) -> Any:
-        """Carry out an entry that has a command; returns its result."""
+        """Apply the command of the entry at `position`, and return its result."""
 
     def dump_state(self) -> Any:
-        """All of the state, JSON-able."""
+        """Return the whole state in a JSON-serializable form."""
 
     def snapshot(self) -> Iterator[bytes]:
-        """The state as it is now, in parts of bounded size, made one by one as they are asked for,
-        whatever is applied meanwhile."""
+        """Capture the current state as lazily serialized chunks of bounded size.
+
+        Entries that are applied later must not affect the chunks.
+        """
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the state by the one that was saved in these parts."""
+        """Replace the state with the chunks that `snapshot` produced."""
 
     def describe_entry(self, entry: Any, position: int, result: Any) -> dict[str, Any]:
-        """An entry that has a command, and its result, as a dump of the log shows them."""
+        """Return the fields that describe an applied command and its result in the log dump."""
 
 
 class ReplicatedService(NodeStateMachine):
-    """One incarnation of a node. `all_nodes` are all nodes there are; the last `spare` of them do
-    not take part until they are added. `digest_at(i)` is the machine's digest after entry i."""
+    """One incarnation of a node that applies a Raft log to a state machine.
+
+    The last `spares` of `all_nodes` are not members until they are added.
+    """
 
     raft_type: type[RaftNode[Any]] = RaftNode
 
@@ -100,48 +107,47 @@ class ReplicatedService(NodeStateMachine):
         self.machine: Any = machine
         self.retention = retention or LogRetention()
         self.last_applied = 0
-        self.applied_position = 0  # of the last entry applied
+        self.applied_position = 0  # The position of entry `last_applied`.
         self.all_nodes = frozenset(all_nodes)
-        self.now: Nanos = 0  # of the input that is being handled
+        self.now: Nanos = 0  # The time of the current message or timer.
         self._digests = array("Q", (machine.digest,))
-        self._first_digest_index = 0  # the entry of the first digest
-        # index, entry, result: for the dump
+        self._first_digest_index = 0  # The log index of `_digests[0]`.
+        # (index, entry, result), for the dump.
         self._applied_entries: list[tuple[int, RaftEntry[Any], Any]] = []
-        self._archived_entries: list[dict[str, Any]] = []  # with keep_log, the lines before those
+        self._archived_entries: list[dict[str, Any]] = []  # Compacted entries, with `keep_log`.
         self._read_token = rng.getrandbits(60)
-        self._term_and_leader: tuple[int, NodeId | None] = (0, None)  # term and leader last seen
+        self._term_and_leader: tuple[int, NodeId | None] = (0, None)  # As last observed.
         self._snapshot_in_progress: tuple[int, Iterator[bytes], list[bytes]] | None = None
         self._handlers: dict[type, Callable[[NodeId, Any], None]] = {
             RaftAdminRequest: self._on_admin_request
         }
 
-    # --- what a service adds
+    # --- hooks for subclasses
 
     def on_applied(self, entry: RaftEntry[Any], result: Any) -> None:
-        """An entry with a command was applied; `self.position` is its position."""
+        """React to an applied command. Its position is `self.applied_position`."""
 
     def on_leader_change(self) -> None:
-        """Called when there is a new term, or the known leader changes."""
+        """React to a new term or a change of the known leader."""
 
     def on_read_index(self, token: int, position: int) -> None:
-        """The read index that `ask_index` asked for, as a position."""
+        """Receive the read index, as a position, for a token from `request_read_index`."""
 
     def on_service_timer(self, name: str) -> None:
-        """Called when a timer of the service has fired."""
+        """Handle a timer from `set_timer`. Raft's timers are also passed, and can be ignored."""
 
     def on_caught_up(self) -> None:
-        """Called when all committed entries are applied."""
+        """Do any work that waits until all committed entries are applied."""
 
     def on_snapshot_restored(self) -> None:
-        """Called when a snapshot has replaced the machine's state."""
+        """React to a snapshot that has replaced the state machine's state."""
 
-    # --- Core
+    # --- the NodeStateMachine interface
 
     def start(self, records: Sequence[WalRecord], now: Nanos) -> Iterable[Effect]:
-        """Begin from the last snapshot, if there is one; the log after it is applied again once it
-        is known to be committed."""
+        """Recover from the last snapshot. Later entries are reapplied once known committed."""
         self.now = now
-        self._read_token += now  # no answer to an earlier incarnation may be taken for one to this
+        self._read_token += now  # Avoid the tokens of earlier incarnations.
         self.raft.start(records, now)
         self._process_ready()
         self._report_members(self.raft.config_log.config_at(self.raft.commit_index))
@@ -159,7 +165,7 @@ class ReplicatedService(NodeStateMachine):
         return self.raft.take_effects()
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """A timer of the Raft, of a snapshot or of the service."""
+        """Route a timer to the snapshot writer, or to Raft and the subclass."""
         self.now = now
         if name == SNAPSHOT_TIMER:
             self._save_snapshot_chunk()
@@ -170,13 +176,15 @@ class ReplicatedService(NodeStateMachine):
         return self.raft.take_effects()
 
     def dump(self) -> NodeState:
-        """The committed log, from the first entry that is still known, and the state. Where none is
-        known, one line names the last that the state's snapshot stands for."""
+        """Return the retained part of the applied log, and the state machine's state.
+
+        If no entries are retained, the log has one placeholder for the snapshot's last entry.
+        """
         entries = [
             *self._archived_entries,
             *(self._describe_entry(*applied) for applied in self._applied_entries),
         ]
-        # it has just begun from a snapshot, which says how far
+        # The node has applied nothing since it restored a snapshot.
         if not entries and self.last_applied:
             placeholder: RaftEntry[Any] = RaftEntry(self.raft.log.snapshot_term, "", 0, None)
             entries = [
@@ -200,42 +208,44 @@ class ReplicatedService(NodeStateMachine):
         return {"index": index, "term": entry.term, "position": position, **defaults, **fields}
 
     def digest_at(self, index: int) -> int | None:
-        """The machine's digest after an entry; None for one that is not known any more."""
+        """Return the state digest after entry `index`, or None if compacted or not applied."""
         offset = index - self._first_digest_index
         return self._digests[offset] if 0 <= offset < len(self._digests) else None
 
-    # --- what a service uses
+    # --- helpers for subclasses
 
     def propose(self, client: str, seq: int, command: Any) -> int:
-        """Append to the log; returns the index. Only a leader may."""
+        """Append a command to the log and return its index. This node must be the leader."""
         return self.raft.propose(client, seq, command, self.now)
 
     def request_read_index(self) -> int:
-        """Ask for a read index; returns the token with which `on_confirmed` is called. The request
-        may be lost; one of an earlier era is lost for certain."""
+        """Request a read index, and return the token that `on_read_index` will receive.
+
+        The request may be lost, so callers must repeat it after a change of term or leader.
+        """
         self._read_token += 1
         self.raft.read_index(self._read_token, self.now)
         return self._read_token
 
     def send(self, to: NodeId, message: Message) -> None:
-        """Send a message, after all that was asked for before."""
+        """Queue a message after all earlier effects."""
         self.raft.effects.append(Send(to, message))
 
     def set_timer(self, name: str, delay: Nanos) -> None:
-        """Set a timer of the service."""
+        """Set a timer that calls `on_service_timer` after `delay` nanoseconds."""
         self.raft.effects.append(SetTimer(name, delay))
 
     # --- applying
 
     def _process_ready(self) -> None:
-        """Apply what is committed, and tell the service what has come of it."""
+        """Apply committed entries and confirmed reads, and call the subclass's hooks."""
         raft = self.raft
         if raft.pending_restore is not None:
             self._restore_snapshot(raft.pending_restore)
         if (raft.term, raft.leader) != self._term_and_leader:
             self._term_and_leader = (raft.term, raft.leader)
             self.on_leader_change()
-        while True:  # where one node is a majority, what a service proposes is committed at once
+        while True:  # With a single voter, a hook's proposal commits immediately.
             if self.last_applied < raft.commit_index:
                 while self.last_applied < raft.commit_index:
                     self._apply_entry(raft.log.entry_at(self.last_applied + 1))
@@ -266,7 +276,7 @@ class ReplicatedService(NodeStateMachine):
         self.raft.effects.append(ReportState("members", data))
 
     def _on_admin_request(self, source: NodeId, message: RaftAdminRequest) -> None:
-        """Let the leader see to it, and say whether it is so."""
+        """Advance an admin request if this node is the leader, and reply with its status."""
         raft = self.raft
         result: bool | str = False
         if message.node not in self.all_nodes:
@@ -286,7 +296,7 @@ class ReplicatedService(NodeStateMachine):
         self.send(source, RaftAdminReply(*reply_fields))
 
     def _restore_snapshot(self, chunks: Sequence[bytes]) -> None:
-        """Load the state of a snapshot."""
+        """Replace the state machine's state with a snapshot from disk or from the leader."""
         raft = self.raft
         raft.pending_restore = None
         self.machine.restore(chunks)
@@ -296,7 +306,7 @@ class ReplicatedService(NodeStateMachine):
             self.last_applied,
             array("Q", (self.machine.digest,)),
         )
-        if raft.archived_log and not self._archived_entries:  # of an earlier incarnation
+        if raft.archived_log and not self._archived_entries:  # From an earlier incarnation.
             self._archived_entries = msgpack.decode(raft.archived_log)
         self._archive_entries(len(self._applied_entries))
         self._snapshot_in_progress = None
@@ -306,7 +316,7 @@ class ReplicatedService(NodeStateMachine):
     # --- snapshots
 
     def _maybe_start_snapshot(self) -> None:
-        """Begin a snapshot where the log has grown enough since the last."""
+        """Start a snapshot if the log is long enough, unless a follower is catching up."""
         threshold, log_length = (
             self.retention.snapshot_every,
             self.last_applied - self.raft.log.snapshot_index,
@@ -332,7 +342,7 @@ class ReplicatedService(NodeStateMachine):
         self._snapshot_in_progress = None
         if self._applied_entries:
             compacted_count = index + 1 - self._applied_entries[0][0]
-            if not self.retention.keep_log:  # the last one says how far this node has come
+            if not self.retention.keep_log:  # Keep one entry to show the node's progress.
                 compacted_count = min(compacted_count, len(self._applied_entries) - 1)
             self._archive_entries(max(0, compacted_count))
         self.raft.compact(index, tuple(chunks))
@@ -341,7 +351,7 @@ class ReplicatedService(NodeStateMachine):
         self._maybe_start_snapshot()
 
     def _archive_entries(self, count: int) -> None:
-        """The first lines of the log are not needed any more, but perhaps for the dump."""
+        """Drop the oldest `count` applied entries, archiving them if `keep_log` is set."""
         if self.retention.keep_log and count:
             self._archived_entries += [
                 self._describe_entry(*applied) for applied in self._applied_entries[:count]

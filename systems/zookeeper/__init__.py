@@ -1,1 +1,1 @@
-"""The ZooKeeper-like coordination service."""
+"""A ZooKeeper-like coordination service, built on the bundled Raft implementation."""

@@ -1,7 +1,7 @@
-"""A client of the ZooKeeper-like service: operations turned into requests of its session.
+"""The client of the bundled ZooKeeper, which turns operations into session requests.
 
-Operations that name a node have a session of their own there, so that asking an old server does not
-hold back (or is held back by) what the client has seen elsewhere.
+Operations that are pinned to a node use a separate session at that node. A stale server can then be
+queried regardless of what the client has seen at other servers.
 """
 
 from __future__ import annotations
@@ -67,36 +67,39 @@ QUERY_TYPES: dict[str, type[ZkQuery]] = {
     "getData": GetData,
     "getChildren": GetChildren,
 }
-MULTI_OP_TYPES: dict[str, Any] = {  # of a multi; all but a check are writes of their own, too
+MULTI_OP_TYPES: dict[str, Any] = {  # All except `check` are also standalone writes.
     "check": CheckVersion,
     "create": Create,
     "setData": SetData,
     "delete": Delete,
 }
-DEADLINE_TIMER = "limit"  # a timer
-# bytes of one request's data at most: what is more is not sent at all
+DEADLINE_TIMER = "limit"
+# The client rejects larger requests without sending them.
 MAX_REQUEST_BYTES = 8_000_000
-ATTEMPTS_PER_OP = 4  # of an operation's time, one such part is the wait for an answer
+ATTEMPTS_PER_OP = 4  # The reply timeout is the operation timeout divided by this.
 
-BodyAndWatch = tuple[ZkRequestBody, bool]  # a request, and whether it sets a watch
+BodyAndWatch = tuple[ZkRequestBody, bool]  # A request, and whether it sets a watch.
 ZkOpCoroutine = Generator[BodyAndWatch, SessionReply, Op]
 
 
 class ZkClientTimeouts(Struct, frozen=True):
-    """In ns: `session` is the session's timeout, `reply` the time for an answer before it is asked
-    for again, and after that for one before the session moves."""
+    """The timeouts of a client, in nanoseconds.
+
+    `session` is the session timeout. After `reply` without a response, the client resends the
+    request. After another such period, it moves the session to the next server.
+    """
 
     session: Nanos
     reply: Nanos
 
     @property
     def tick_interval(self) -> Nanos:
-        """How often a link checks its timeouts (ns)."""
+        """The interval at which a link checks its timeouts, in nanoseconds."""
         return min(self.reply, self.session // 6)
 
 
 class OutgoingZkRequest:
-    """A request; `token` is None where nobody waits for it any more, `seq` 0 until it is sent."""
+    """A request to a server. `token` is None if it was canceled; `seq` is 0 until it is sent."""
 
     __slots__ = ("body", "is_write", "prev_write_seq", "seq", "token", "watch")
 
@@ -109,12 +112,12 @@ class OutgoingZkRequest:
 
 
 class SessionLink:
-    """One session after another, at `server` first: opened, kept alive, moved, lost. A `pinned` one
-    stays there.
+    """The client's side of a session: it opens the session, keeps it alive and fails over.
 
-    What a client asks is numbered and asked again until it is answered; what it is told comes in
-    order, so that an event is there before any answer that was given later. `timer` is the name of
-    the timer that `tick` is to be called at.
+    The link starts at `server`, and stays there if it is `pinned`. After a session ends, the next
+    request opens a new one. Requests are numbered and resent until they are answered. Server
+    messages are processed in order, so a watch event precedes any later reply. The owner must call
+    `tick` when the timer `timer_name` fires.
     """
 
     def __init__(
@@ -132,16 +135,16 @@ class SessionLink:
         )
         self._pinned = pinned
         self._is_timer_set = False
-        self._rejections = 0  # servers in a row that were behind
-        self._last_heard_at: Nanos = 0  # from the server
-        self._last_sent_at: Nanos = 0  # anything to it
-        self._last_progress_at: Nanos = 0  # last answer, or since when one is waited for
+        self._rejections = 0  # Consecutive servers that were behind this session.
+        self._last_heard_at: Nanos = 0
+        self._last_sent_at: Nanos = 0
+        self._last_progress_at: Nanos = 0  # The last reply, or the start of the current wait.
         self._has_retried = False
-        self._unanswered_pings = 0  # in a row that were not answered
+        self._unanswered_pings = 0
         self._reset_session()
 
     def _reset_session(self) -> None:
-        """No session: what is counted in one begins anew."""
+        """Clear all per-session state."""
         self.session, self.state = "", IDLE
         self.last_seen_zxid = self.min_zxid = 0
         self._seq = self._last_write_seq = 0
@@ -151,10 +154,10 @@ class SessionLink:
         self._stream_seq = 0
         self._out_of_order: dict[int, StreamItem] = {}
 
-    # --- what the client asks
+    # --- the client's interface
 
     def submit(self, token: int, body: ZkRequestBody, watch: bool, now: Nanos) -> None:
-        """Send a request when there is a session, and open one where there is none."""
+        """Send a request, or queue it until connected. Opens a session if there is none."""
         request = OutgoingZkRequest(token, body, watch)
         if self.state == CONNECTED:
             if not self._outstanding:
@@ -167,8 +170,11 @@ class SessionLink:
             self._connect(now)
 
     def cancel(self, token: int) -> int:
-        """Nobody waits for a request any more. One that was sent stays, since those after it are
-        numbered behind it; returns its number, 0 for one that was not sent."""
+        """Stop waiting for a request, and return its sequence number, or 0 if it is unsent.
+
+        A request that was sent remains outstanding, because the server handles requests without
+        gaps.
+        """
         for request in self._unsent:
             if request.token == token:
                 self._unsent.remove(request)
@@ -180,7 +186,10 @@ class SessionLink:
         return 0
 
     def abandon_session(self, error_code: str, *, fail_over: bool) -> None:
-        """Leave the session to itself; the next one begins at another server if it may."""
+        """Give up the session without closing it on the server, and fail its requests.
+
+        With `fail_over`, the next session starts at the next server, unless the link is pinned.
+        """
         if fail_over and not self._pinned:
             self.server = self._next_server(self.server)
         self._end_session("closed", error_code)
@@ -211,10 +220,10 @@ class SessionLink:
     def _send_to_server(self, message: Message) -> None:
         self.client.effects.append(Send(self.server, message))
 
-    # --- joining a server
+    # --- connecting
 
     def _connect(self, now: Nanos) -> None:
-        """Ask a server for the session, by a new try."""
+        """Open or reattach the session at the current server, with a new connection ID."""
         self._fail_unretryable_reads()
         self.state = CONNECTING
         self.connection_id = self.client.next_connection_id()
@@ -238,8 +247,10 @@ class SessionLink:
         )
 
     def _fail_unretryable_reads(self) -> None:
-        """The session leaves its server: a read with a write behind it cannot be asked again
-        elsewhere, as that write may be in the log already, and the read would see it."""
+        """Fail the outstanding reads that precede a write, before the session reconnects.
+
+        The write may already be in the log, so a retried read could see it, out of order.
+        """
         last_write_seq = max(
             (request.seq for request in self._outstanding.values() if request.is_write), default=0
         )
@@ -284,7 +295,7 @@ class SessionLink:
     # --- the stream
 
     def receive(self, message: Any, now: Nanos) -> None:
-        """Handle a message from the server that the session is attached to."""
+        """Handle a message from the session's current server."""
         self._last_heard_at = now
         kind = type(message)
         if kind is StreamItem:
@@ -351,7 +362,7 @@ class SessionLink:
         self.client.effects.append(RecordObservation(line))
 
     def _end_session(self, event: str, error_code: str, zxid: int = 0) -> None:
-        """The session is over, for its client at least: what is open will not be answered."""
+        """Record the end of the session, and report its unanswered requests as lost."""
         if self.session:
             self._record_session_event(event, max(zxid, self.last_seen_zxid, self.min_zxid))
         for request in (*self._outstanding.values(), *self._unsent):
@@ -359,10 +370,10 @@ class SessionLink:
                 self.client.on_request_lost(self, request.token, request.seq, error_code)
         self._reset_session()
 
-    # --- time
+    # --- timeouts
 
     def tick(self, now: Nanos) -> None:
-        """Look at the time: ask again, show that the client lives, or try another server."""
+        """Check the timeouts, and resend, ping or fail over as needed."""
         if self.state == IDLE:
             self._is_timer_set = False
             return
@@ -383,7 +394,7 @@ class SessionLink:
             self._send_ping(now)
 
     def _retry_or_fail_over(self, now: Nanos) -> None:
-        """The first request has had no answer for a while: ask again, then elsewhere."""
+        """Resend the oldest outstanding request, or fail over if it was already resent."""
         if self._has_retried and not self._pinned:
             self._fail_over(now)
             return
@@ -398,7 +409,7 @@ class SessionLink:
 
 
 class PendingZkOp:
-    """An operation that is not over."""
+    """An operation in progress, with its session link and its coroutine."""
 
     __slots__ = ("coroutine", "link", "op")
 
@@ -409,8 +420,11 @@ class PendingZkOp:
 
 
 class ZkSessionClient:
-    """A ClientCore. `syncs`: a register's read is a sync and then a getData. `tries` is where its
-    numbering of tries to connect begins: above all of any earlier client of this name."""
+    """A client state machine that runs operations over ZooKeeper sessions.
+
+    With `sync_before_read`, each register read is preceded by a sync. `last_connection_id` must be
+    at least the highest connection ID of any earlier client with the same name.
+    """
 
     link_type: type[SessionLink] = SessionLink
 
@@ -431,17 +445,17 @@ class ZkSessionClient:
         self._timeout = timeout
         self._sync_before_read = sync_before_read
         self._last_connection_id = last_connection_id
-        self._links: dict[str, SessionLink] = {}  # by timer
-        self._pending_ops: dict[int, PendingZkOp] = {}  # by token
+        self._links: dict[str, SessionLink] = {}  # By timer name.
+        self._pending_ops: dict[int, PendingZkOp] = {}  # By token.
         self._last_token = 0
-        self._deadlines: deque[tuple[Nanos, int]] = deque()  # deadlines, of tokens
+        self._deadlines: deque[tuple[Nanos, int]] = deque()  # (deadline, token)
         self._is_deadline_timer_set = False
         self._now: Nanos = 0
 
-    # --- ClientCore
+    # --- the ClientStateMachine interface
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
-        """Begin an operation; others may be open."""
+        """Start an operation. Several may run concurrently."""
         self._now = now
         self._last_token += 1
         token = self._last_token
@@ -454,7 +468,7 @@ class ZkSessionClient:
         return self._take_effects()
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
-        """Handle a message from a server to one of the sessions."""
+        """Pass a server's message to the session link that it belongs to."""
         if isinstance(message, (StreamItem, ConnectResponse, SessionRejected, SessionPong)):
             for link in self._links.values():
                 if link.connection_id == message.connection_id and link.server == source:
@@ -463,7 +477,7 @@ class ZkSessionClient:
         return self._take_effects()
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """An operation's time is over, or a session looks at the time."""
+        """Handle a session's tick, or time out overdue operations."""
         self._now = now
         link = self._links.get(name)
         if link is not None:
@@ -477,7 +491,7 @@ class ZkSessionClient:
         return effects
 
     def _link_for(self, op: Op) -> SessionLink:
-        """The session that carries an operation."""
+        """Return the link for `op.node`, or the default link, creating it if necessary."""
         node = None if op.node is UNSET else op.node
         timer_name = "session" if node is None else f"session at {node}"
         link = self._links.get(timer_name)
@@ -487,14 +501,14 @@ class ZkSessionClient:
         return link
 
     def next_connection_id(self) -> int:
-        """The number of another try to connect; they grow over all sessions of the client."""
+        """Return a connection ID that is higher than all that this client has used."""
         self._last_connection_id += 1
         return self._last_connection_id
 
-    # --- requests and answers
+    # --- requests and replies
 
     def _resume_op(self, token: int, reply: SessionReply | None, now: Nanos) -> None:
-        """Run an operation up to its next request, or to its end."""
+        """Run an operation's coroutine until it sends its next request or completes."""
         pending = self._pending_ops[token]
         try:
             body, watch = pending.coroutine.send(reply)  # type: ignore[arg-type]
@@ -504,11 +518,14 @@ class ZkSessionClient:
         pending.link.submit(token, body, watch, now)
 
     def on_reply(self, link: SessionLink, token: int, reply: SessionReply) -> None:
-        """Complete the operation that waits for this answer."""
+        """Resume the operation that is waiting for this reply."""
         self._resume_op(token, reply, self._now)
 
     def on_request_lost(self, link: SessionLink, token: int, seq: int, error_code: str) -> None:
-        """Complete the operation whose request was lost with its session."""
+        """Complete an operation whose request was lost: info for a sent write, or else fail.
+
+        `seq` is 0 if the request was never sent.
+        """
         op = self._pending_ops[token].op
         if op.f in READ_OPERATIONS:
             completion = fail(op, error_code)
@@ -530,8 +547,11 @@ class ZkSessionClient:
         self.effects.append(CompleteOp(op))
 
     def _time_out_ops(self, now: Nanos) -> None:
-        """Complete the operations whose time is over. A write that was sent takes its session with
-        it: what came of it is not known, and all after it depends on it."""
+        """Complete the operations whose deadline has passed.
+
+        If a write was sent, its session is abandoned, because the outcome is indeterminate and all
+        later writes depend on it.
+        """
         deadlines = self._deadlines
         while deadlines and deadlines[0][0] <= now:
             _, token = deadlines.popleft()
@@ -543,7 +563,9 @@ class ZkSessionClient:
             if pending.op.f in READ_OPERATIONS:
                 self._complete(token, fail(pending.op, "timeout"))
             elif not seq:
-                self._complete(token, fail(pending.op, ["unavailable", "no server had a session"]))
+                self._complete(
+                    token, fail(pending.op, ["unavailable", "no server accepted a session"])
+                )
             else:
                 completion = info(pending.op, "timeout", session=session, seq=seq, node=link.server)
                 self._complete(token, completion)
@@ -574,14 +596,14 @@ class ZkSessionClient:
     def _get_register_data(
         self, op: Op
     ) -> Generator[BodyAndWatch, SessionReply, ZkSuccess | ZkFailure]:
-        """getData of the register, after a sync where the system's reads are such."""
+        """Fetch the register's znode, after a sync if `sync_before_read` is set."""
         if self._sync_before_read:
             yield Sync(), False
         reply = yield GetData(register_path(op.key)), False
         return reply.result
 
     def _write_register(self, op: Op) -> ZkOpCoroutine:
-        """setData; a znode that is not there is created; who comes second there sets it."""
+        """Set a register, creating its znode if needed; retry if another client creates it."""
         path = register_path(op.key)
         while True:
             result = (yield SetData(path, op.value, ANY_VERSION), False).result
@@ -600,7 +622,7 @@ class ZkSessionClient:
         if value != old:
             if self._sync_before_read:
                 return fail(op, "precondition-failed", observed=value)
-            return fail(op, ["busy", "the value read, perhaps an old one, differs"])
+            return fail(op, ["busy", "the value that was read differs, but may be stale"])
         if stat is None:
             write: SetData | Create = Create(path, new)
         else:
@@ -622,7 +644,9 @@ class ZkSessionClient:
     def _run_write_or_sync(self, op: Op) -> ZkOpCoroutine:
         write = None if op.f == "sync" else invocation_to_write(op.f, op.value)
         if write is not None and write_size(write) > MAX_REQUEST_BYTES:
-            return fail(op, ["too-large", "for one message; it was not sent"])
+            return fail(
+                op, ["too-large", "the request exceeds the message size limit, and was not sent"]
+            )
         result = (yield write or Sync(), False).result
         if isinstance(result, ZkFailure):
             return self._complete_failed_write(op, result)
@@ -635,7 +659,7 @@ class ZkSessionClient:
         )
 
     def _complete_failed_write(self, op: Op, result: ZkFailure) -> Op:
-        """A write that the tree refused, or the log at the write's place in it."""
+        """Return the completion for a rejected write: info if out of order, or else fail."""
         error_code = result_to_error(result)
         if error_code in ("session-expired", "session-moved"):
             return fail(op, ["refused", error_code])
@@ -643,14 +667,14 @@ class ZkSessionClient:
 
 
 def _stat_to_dict(value: Any) -> Any:
-    """A result with a dict for a Stat, which that is already where it came over a wire."""
+    """Convert a ZnodeStat in a result to a dict, as it would be after deserialization."""
     if isinstance(value, (list, tuple)):
         return [value[0], _stat_to_dict(value[1])]
     return asdict(value) if isinstance(value, ZnodeStat) else value
 
 
 def register_path(key: Any) -> str:
-    """The znode of a register.
+    """Return the path of the znode that stores the register `key`.
 
     >>> register_path(3), register_path("x")
     ('/k3', '/kx')
@@ -659,7 +683,7 @@ def register_path(key: Any) -> str:
 
 
 def invocation_to_write(f: str, value: Any) -> ZkWrite:
-    """The write that an operation asks for; raises ValueError for what is none.
+    """Convert an operation's `f` and value to a write, or raise ValueError for another `f`.
 
     >>> invocation_to_write("create", ["/a", 1, "e"])
     Create(path='/a', data=1, flags='e')
@@ -674,5 +698,5 @@ def invocation_to_write(f: str, value: Any) -> ZkWrite:
 
 def _decode_multi_op(f: str, *args: Any) -> Any:
     if f not in MULTI_OP_TYPES:
-        raise ValueError(f"{f!r} is no write of the service")
+        raise ValueError(f"{f!r} is not a ZooKeeper write operation")
     return MULTI_OP_TYPES[f](*args)

@@ -1,4 +1,4 @@
-"""The tree of znodes: what a write does to it, and how a write that fails half-way is undone."""
+"""The tree of znodes, with queries, writes and the rollback of a failed multi."""
 
 from __future__ import annotations
 
@@ -35,19 +35,24 @@ BAD_ARGUMENTS = ZkFailure("BadArguments")
 TOO_LARGE = ZkFailure("TooLarge")
 NO_MEMORY = ZkFailure("NoMemory")
 
-# bytes of all paths and data, unless the system's option says otherwise
+# The default of the option `tree_limit`.
 DEFAULT_MAX_TREE_BYTES = 256_000_000
-ZNODE_OVERHEAD_BYTES = 100  # bytes that a znode counts for beside its path and data
-MAX_DATA_BYTES = 1_000_000  # bytes of one znode's data
+ZNODE_OVERHEAD_BYTES = 100  # Counted in addition to a znode's path and data.
+MAX_DATA_BYTES = 1_000_000  # Per znode.
 
-ZnodeChange = tuple[str, str]  # created, deleted, changed or child; path
+ZnodeChange = tuple[str, str]  # (kind, path); kind is created, deleted, changed or child.
 MultiOp = Create | SetData | Delete | CheckVersion
 
 
 class DataTree:
-    """Paths to znodes. `digest` follows from them alone, `size_bytes` is what they count for in bytes,
-    `changes` are those of the last write, in order, for watches. `ephemerals` are the paths of each
-    owner, oldest first."""
+    """The znodes of one server, indexed by path.
+
+    Attributes:
+        digest: A hash of all znodes.
+        size_bytes: The size that counts toward `max_bytes`.
+        changes: The changes made by the last write, in order, for triggering watches.
+        ephemerals: The paths of each session's ephemeral znodes, oldest first.
+    """
 
     def __init__(self, max_bytes: int = DEFAULT_MAX_TREE_BYTES) -> None:
         self.max_bytes = max_bytes
@@ -57,13 +62,13 @@ class DataTree:
         self.digest = 0
         self.size_bytes = 0
         self.changes: list[ZnodeChange] = []
-        self._undo_log: list[Callable[[], object]] | None = None  # inside a multi
+        self._undo_log: list[Callable[[], object]] | None = None  # None outside a multi.
         self._put("/", Znode(None, 0, 0, 0, 0, 0, None, 0, 0, 0))
 
-    # --- questions
+    # --- queries
 
     def query(self, query: ZkQuery) -> ZkResult:
-        """Answer a query of the tree."""
+        """Return the result of an exists, getData or getChildren query."""
         path = query.path
         znode = self.znodes.get(path)
         if znode is None:
@@ -77,7 +82,7 @@ class DataTree:
         return ZkSuccess([sorted(children) if type(query) is GetChildren else znode.data, stat])
 
     def restore_znode(self, path: str, znode: Znode) -> None:
-        """Put in a znode of a snapshot; its mark is as it was."""
+        """Insert a znode from a snapshot, reusing its stored digest."""
         if path == "/":
             self._put(path, znode)
             return
@@ -90,14 +95,14 @@ class DataTree:
     # --- writes
 
     def apply_write(self, op: MultiOp | Multi, zxid: int, time_ms: int, owner: str) -> ZkResult:
-        """Carry out a write of the session `owner`; what is refused changes nothing."""
+        """Apply a write by the session `owner`. A write that fails changes nothing."""
         self.changes = []
         if isinstance(op, Multi):
             return self._apply_multi(op.ops, zxid, time_ms, owner)
         return self._apply_op(op, zxid, time_ms, owner)
 
     def delete_ephemerals(self, owner: str, zxid: int) -> None:
-        """Delete a session's ephemerals, at one zxid."""
+        """Delete all ephemeral znodes of the session `owner`, at a single zxid."""
         self.changes = []
         for path in list(self.ephemerals.get(owner, ())):
             self._remove(path, self.znodes[path], zxid)
@@ -119,8 +124,10 @@ class DataTree:
         return ZkSuccess() if isinstance(op, CheckVersion) else self._delete(path, znode, zxid)
 
     def _apply_multi(self, ops: Iterable[MultiOp], zxid: int, time_ms: int, owner: str) -> ZkResult:
-        """All, or none: what was done before one is refused is undone. Its data together may be as
-        much as one znode's (as ZooKeeper bounds a request)."""
+        """Apply all operations, or roll them back if one fails.
+
+        Their total data is limited to MAX_DATA_BYTES, like a request in ZooKeeper.
+        """
         self._undo_log = []
         results, bytes_left = [], MAX_DATA_BYTES
         for op_index, op in enumerate(ops):
@@ -161,8 +168,10 @@ class DataTree:
         return ZkSuccess([path, self.znodes[path].stat(0)])
 
     def resolve_create_path(self, op: Create, parent: Znode) -> str:
-        """The path that a create makes: a sequential one ends with its parent's count of changes to
-        its children, which only grows, so no name comes twice."""
+        """Return the path to create, with a counter appended for a sequential znode.
+
+        The counter is the parent's `cversion`, which only increases, so names are never reused.
+        """
         return f"{op.path}{parent.cversion:010d}" if "s" in op.flags else op.path
 
     def _validate_create(self, path: str, parent: Znode, length: int) -> ZkFailure | None:
@@ -202,7 +211,7 @@ class DataTree:
         self._remove(path, znode, zxid)
         return ZkSuccess()
 
-    # --- the maps, each change with its undoing
+    # --- primitive changes, recorded in the undo log
 
     def _remove(self, path: str, znode: Znode, zxid: int) -> None:
         parent_path, name = split_path(path)
@@ -235,7 +244,7 @@ class DataTree:
         self._put(path, replace(parent, pzxid=zxid, cversion=parent.cversion + 1))
 
     def _put(self, path: str, znode: Znode | None) -> None:
-        """Create, change or (None) delete a znode."""
+        """Store a znode, or delete it if `znode` is None, and update the digest and size."""
         old = self.znodes.get(path)
         if self._undo_log is not None:
             self._undo_log.append(lambda: self._put(path, old))
@@ -259,9 +268,9 @@ def _hash_znode(path: str, znode: Znode) -> int:
 
 
 class Znode(Struct, frozen=True, gc=False):
-    """One znode, replaced whenever it changes, so that an image of the tree can share it.
+    """An immutable znode, which snapshots can share with the live tree.
 
-    `digest` is its part of the tree's digest. Which children it has is kept in the tree.
+    `digest` is its contribution to the tree's digest. `DataTree` stores the children.
     """
 
     data: Any
@@ -277,7 +286,7 @@ class Znode(Struct, frozen=True, gc=False):
     digest: int = 0
 
     def stat(self, num_children: int) -> ZnodeStat:
-        """The znode's Stat, as clients see it."""
+        """Return the Stat structure that clients see."""
         zxids, counts = (self.czxid, self.mzxid, self.pzxid), (self.version, self.cversion, 0)
         return ZnodeStat(
             *zxids,
@@ -291,7 +300,7 @@ class Znode(Struct, frozen=True, gc=False):
 
 
 def data_length(data: Any) -> int:
-    """Bytes of a znode's data: a text's UTF-8, any other value's JSON, none for None.
+    """Return the size of znode data in bytes: as UTF-8 for a string, or else as JSON.
 
     >>> data_length("abc"), data_length(None), data_length([1, 2])
     (3, 0, 5)
@@ -302,7 +311,7 @@ def data_length(data: Any) -> int:
 
 
 def write_size(op: Create | SetData | Delete | CheckVersion | Multi | Close) -> int:
-    """Bytes of a write's paths and data, all together.
+    """Return the total size of a write's paths and data, in bytes.
 
     >>> write_size(Create("/a", "xyz")), write_size(Multi((Create("/a", "xyz"), Create("/b"))))
     (5, 7)
@@ -315,14 +324,14 @@ def write_size(op: Create | SetData | Delete | CheckVersion | Multi | Close) -> 
 
 
 def is_valid_path(path: Any) -> bool:
-    """Whether this names a znode: "/", or "/" and names between single slashes."""
+    """Return whether `path` is "/" or an absolute path without empty components."""
     return isinstance(path, str) and (
         path == "/" or (path.startswith("/") and all(path[1:].split("/")))
     )
 
 
 def split_path(path: str) -> tuple[str, str]:
-    """The parent's path, and the name under it.
+    """Split a path into its parent's path and its last component.
 
     >>> split_path("/a/b"), split_path("/a")
     (('/a', 'b'), ('/', 'a'))

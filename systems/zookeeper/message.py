@@ -1,9 +1,9 @@
-"""What the ZooKeeper-like service's log is made of, what its tree is asked, and what clients and
-servers say to one another.
+"""The log commands, queries and network messages of the bundled ZooKeeper.
 
-Messages may be lost, doubled and overtaken, so there is a small transport in them: a session's
-requests are numbered and handled in order, and all that a server says in a session is one numbered
-stream, which the client takes in order. Who misses something asks again.
+Messages may be lost, duplicated or reordered, so the protocol includes a small reliable transport.
+A session's requests are numbered and handled in order. Its replies and notifications form one
+numbered stream, which the client processes in order. The client resends or pings to recover lost
+messages.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from msgspec import Struct
 
 from weaklink.harness.history.op import multi_error
 
-ANY_VERSION = -1  # setData and delete with this version do not compare
+ANY_VERSION = -1  # Makes a setData or delete unconditional.
 
 
 class Create(Struct, frozen=True, tag=True, gc=False):
-    """A new znode; `flags` holds "e" for an ephemeral one, "s" for a sequential one."""
+    """A write that creates a znode. `flags` may contain "e" (ephemeral) and "s" (sequential)."""
 
     path: str
     data: Any = None
@@ -26,7 +26,7 @@ class Create(Struct, frozen=True, tag=True, gc=False):
 
 
 class SetData(Struct, frozen=True, tag=True, gc=False):
-    """A znode's data is now this, if its version is `version`."""
+    """A write that replaces a znode's data, if its version matches."""
 
     path: str
     data: Any
@@ -34,38 +34,38 @@ class SetData(Struct, frozen=True, tag=True, gc=False):
 
 
 class Delete(Struct, frozen=True, tag=True, gc=False):
-    """A znode without children goes, if its version is `version`."""
+    """A write that deletes a childless znode, if its version matches."""
 
     path: str
     version: int = ANY_VERSION
 
 
 class CheckVersion(Struct, frozen=True, tag=True, gc=False):
-    """Within a Multi: a znode is there, and its version is `version`."""
+    """A condition in a Multi: the znode exists and its version matches."""
 
     path: str
     version: int = ANY_VERSION
 
 
 class Multi(Struct, frozen=True, tag=True, gc=False):
-    """Command: all of these operations at one zxid, or none."""
+    """A write that applies several operations atomically, at one zxid."""
 
     ops: tuple[Create | SetData | Delete | CheckVersion, ...]
 
 
 class Close(Struct, frozen=True, tag=True, gc=False):
-    """The session ends, by its client's wish."""
+    """A write by which a client closes its session."""
 
 
 ZkWrite = Create | SetData | Delete | Multi | Close
-WRITE_TYPES = (SetData, Create, Delete, Multi, Close)  # the most frequent first
+WRITE_TYPES = (SetData, Create, Delete, Multi, Close)  # Most frequent first.
 
 
 class SessionTxn(Struct, frozen=True, tag=True, gc=False):
-    """A write of a session (the entry's client) under its request number (the entry's seq).
+    """The log command for a session's write. The entry holds the session ID and request number.
 
-    `connection_id` numbers the session's servers: one that the session has left is refused. `prev_write_seq` is the
-    request number of the session's write before, so that none is done whose predecessor was lost.
+    The write is rejected if the session has moved on from `connection_id`, or if its last applied
+    write is not `prev_write_seq`, which means that an earlier write was lost.
     """
 
     connection_id: int
@@ -74,41 +74,44 @@ class SessionTxn(Struct, frozen=True, tag=True, gc=False):
 
 
 class OpenSession(Struct, frozen=True, tag=True, gc=False):
-    """A new session, named after this entry's zxid, at `server`."""
+    """The log command that opens a session at `server`. The entry's zxid becomes the session ID."""
 
     timeout_ms: int
     server: str
 
 
 class AttachSession(Struct, frozen=True, tag=True, gc=False):
-    """The session (the entry's client) is now at this server. `connection_id` counts its client's tries to
-    connect: an earlier one that comes late is refused."""
+    """The log command that moves a session (the entry's client) to `server`.
+
+    `connection_id` increases with each connection attempt, so a delayed earlier attempt is
+    rejected.
+    """
 
     connection_id: int
     server: str
 
 
 class ExpireSession(Struct, frozen=True, tag=True, gc=False):
-    """The leader has heard nothing of a session (the entry's client) for its timeout."""
+    """The log command that ends a session (the entry's client) after its timeout."""
 
 
 ZkCommand = SessionTxn | OpenSession | AttachSession | ExpireSession
 
 
 class Exists(Struct, frozen=True, tag=True, gc=False):
-    """A znode's Stat, or None where there is none."""
+    """A query for a znode's Stat. The result is None if the znode does not exist."""
 
     path: str
 
 
 class GetData(Struct, frozen=True, tag=True, gc=False):
-    """A znode's data and Stat."""
+    """A query for a znode's data and Stat."""
 
     path: str
 
 
 class GetChildren(Struct, frozen=True, tag=True, gc=False):
-    """The names of a znode's children, sorted, and its Stat."""
+    """A query for the sorted names of a znode's children, and its Stat."""
 
     path: str
 
@@ -117,9 +120,12 @@ ZkQuery = Exists | GetData | GetChildren
 
 
 class ZnodeStat(Struct, frozen=True, gc=False):
-    """A znode's numbers (ZooKeeper programmer's guide, "ZooKeeper Stat Structure"). czxid, mzxid
-    and pzxid are of its creation, the last change of its data and of its list of children; version
-    and cversion count those changes; ctime and mtime are ms, of the log's entries."""
+    """A znode's metadata (ZooKeeper Programmer's Guide, "ZooKeeper Stat Structure").
+
+    `czxid`, `mzxid` and `pzxid` are the zxids of its creation, its last data change and its last
+    change of children. `version` and `cversion` count those changes. `ctime` and `mtime` are the
+    timestamps of the log entries, in milliseconds.
+    """
 
     czxid: int
     mzxid: int
@@ -135,13 +141,13 @@ class ZnodeStat(Struct, frozen=True, gc=False):
 
 
 class ZkSuccess(Struct, frozen=True, tag=True, gc=False):
-    """Done: `value` is as the table of systems.zookeeper.system has it, with Stats as Structs."""
+    """A successful result. systems.zookeeper.system lists the `value` of each operation."""
 
     value: Any = None
 
 
 class ZkFailure(Struct, frozen=True, tag=True, gc=False):
-    """Not done, by ZooKeeper's name for why; `op_index` is the place in a multi."""
+    """A failed result, with ZooKeeper's error name and the index within a multi, or else -1."""
 
     error: str
     op_index: int = -1
@@ -151,7 +157,7 @@ ZkResult = ZkSuccess | ZkFailure
 
 
 def format_session_id(zxid: int) -> str:
-    """A session's name: the zxid of the entry that opened it.
+    """Return the ID of the session that was opened at `zxid`.
 
     >>> format_session_id(4294967298)
     '0x100000002'
@@ -159,7 +165,7 @@ def format_session_id(zxid: int) -> str:
     return f"0x{zxid:x}"
 
 
-ZK_ERROR_CODES = {  # ZooKeeper's names for errors in the table of harness.base.errors
+ZK_ERROR_CODES = {  # Maps ZooKeeper's error names to the error tags of histories.
     "NoNode": "no-node",
     "NodeExists": "node-exists",
     "BadVersion": "bad-version",
@@ -175,7 +181,7 @@ ZK_ERROR_CODES = {  # ZooKeeper's names for errors in the table of harness.base.
 
 
 def result_to_error(result: ZkResult) -> Any:
-    """The error of an operation with this result; None where it was done.
+    """Return the error to record in the history for `result`, or None on success.
 
     >>> result_to_error(ZkFailure("NoNode")), result_to_error(ZkFailure("BadVersion", 2))
     ('no-node', ['bad-version', 'operation 2'])
@@ -187,7 +193,7 @@ def result_to_error(result: ZkResult) -> Any:
 
 
 def write_to_invocation(op: ZkWrite, session: str) -> tuple[str, Any]:
-    """A write's `f` (closeSession for a Close) and value as an operation has them.
+    """Convert a write to an operation's `(f, value)`. Close becomes "closeSession".
 
     >>> write_to_invocation(Create("/a", 1), "0x1")
     ('create', ['/a', 1])
@@ -208,11 +214,12 @@ def _encode_multi_op(op: Create | SetData | Delete | CheckVersion) -> list[Any]:
     return ["check" if isinstance(op, CheckVersion) else "delete", op.path, op.version]
 
 
-# EXIST: set by an exists that found nothing
+# An exists query sets EXIST_WATCH if the znode is missing, and DATA_WATCH otherwise.
 DATA_WATCH, EXIST_WATCH, CHILD_WATCH = ("data", "exist", "child")
-WatchKey = tuple[str, str]  # one of these, and the path
+WatchKey = tuple[str, str]  # (watch kind, path)
 
-# A change, and the watches that it fires (ZooKeeper programmer's guide, "Semantics of Watches").
+# The watches that each kind of change triggers (ZooKeeper Programmer's Guide, "Semantics of
+# Watches").
 WATCHES_BY_EVENT: dict[str, tuple[str, ...]] = {
     "created": (EXIST_WATCH,),
     "changed": (DATA_WATCH,),
@@ -222,18 +229,24 @@ WATCHES_BY_EVENT: dict[str, tuple[str, ...]] = {
 
 
 def watch_for_query(query: Any, result: ZkSuccess) -> WatchKey:
-    """The watch that a query sets with this answer."""
+    """Return the watch that a query sets, given its result."""
     if isinstance(query, GetChildren):
         return CHILD_WATCH, query.path
     return EXIST_WATCH if result.value is None else DATA_WATCH, query.path
 
 
 class ConnectRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Client to server: let me have a session here, a new one where `session` is "".
+    """A client's request to open a session at a server, or to move one there.
 
-    `connection_id` counts this client's tries; `last_seen_zxid` is the last zxid in what it was told, and no server
-    that is behind `min_zxid` may have it: the higher of that and its last Welcome; `next_seq` its first
-    request that is not answered; `watches` those it still waits for.
+    Attributes:
+        session: The session to move, or "" to open a new one.
+        connection_id: The number of this connection attempt.
+        timeout_ms: The session timeout.
+        last_seen_zxid: The highest zxid in any reply or notification that the client received.
+        min_zxid: The zxid that the server must have applied: the higher of `last_seen_zxid` and
+            that of the last ConnectResponse.
+        next_seq: The first request that has not been answered.
+        watches: The watches that have not fired yet.
     """
 
     session: str
@@ -246,7 +259,7 @@ class ConnectRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
 
 
 class ConnectResponse(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Server to client: this session is here now, by the entry of the log at `zxid`."""
+    """A server's confirmation that the log entry at `zxid` attached the session to it."""
 
     connection_id: int
     session: str
@@ -254,21 +267,26 @@ class ConnectResponse(Struct, frozen=True, tag=True, array_like=True, gc=False):
 
 
 class SessionRejected(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Server to client: not here. `reason`: "behind" (what the client has seen), "expired", or "moved"
-    (this server no longer, or not since it was started, has the session)."""
+    """A server's refusal to serve a session.
+
+    `reason` is "behind" if the server lacks state that the client has seen, "expired" if the
+    session has ended, or "moved" if the session is not attached to this incarnation of the server.
+    """
 
     connection_id: int
     reason: str
 
 
 class Sync(Struct, frozen=True, tag=True, gc=False):
-    """Request: up to which zxid has everything acknowledged by now gone? Later reads wait
-    for it."""
+    """A request that makes the session's later reads see all previously acknowledged writes."""
 
 
 class SessionRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Client to server: request `seq` of the session. Of a write `prev_write_seq` is the number of the write
-    before; with `watch` a query sets one. `stream_ack` is how much of the stream has come."""
+    """Request number `seq` of a session, from the client to its server.
+
+    For a write, `prev_write_seq` is the number of the session's previous write. For a query,
+    `watch` sets a watch. `stream_ack` is the last stream item that the client has processed.
+    """
 
     session: str
     connection_id: int
@@ -280,7 +298,7 @@ class SessionRequest(Struct, frozen=True, tag=True, array_like=True, gc=False):
 
 
 class SessionPing(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Client to server: I live, and have so much of the stream."""
+    """A client's heartbeat, which also acknowledges the stream up to `stream_ack`."""
 
     session: str
     connection_id: int
@@ -288,15 +306,18 @@ class SessionPing(Struct, frozen=True, tag=True, array_like=True, gc=False):
 
 
 class SessionPong(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Server to client: the server lives."""
+    """A server's reply to SessionPing."""
 
     session: str
     connection_id: int
 
 
 class SessionReply(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """What has come of request `seq`. `zxid`: of a write its own, of a query the server's last, of
-    a sync the one that later reads wait for."""
+    """The result of request `seq`.
+
+    `zxid` is that of the write, the server's last applied zxid for a query, or the zxid that later
+    reads will reflect for a sync.
+    """
 
     seq: int
     zxid: int
@@ -304,7 +325,7 @@ class SessionReply(Struct, frozen=True, tag=True, array_like=True, gc=False):
 
 
 class WatchNotification(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """A watch fires: `kind` is created, deleted, changed or child."""
+    """A watch event. `kind` is "created", "deleted", "changed" or "child"."""
 
     kind: str
     path: str
@@ -312,7 +333,7 @@ class WatchNotification(Struct, frozen=True, tag=True, array_like=True, gc=False
 
 
 class SessionExpiredNotice(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """The session is over, by the entry at `zxid`."""
+    """A notice to the client that the log entry at `zxid` expired its session."""
 
     zxid: int
 
@@ -321,7 +342,7 @@ StreamPayload = SessionReply | WatchNotification | SessionExpiredNotice
 
 
 class StreamItem(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Server to client: item `stream_seq` of the session's stream, from 1 for each attach."""
+    """One item of the server's stream to a client. `stream_seq` starts at 1 on each connection."""
 
     session: str
     connection_id: int
@@ -330,7 +351,7 @@ class StreamItem(Struct, frozen=True, tag=True, array_like=True, gc=False):
 
 
 class ForwardedWrite(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Server to leader: a write of a session that is attached here."""
+    """A client's write, forwarded by the session's server to the leader."""
 
     session: str
     connection_id: int
@@ -340,8 +361,10 @@ class ForwardedWrite(Struct, frozen=True, tag=True, array_like=True, gc=False):
 
 
 class ForwardedConnect(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Server to leader: put this session's opening ("") or move to me into the log; `client` and
-    `connection_id` name the try."""
+    """A server's request that the leader log the opening of a session, or its move to the sender.
+
+    `session` is "" for a new session. `client` and `connection_id` identify the attempt.
+    """
 
     client: str
     session: str
@@ -350,6 +373,6 @@ class ForwardedConnect(Struct, frozen=True, tag=True, array_like=True, gc=False)
 
 
 class TouchSessions(Struct, frozen=True, tag=True, array_like=True, gc=False):
-    """Server to leader: the clients of these sessions are alive."""
+    """A server's report to the leader of the sessions whose clients are alive."""
 
     sessions: tuple[str, ...]

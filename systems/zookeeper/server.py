@@ -1,8 +1,8 @@
-"""A server of the ZooKeeper-like service: sessions attached to it, reads from its own state.
+"""The server of the bundled ZooKeeper, which manages sessions and watches.
 
-Writes go to the leader and come back through the log; reads are answered here, in the order of
-their session, from what this server has applied, which may be old. That is the service's bargain
-(ZooKeeper paper, USENIX ATC 2010, section 4.4).
+Writes are forwarded to the leader and answered once they are applied locally. Reads are served in
+session order from the local state, which may be stale (Hunt et al., "ZooKeeper", USENIX ATC 2010,
+section 4.4).
 """
 
 from __future__ import annotations
@@ -53,15 +53,18 @@ from weaklink.systems.zookeeper.state_machine import (
     ZooKeeperStateMachine,
 )
 
-MAX_OUT_OF_ORDER_REQUESTS = 1000  # requests kept that came before their turn
-MAX_RESENT_ITEMS = 100  # items said again at once
-MAX_OUT_OF_ORDER_WRITES = 1000  # writes of a session kept that came before the one they follow
+MAX_OUT_OF_ORDER_REQUESTS = 1000  # Buffered by a server, per connection.
+MAX_RESENT_ITEMS = 100  # Stream items per retransmission.
+MAX_OUT_OF_ORDER_WRITES = 1000  # Buffered by the leader, per session.
 SESSION_TIMER = "sessions"
 
 
 class QueuedZkRequest:
-    """A request that is not answered. Of a write `applied` is set when it is applied here, of a sync
-    `sync_zxid` when it is confirmed."""
+    """A request that awaits its reply.
+
+    For a write, `applied` is set when this server applies it. For a sync, `sync_zxid` is set when
+    the leader confirms the read index.
+    """
 
     __slots__ = ("applied", "is_forwarded", "is_write", "request", "sync_zxid")
 
@@ -74,11 +77,11 @@ class QueuedZkRequest:
 
 
 class ClientConnection:
-    """A session at the server it is attached to: its requests in order, and what it is told. It
-    handles nothing itself: the server takes requests from `queue` and calls `append_to_stream`.
+    """The server's side of a session: the ordered request queue and the stream to the client.
 
-    `next_seq` is the number of the request whose turn it is; those that come early are kept. `max_zxid` is
-    the highest zxid in an answer, here or before.
+    The server takes requests from `queue`, and adds replies with `append_to_stream`. `next_seq` is
+    the next request expected; later ones are buffered. `max_zxid` is the highest zxid that any
+    server has sent to this session.
     """
 
     def __init__(
@@ -106,8 +109,10 @@ class ClientConnection:
     # --- requests
 
     def enqueue(self, request: SessionRequest) -> list[QueuedZkRequest]:
-        """Queue a request whose turn it is, and those after it that have arrived already; returns
-        them. A request that is early is kept."""
+        """Queue a request and its buffered successors, and return them.
+
+        A request that arrives out of order is buffered instead, and the result is empty.
+        """
         if request.seq > self.next_seq:
             if len(self._out_of_order) < MAX_OUT_OF_ORDER_REQUESTS:
                 self._out_of_order[request.seq] = request
@@ -122,8 +127,11 @@ class ClientConnection:
         return enqueued
 
     def take_writes_to_forward(self, *, resend: bool = False) -> Iterable[ForwardedWrite]:
-        """The writes that may go to the leader now, in order. Writes behind a sync wait, so that no
-        read behind that sync sees them. With `resend`, writes sent before are included."""
+        """Yield the writes to forward to the leader, in order, and mark them as forwarded.
+
+        Writes that follow a pending sync are held back, so that reads between the two do not see
+        them. With `resend`, writes that were already forwarded are included.
+        """
         for queued in self.queue:
             if isinstance(queued.request.body, Sync):
                 return
@@ -139,7 +147,7 @@ class ClientConnection:
                 )  # type: ignore[arg-type]
 
     def find_request(self, seq: int) -> QueuedZkRequest | None:
-        """The queued request with this number; None if it is not queued."""
+        """Return the queued request with number `seq`, or None if it is not queued."""
         if not self.queue:
             return None
         offset = seq - self.queue[0].request.seq
@@ -157,13 +165,13 @@ class ClientConnection:
         return item
 
     def acknowledge(self, stream_seq: int) -> None:
-        """Note that the client has the stream up to `stream_seq`."""
+        """Drop the stream items up to `stream_seq`, which the client has received."""
         unacked = self._unacked
         while unacked and unacked[0].stream_seq <= stream_seq:
             unacked.popleft()
 
     def unacked_items(self) -> list[StreamItem]:
-        """The first items that the client may have missed."""
+        """Return the oldest unacknowledged stream items, at most MAX_RESENT_ITEMS."""
         unacked = self._unacked
         return (
             list(unacked)
@@ -173,12 +181,13 @@ class ClientConnection:
 
 
 class LeaderSessionTracker:
-    """What a leader does for sessions: it puts their writes into the log in order, and ends those
-    of which nobody hears any more. It begins when it has applied an entry of its own term: by then
-    its machine knows what every earlier leader put into the log for good.
+    """The leader's session logic, which proposes writes in order and expires silent sessions.
 
-    A write is proposed only after the session's write before it (`prev`), so that they stand in the
-    log as their client issued them; one that comes early is kept until then.
+    It is created once the leader has applied an entry of its term, because the state machine
+    then reflects everything that earlier leaders committed.
+
+    A write is proposed only after the session's previous write, which preserves FIFO client order.
+    Writes that arrive early are buffered.
     """
 
     def __init__(
@@ -192,19 +201,19 @@ class LeaderSessionTracker:
         self._started_at = now
         self._last_heard_at: dict[str, Nanos] = {}
         self._expiring: set[str] = set()
-        # attach and number of the last proposed write
+        # For each session: the (connection ID, seq) of its last proposed write.
         self._last_proposed: dict[str, tuple[int, int]] = {}
-        self._out_of_order: dict[str, dict[int, ForwardedWrite]] = {}  # by the number they follow
+        self._out_of_order: dict[str, dict[int, ForwardedWrite]] = {}  # By prev_write_seq.
         self._proposed_connects: set[tuple[str, str, int]] = set()
 
     # --- writes
 
     def propose_write(self, write: ForwardedWrite, now: Nanos) -> None:
-        """A write has come from the server of its session, whose client lives."""
+        """Propose a forwarded write and its buffered successors, or buffer it if it is early."""
         session_id = write.session
         session = self._machine.sessions.get(session_id)
         if session is None or write.connection_id < session.connection_id:
-            return  # its server will hear of that from the log
+            return  # The forwarding server will learn this from the log.
         self.touch_sessions((session_id,), now)
         connection_id, last_seq = self._last_proposed.get(session_id, (0, 0))
         if connection_id != write.connection_id:
@@ -226,7 +235,7 @@ class LeaderSessionTracker:
     # --- sessions
 
     def propose_connect(self, server: str, request: ForwardedConnect, now: Nanos) -> None:
-        """A session opens at a server, or moves to it."""
+        """Propose to open a session at `server`, or to move it there. Ignore duplicates."""
         key = (request.client, request.session, request.connection_id)
         if key in self._proposed_connects:
             return
@@ -240,26 +249,27 @@ class LeaderSessionTracker:
             )
 
     def touch_sessions(self, session_ids: Iterable[str], now: Nanos) -> None:
-        """Note that the clients of these sessions live."""
+        """Record that the clients of these sessions are alive."""
         for session_id in session_ids:
             self._last_heard_at[session_id] = max(now, self._last_heard_at.get(session_id, 0))
 
     def reset_deadlines(self, now: Nanos) -> None:
-        """Give every session its full timeout again: this leader has stood still, and heard nobody
-        meanwhile."""
+        """Restart every session's timeout, because this leader was paused."""
         self._started_at = now
         self._last_heard_at.clear()
 
     def remove_session(self, session_id: str) -> None:
-        """Drop a session that is over."""
+        """Forget a session that has ended."""
         self._last_heard_at.pop(session_id, None)
         self._expiring.discard(session_id)
         self._last_proposed.pop(session_id, None)
         self._out_of_order.pop(session_id, None)
 
     def expire_sessions(self, now: Nanos) -> None:
-        """End the sessions that were silent for their timeout; each has that from the beginning of
-        this leader's time, who does not know when they were heard before."""
+        """Propose the expiry of each session that has been silent for its timeout.
+
+        A new leader does not know of earlier contacts, so it counts from its own start.
+        """
         for session_id, session in self._machine.sessions.items():
             silence = now - self._last_heard_at.get(session_id, self._started_at)
             if silence > session.timeout_ms * MS and session_id not in self._expiring:
@@ -268,8 +278,11 @@ class LeaderSessionTracker:
 
 
 class ZooKeeperServer(ReplicatedService):
-    """One incarnation of a server. `tick` (ns) is how often it tells the leader which sessions it
-    has heard, and a leader looks for those that nobody has heard."""
+    """One incarnation of a ZooKeeper server.
+
+    Every `tick` nanoseconds, a follower reports its live sessions to the leader, and the leader
+    expires silent ones.
+    """
 
     machine: ZooKeeperStateMachine
     session_tracker_type: type[LeaderSessionTracker] = LeaderSessionTracker
@@ -281,13 +294,13 @@ class ZooKeeperServer(ReplicatedService):
         self.watches = WatchManager()
         self.connections: dict[str, ClientConnection] = {}
         self.session_tracker: LeaderSessionTracker | None = None
-        # until this leader knows enough
+        # Forwarded requests that wait for this leader's session tracker to be created.
         self._deferred: list[tuple[NodeId, ForwardedWrite | ForwardedConnect]] = []
-        # by entry and attach
+        # By (session ID, or client ID for a new session; connection ID).
         self._pending_connects: dict[tuple[str, int], tuple[NodeId, ConnectRequest]] = {}
-        # token of a read index: session and request
+        # (session ID, request seq), by read index token.
         self._syncs_awaiting_index: dict[int, tuple[str, int]] = {}
-        # confirmed syncs above what is applied
+        # The (read index, session ID) of confirmed syncs whose index is not yet applied.
         self._syncs_awaiting_apply: list[tuple[int, str]] = []
         self._last_tick_at: Nanos = 0
         self._handlers |= {
@@ -300,7 +313,7 @@ class ZooKeeperServer(ReplicatedService):
         }
 
     def start(self, records: Sequence[WalRecord], now: Nanos) -> Iterable[Effect]:
-        """Begin with no session attached: their clients will come again."""
+        """Recover with no connections. Clients reconnect to resume their sessions."""
         self._last_tick_at = now
         self.set_timer(SESSION_TIMER, self.tick)
         return super().start(records, now)
@@ -308,7 +321,7 @@ class ZooKeeperServer(ReplicatedService):
     # --- clients: sessions
 
     def _on_connect_request(self, source: NodeId, request: ConnectRequest) -> None:
-        """Attach a client's session here, if it may come."""
+        """Forward a connection request to the leader, unless it is rejected or a duplicate."""
         if not self._has_leader_contact(request.timeout_ms * MS):
             return
         connection = self._find_existing_connection(source, request)
@@ -334,7 +347,7 @@ class ZooKeeperServer(ReplicatedService):
     def _find_existing_connection(
         self, source: NodeId, request: ConnectRequest
     ) -> ClientConnection | None:
-        """The session that this client has here by this or a later try."""
+        """Return the client's connection from this attempt or a later one, if there is one."""
         if not request.session:
             candidates = (c for c in self.connections.values() if c.client == source)
             return next((c for c in candidates if c.connection_id == request.connection_id), None)
@@ -346,7 +359,7 @@ class ZooKeeperServer(ReplicatedService):
         )
 
     def _rejection_reason(self, request: ConnectRequest) -> str | None:
-        """Why a session may not be attached here."""
+        """Return "behind" or "expired" if the session cannot attach here, or else None."""
         if self.applied_position < max(request.last_seen_zxid, request.min_zxid):
             return "behind"
         return None if request.session in self.machine.sessions else "expired"
@@ -358,7 +371,7 @@ class ZooKeeperServer(ReplicatedService):
         self._send_to_leader(forwarded)
 
     def attach_session(self, source: NodeId, request: ConnectRequest, session: str) -> None:
-        """The session is here now: what it has missed comes before all else."""
+        """Create the connection for a session, confirm it, and restore the session's watches."""
         response = ConnectResponse(request.connection_id, session, self.applied_position)
         timeout = request.timeout_ms * MS
         connection = self.connection_type(source, response, timeout, request, self.now)
@@ -371,7 +384,7 @@ class ZooKeeperServer(ReplicatedService):
     def restore_watch(
         self, connection: ClientConnection, watch: WatchKey, last_seen_zxid: int
     ) -> None:
-        """Fire a watch that was missed since zxid `last_seen_zxid`, or set it again."""
+        """Fire a watch whose znode changed after `last_seen_zxid`, or else register it again."""
         event_kind = find_missed_event(
             watch, self.machine.tree.znodes.get(watch[1]), last_seen_zxid
         )
@@ -383,13 +396,16 @@ class ZooKeeperServer(ReplicatedService):
             )
 
     def _detach_session(self, session: str) -> None:
-        """Drop a session that is over, or attached elsewhere."""
+        """Drop a session's connection and watches from this server."""
         self.connections.pop(session, None)
         self.watches.remove_session(session)
 
     def _has_leader_contact(self, timeout: Nanos) -> bool:
-        """Whether this server may be of use: it would serve its old state for ever if it is cut
-        off, and its clients' sessions run out meanwhile."""
+        """Return whether this server has had contact with a leader within `timeout`.
+
+        Without this check, a partitioned server would serve stale state forever while its clients'
+        sessions expire.
+        """
         return self.now - self.raft.last_leader_contact(self.now) <= timeout
 
     # --- clients: requests
@@ -410,7 +426,7 @@ class ZooKeeperServer(ReplicatedService):
     def _on_ping(self, source: NodeId, ping: SessionPing) -> None:
         connection = self._touch_connection(source, ping)
         if connection is not None:
-            # else the client should look for a better server
+            # Without a pong, the client fails over to another server.
             if self._has_leader_contact(self.tick):
                 self.send(source, SessionPong(ping.session, ping.connection_id))
             for item in connection.unacked_items():
@@ -419,8 +435,10 @@ class ZooKeeperServer(ReplicatedService):
     def _touch_connection(
         self, source: NodeId, message: SessionRequest | SessionPing
     ) -> ClientConnection | None:
-        """The session to which a message belongs, if it is attached here by the message's
-        attach."""
+        """Record the client's activity and return its connection, or None to drop the message.
+
+        The message is dropped if it is for another connection or this server has lost the leader.
+        """
         connection = self.connections.get(message.session)
         if connection is None or connection.connection_id != message.connection_id:
             if connection is None or connection.connection_id < message.connection_id:
@@ -433,7 +451,7 @@ class ZooKeeperServer(ReplicatedService):
         return connection
 
     def _retransmit(self, connection: ClientConnection) -> None:
-        """The client asks again: something was lost, on its way there or beyond."""
+        """Resend unacknowledged items, pending syncs and writes after a duplicate request."""
         for item in connection.unacked_items():
             self.send(connection.client, item)
         self._request_sync_indexes(connection, connection.queue)
@@ -446,7 +464,7 @@ class ZooKeeperServer(ReplicatedService):
     def _request_sync_indexes(
         self, connection: ClientConnection, requests: Iterable[QueuedZkRequest]
     ) -> None:
-        """Ask for the read index of each sync among these, again if need be."""
+        """Request a read index for each unconfirmed sync among `requests`."""
         for queued in requests:
             if isinstance(queued.request.body, Sync) and queued.sync_zxid is None:
                 self._syncs_awaiting_index[self.request_read_index()] = (
@@ -455,7 +473,7 @@ class ZooKeeperServer(ReplicatedService):
                 )
 
     def _send_ready_replies(self, connection: ClientConnection) -> None:
-        """Answer what can be answered, in the order it was asked."""
+        """Reply to queued requests in order, up to the first one that must wait."""
         queue, has_answered_sync = connection.queue, False
         while queue:
             reply = self.make_reply(connection, queue[0])
@@ -470,7 +488,7 @@ class ZooKeeperServer(ReplicatedService):
     def make_reply(
         self, connection: ClientConnection, queued: QueuedZkRequest
     ) -> SessionReply | None:
-        """The answer to a session's first request; None where it must wait."""
+        """Return the reply to the session's oldest queued request, or None if it must wait."""
         request = queued.request
         if queued.is_write:
             applied = queued.applied or self._find_applied_write(connection, request.seq)
@@ -489,7 +507,7 @@ class ZooKeeperServer(ReplicatedService):
         return SessionReply(request.seq, self.applied_position, result)
 
     def _find_applied_write(self, connection: ClientConnection, seq: int) -> AppliedWrite | None:
-        """A write that was applied before its session came here."""
+        """Return the cached result of a write, which may predate this connection, or None."""
         session = self.machine.sessions.get(connection.session)
         return None if session is None or seq > session.last_write_seq else session.find_write(seq)
 
@@ -506,7 +524,7 @@ class ZooKeeperServer(ReplicatedService):
             self.send(self.raft.leader, message)
 
     def _on_forwarded(self, source: NodeId, message: ForwardedWrite | ForwardedConnect) -> None:
-        """A write or a join for the log, from the server that the client asked."""
+        """Propose a forwarded write or connection request, if this node is the leader."""
         if not self.raft.is_active_leader:
             return
         if self.session_tracker is None:
@@ -520,10 +538,10 @@ class ZooKeeperServer(ReplicatedService):
         if self.session_tracker is not None:
             self.session_tracker.touch_sessions(message.sessions, self.now)
 
-    # --- what the log says
+    # --- applied entries
 
     def on_applied(self, entry: RaftEntry[ZkCommand], result: AppliedWrite) -> None:
-        """Watches first, then the answer, then who comes and goes."""
+        """Trigger watches, then reply to the request, and then handle any session that ended."""
         machine, command = self.machine, entry.command
         if machine.ended_session is not None:
             self.watches.remove_session(machine.ended_session)
@@ -539,7 +557,7 @@ class ZooKeeperServer(ReplicatedService):
             self._on_session_ended(machine.ended_session, isinstance(command, ExpireSession))
 
     def trigger_watches(self, changes: Iterable[tuple[str, str]]) -> None:
-        """Send the events of changes at this position."""
+        """Notify the sessions that watch these `(kind, path)` changes."""
         for session, (kind, path) in self.watches.pop_triggered(changes):
             self.send_on_stream(
                 self.connections[session], WatchNotification(kind, path, self.applied_position)
@@ -587,14 +605,14 @@ class ZooKeeperServer(ReplicatedService):
             self.session_tracker.remove_session(session)
         connection = self.connections.get(session)
         if connection is not None:
-            connection.is_ended = True  # it stays for a while, so that its client can ask again
+            connection.is_ended = True  # Kept for a while, so that lost items can be resent.
             if expired:
                 self.send_on_stream(connection, SessionExpiredNotice(self.applied_position))
 
-    # --- hooks of the host
+    # --- ReplicatedService hooks
 
     def on_leader_change(self) -> None:
-        """Another term or leader: what was on its way to the old one is sent again."""
+        """Resend pending connection requests, syncs and writes to the new leader."""
         self.session_tracker = None
         self._deferred = []
         self._syncs_awaiting_index.clear()
@@ -607,7 +625,7 @@ class ZooKeeperServer(ReplicatedService):
             self._forward_writes(connection, resend=True)
 
     def on_read_index(self, token: int, position: int) -> None:
-        """Take the read index for a sync."""
+        """Record the read index of a sync, and reply once that index is applied."""
         session, seq = self._syncs_awaiting_index.pop(token, ("", 0))
         connection = self.connections.get(session)
         queued = None if connection is None else connection.find_request(seq)
@@ -621,7 +639,7 @@ class ZooKeeperServer(ReplicatedService):
             self._syncs_awaiting_apply.append((position_to_index(queued.sync_zxid), session))
 
     def on_caught_up(self) -> None:
-        """A leader begins when it knows all that was before it; syncs that waited are answered."""
+        """Start the session tracker on a new leader, and reply to syncs that are now ready."""
         raft = self.raft
         if (
             raft.is_active_leader
@@ -643,14 +661,16 @@ class ZooKeeperServer(ReplicatedService):
                         self._send_ready_replies(connection)
 
     def on_snapshot_restored(self) -> None:
-        """A snapshot has replaced the state, and nobody knows what its sessions have missed: their
-        clients come again, and say what they have seen."""
+        """Drop all connections, because the watch events that the snapshot skipped are unknown.
+
+        Clients reconnect with their last seen zxid, from which missed events are derived.
+        """
         for connection in list(self.connections.values()):
             self._detach_session(connection.session)
             self.send(connection.client, SessionRejected(connection.connection_id, "moved"))
 
     def on_service_timer(self, name: str) -> None:
-        """Tell the leader who lives, or as leader see who does not."""
+        """Drop idle connections, and report live sessions or, as leader, expire silent ones."""
         if name != SESSION_TIMER:
             return
         was_paused = self.now - self._last_tick_at > 2 * self.tick
@@ -674,24 +694,23 @@ class ZooKeeperServer(ReplicatedService):
 
 
 class WatchManager:
-    """The watches set at one server, by kind and path, with the sessions that set them, in
-    order."""
+    """The watches registered at one server, indexed both by watch and by session."""
 
     def __init__(self) -> None:
         self._sessions_by_watch: dict[WatchKey, dict[str, None]] = {}
-        self._watches_by_session: dict[str, dict[WatchKey, None]] = {}  # by session
+        self._watches_by_session: dict[str, dict[WatchKey, None]] = {}
 
     def add(self, session: str, watch: WatchKey) -> None:
-        """Set a watch; one that is set already stays one."""
+        """Register a watch for a session. Registering it again has no effect."""
         self._sessions_by_watch.setdefault(watch, {})[session] = None
         self._watches_by_session.setdefault(session, {})[watch] = None
 
     def list_watches(self, session: str) -> tuple[WatchKey, ...]:
-        """The watches of a session."""
+        """Return a session's watches, in the order of registration."""
         return tuple(self._watches_by_session.get(session, ()))
 
     def remove(self, session: str, watch: WatchKey) -> None:
-        """Remove a watch that has fired."""
+        """Remove one watch of a session."""
         del self._watches_by_session[session][watch]
         sessions = self._sessions_by_watch[watch]
         del sessions[session]
@@ -699,13 +718,13 @@ class WatchManager:
             del self._sessions_by_watch[watch]
 
     def remove_session(self, session: str) -> None:
-        """Remove all watches of a session that is gone."""
+        """Remove all watches of a session."""
         for watch in self.list_watches(session):
             self.remove(session, watch)
         self._watches_by_session.pop(session, None)
 
     def pop_triggered(self, changes: Iterable[ZnodeChange]) -> Iterator[tuple[str, ZnodeChange]]:
-        """Remove the watches that these changes fire; yields each session once for each change."""
+        """Remove the watches that `changes` trigger, and yield each `(session, change)` once."""
         if not self._sessions_by_watch:
             return
         for change in changes:
@@ -720,8 +739,10 @@ class WatchManager:
 
 
 def distinct_watches(watches: Iterable[WatchKey], znodes: Mapping[str, Znode]) -> list[WatchKey]:
-    """A session's watches, without those on the children of a deleted znode whose data is watched,
-    too: one deletion is one event."""
+    """Return `watches` without those that would report the same deletion twice.
+
+    If a deleted znode has both a data watch and a child watch, the child watch is dropped.
+    """
     watches = dict.fromkeys(watches)
     return [
         (kind, path)
@@ -731,9 +752,11 @@ def distinct_watches(watches: Iterable[WatchKey], znodes: Mapping[str, Znode]) -
 
 
 def find_missed_event(watch: WatchKey, znode: Znode | None, last_seen_zxid: int) -> str | None:
-    """What has become of a watch's znode since the state at zxid `last_seen_zxid`, as the event to send: a
-    server to which a session comes knows the tree as it is, and not each change on the way there.
-    None where the watch still stands."""
+    """Return the kind of event that a watch missed after `last_seen_zxid`, or None.
+
+    The event is inferred from the current `znode` (None if absent), because the server keeps no
+    history of changes.
+    """
     kind, _ = watch
     if kind == EXIST_WATCH:
         return None if znode is None else "created"

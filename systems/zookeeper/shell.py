@@ -1,4 +1,4 @@
-"""The ZooKeeper-like service in `weaklink shell`: its commands, and its answers in words."""
+"""The ZooKeeper commands of `weaklink shell`, and the formatting of their results."""
 
 from __future__ import annotations
 
@@ -32,25 +32,23 @@ from weaklink.systems.zookeeper.message import ANY_VERSION, Exists
 from weaklink.systems.zookeeper.system import BundledZooKeeper
 
 USAGES = (
-    CommandUsage("ls PATH", "the names of a znode's children"),
-    CommandUsage("get PATH", "a znode's data"),
-    CommandUsage("set PATH DATA [VERSION]", "new data, if the version is this one"),
-    CommandUsage(
-        "create [-e] [-s] PATH [DATA]", "a znode: -e goes with this session, -s is numbered"
-    ),
+    CommandUsage("ls PATH", "list a znode's children"),
+    CommandUsage("get PATH", "show a znode's data"),
+    CommandUsage("set PATH DATA [VERSION]", "replace a znode's data, if VERSION matches"),
+    CommandUsage("create [-e] [-s] PATH [DATA]", "create a znode (-e: ephemeral, -s: sequential)"),
     CommandUsage("delete PATH [VERSION]", "remove a znode without children"),
-    CommandUsage("stat/exists PATH", "whether a znode is there, and its numbers"),
+    CommandUsage("stat/exists PATH", "show whether a znode exists, and its metadata"),
     CommandUsage(
-        "watch PATH [KIND]", "hear once of a change; KIND is exists (default), data or children"
+        "watch PATH [KIND]", "report the next change; KIND is exists (default), data or children"
     ),
-    CommandUsage("sync", "what this node answers next has every write acknowledged by now"),
+    CommandUsage("sync", "make later reads at this node see all acknowledged writes"),
     CommandUsage(
-        "multi WRITE; WRITE...", "all or none: multi create /a 1; set /b 2; check /c 3; delete /d"
+        "multi WRITE; WRITE...", "atomic writes: multi create /a 1; set /b 2; check /c 3; delete /d"
     ),
     CommandUsage("close", "end this session and its ephemeral znodes; the next command opens one"),
 )
 WATCH_OPERATIONS = {"data": "getData", "exists": "exists", "children": "getChildren"}
-WRITE_COMMANDS = ("create", "set", "check", "delete")  # of a multi
+WRITE_COMMANDS = ("create", "set", "check", "delete")  # Allowed in a multi.
 EVENT_MESSAGES = {
     "created": "{path} was created",
     "changed": "the data of {path} was changed",
@@ -58,21 +56,24 @@ EVENT_MESSAGES = {
     "child": "the children of {path} changed",
 }
 ERROR_MESSAGES = {
-    "no-node": "there is no {path}",
-    "node-exists": "there is one already",
+    "no-node": "{path} does not exist",
+    "node-exists": "{path} already exists",
     "bad-version": "the version is not {version}",
-    "not-empty": "it has children",
-    "no-children-for-ephemerals": "an ephemeral znode has no children",
-    "session-expired": "the session is over: the majority has not heard of it for its timeout; "
-    "the next command opens another",
-    "connection-lost": "the session went to another node meanwhile",
-    "unavailable": "no node had a session for us: is there a majority?",
+    "not-empty": "{path} has children",
+    "no-children-for-ephemerals": "an ephemeral znode cannot have children",
+    "session-expired": "the session expired because the majority had no contact with it for its "
+    "timeout; the next command opens a new one",
+    "connection-lost": "the session moved to another node during the request",
+    "unavailable": "no node accepted a session; check that a majority is reachable",
 }
 
 
 class ZooKeeperCommandSet:
-    """A harness.shell.command_set.Dialect. A node that is cut off answers reads for a session's
-    timeout, so that is long enough for a person; an operation's own is short."""
+    """The shell's command set for the bundled ZooKeeper (see harness.shell.command_set).
+
+    A partitioned server serves reads until the session times out, so the session timeout is long
+    enough to observe this interactively. The operation timeout is short.
+    """
 
     usages = USAGES
     has_sessions = True
@@ -80,21 +81,21 @@ class ZooKeeperCommandSet:
     options: Mapping[str, Any] = {
         "timeout": "3s",
         "session_timeout": "30s",
-        "snapshot_every": 0,  # so that a dump says what was applied
+        "snapshot_every": 0,  # Keeps all applied entries in the dump.
     }
 
     def __init__(self) -> None:
-        self._session_timeout_suffix = ""  # a session's timeout, in words
+        self._session_timeout_suffix = ""  # The formatted session timeout.
 
     def prepare(self, system: System) -> System:
-        """The system with clients whose session stays at its server as long as it can."""
+        """Give the system clients that stay at their server for as long as possible."""
         assert isinstance(system, BundledZooKeeper)
         system.client_type = make_sticky_client_type(system.client_type)
         self._session_timeout_suffix = f" ({format_duration(system.session_timeout)})"
         return system
 
     def parse(self, argv: Sequence[str]) -> ShellRequest:
-        """A command as an operation; raises UserError."""
+        """Parse a command's arguments into a request, or raise UserError if they are invalid."""
         command, *args = argv
         if command == "watch":
             return _parse_watch(args)
@@ -105,7 +106,7 @@ class ZooKeeperCommandSet:
         if command in ("sync", "close"):
             if args:
                 raise UserError(
-                    f"{command}: nothing comes after it, got {' '.join(args)!r}",
+                    f"{command}: expected no arguments, got {' '.join(args)!r}",
                     code=ErrorCode.INVALID_SHELL_COMMAND,
                 )
             return ShellRequest(command)
@@ -117,16 +118,17 @@ class ZooKeeperCommandSet:
         return ShellRequest(f, _parse_path(command, args[0]))
 
     def format_response(self, invocation: Op, completion: Op) -> str:
-        """The outcome of an operation, in words."""
+        """Return the text that the shell prints for a completed operation."""
         if completion.type != OK:
             return _format_failure(invocation, completion)
         if _is_watch(invocation):
-            return f"watching {_describe_watch(invocation, completion)}: one event, at {completion.node}"
+            target = _describe_watch(invocation, completion)
+            return f"watching {target}: one event, at {completion.node}"
         return _RESULT_FORMATTERS[invocation.f](completion)
 
     def format_event(self, op: Op) -> str:
-        """A watch's event, or what became of a session."""
-        origin = f"zxid {format_zxid(op.position)}, told by {op.node}"
+        """Return the text that the shell prints for a watch or session event."""
+        origin = f"zxid {format_zxid(op.position)}, from {op.node}"
         if op.f == "watch":
             kind, path = op.value
             return f"watch: {EVENT_MESSAGES[kind].format(path=path)} ({origin})"
@@ -134,13 +136,13 @@ class ZooKeeperCommandSet:
             return f"session {op.session} {op.value} {_SESSION_PREPOSITIONS[op.value]} {op.node}"
         if op.value == SESSION_ABANDONED:
             return (
-                f"session {op.session} was given up by your client; the servers keep it, and its "
+                f"session {op.session} was abandoned by your client; the servers keep it, and its "
                 f"ephemeral znodes, until its timeout{self._session_timeout_suffix}"
             )
         return f"session {op.session} is {op.value}"
 
     def access_set(self, invocation: Op, completion: Op) -> AccessSet:
-        """The paths and lists of children that an operation has read and written."""
+        """Return the paths and child lists that a successful operation read and wrote."""
         if completion.type != OK:
             return AccessSet()
         if invocation.f in ("getData", "exists", "getChildren"):
@@ -161,16 +163,16 @@ class ZooKeeperCommandSet:
         )
 
     def format_position(self, position: Any) -> str:
-        """A zxid in words: epoch and index."""
+        """Format a position as "zxid EPOCH:INDEX"."""
         return f"zxid {format_zxid(position)}"
 
     def applied_state(self, node_state: NodeState) -> Any:
-        """The zxid of the last entry in the committed log."""
+        """Return the zxid of the last entry in a node's dump, or 0 if its log is empty."""
         return node_state.log[-1]["position"] if node_state.log else 0
 
 
 def format_zxid(position: int) -> str:
-    """A zxid as epoch and index.
+    """Format a zxid as "EPOCH:INDEX".
 
     >>> format_zxid(1 << 32 | 7)
     '1:7'
@@ -179,11 +181,11 @@ def format_zxid(position: int) -> str:
 
 
 def describe_children(path: str) -> str:
-    """The list of children that an `ls` reads, in words."""
+    """Return the label for a znode's child list in an access set."""
     return f"the list of children of {path}"
 
 
-# --- what is typed
+# --- parsing
 
 
 def _parse_watch(args: Sequence[str]) -> ShellRequest:
@@ -198,7 +200,7 @@ def _parse_watch(args: Sequence[str]) -> ShellRequest:
 
 
 def _split_multi(args: Sequence[str]) -> list[list[str]]:
-    """The words of a multi, parted at semicolons."""
+    """Split the arguments of `multi` at semicolons into one argument list per write."""
     commands: list[list[str]] = [[]]
     for arg in args:
         stripped = arg.rstrip(";")
@@ -209,7 +211,7 @@ def _split_multi(args: Sequence[str]) -> list[list[str]]:
     non_empty = [command for command in commands if command]
     if not non_empty:
         raise UserError(
-            "multi: of what? such as: multi create /a 1; set /b 2",
+            "multi: expected at least one write, as in: multi create /a 1; set /b 2",
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
     return non_empty
@@ -226,13 +228,13 @@ def _parse_multi_op(argv: Sequence[str]) -> list[Any]:
 
 
 def _parse_write(command: str, args: Sequence[str]) -> list[Any]:
-    """The `f` of a write and its values, in ZooKeeper's order."""
+    """Parse a write command into `[f, *arguments]`, in the order of ZooKeeper's API."""
     if command == "create":
         flags = [arg for arg in args if arg in ("-e", "-s", "-es", "-se")]
         positional = [arg for arg in args if arg not in flags]
         if positional and positional[0].startswith("-"):
             raise UserError(
-                f"create: unknown option {positional[0]}; -e or -s",
+                f"create: unknown option {positional[0]}; expected -e or -s",
                 code=ErrorCode.INVALID_SHELL_COMMAND,
             )
         _check_arg_count(command, positional, 1, 2)
@@ -273,7 +275,7 @@ def _parse_path(command: str, path: str) -> str:
     if not is_valid_path(path):
         suggestion = "/" + "/".join(part for part in path.split("/") if part)
         raise UserError(
-            f"{command}: {path!r} is no path: did you mean {suggestion!r}?",
+            f"{command}: {path!r} is not a valid path: did you mean {suggestion!r}?",
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
     return path
@@ -284,12 +286,12 @@ def _parse_version(command: str, args: Sequence[str]) -> int:
         return int(args[0]) if args else ANY_VERSION
     except ValueError:
         raise UserError(
-            f"{command}: expected a whole number as version, got {args[0]!r}",
+            f"{command}: expected an integer version, got {args[0]!r}",
             code=ErrorCode.INVALID_SHELL_COMMAND,
         ) from None
 
 
-# --- what is answered
+# --- formatting
 
 
 def _is_watch(invocation: Op) -> bool:
@@ -299,7 +301,7 @@ def _is_watch(invocation: Op) -> bool:
 def _describe_watch(invocation: Op, completion: Op) -> str:
     path = invocation.value[0]
     if invocation.f == "exists":
-        return f"{path}, which is {'not there' if completion.value is None else 'there'}"
+        return f"{path}, which {'does not exist' if completion.value is None else 'exists'}"
     return f"the {'data' if invocation.f == 'getData' else 'children'} of {path}"
 
 
@@ -308,30 +310,30 @@ def _format_failure(invocation: Op, completion: Op) -> str:
     code, *details = error if isinstance(error, (list, tuple)) else [error]
     if code == "timeout" and completion.type == INFO:
         return (
-            "no answer in time: nobody knows whether it was done, or will be.\n"
-            "  The session is given up; the next command opens another"
+            "timed out: the write may or may not take effect.\n"
+            "  The session is abandoned; the next command opens a new one"
         )
     if code == "timeout":
-        return "no answer in time"
+        return "timed out"
     index = failed_index([code, *details])
     f, value = invocation.f, invocation.value
     if index is not None and f == "multi":
         f, *value = invocation.value[index]
     reason = _explain_error(code, f, value)
-    multi_note = f" (write {index + 1} of the multi; none was done)" if index is not None else ""
+    multi_note = f" (write {index + 1} of the multi; none was applied)" if index is not None else ""
     message = f"{reason} ({code})" if reason else ", ".join(map(str, [code, *details]))
     return (
         message
         + multi_note
-        + (". Nobody knows whether it was done" if completion.type == INFO else "")
+        + (". The write may or may not have taken effect" if completion.type == INFO else "")
     )
 
 
 def _explain_error(code: Any, f: str, value: Any) -> str:
-    """Why an operation was refused, in words that name what it asked for; "" for other codes."""
+    """Return an explanation of an operation's error code, or "" if there is none."""
     path, *rest = value if isinstance(value, (list, tuple)) and value else [value]
     if code == "no-node" and f == "create":
-        return f"there is no parent {split_path(path)[0]}"
+        return f"the parent {split_path(path)[0]} does not exist"
     return ERROR_MESSAGES.get(code, "").format(path=path, version=rest[-1] if rest else "this one")
 
 
@@ -354,7 +356,7 @@ def _format_stat(completion: Op) -> str:
 def _format_created(completion: Op) -> str:
     path, stat = completion.value
     owner = stat["ephemeralOwner"]
-    return f"created {path}" + (f", which goes with session {owner}" if owner else "")
+    return f"created {path}" + (f", an ephemeral znode of session {owner}" if owner else "")
 
 
 _SESSION_PREPOSITIONS = {"opened": "at", "moved": "to"}
@@ -365,15 +367,15 @@ _RESULT_FORMATTERS: dict[str, Callable[[Op], str]] = {
     "create": _format_created,
     "setData": lambda done: f"set: version {done.value['version']}",
     "delete": lambda done: "deleted",
-    "sync": lambda done: f"done: {done.node} has all that was acknowledged before",
+    "sync": lambda done: f"done: {done.node} has all previously acknowledged writes",
     "multi": lambda done: f"done, all {len(done.value)} at one zxid",
-    "close": lambda done: "the session is closed, its ephemeral znodes are gone",
+    "close": lambda done: "the session is closed, and its ephemeral znodes are deleted",
     "connect": lambda done: f"at {done.node}",
 }
 
 
 def _describe_changes(f: str, value: Any, result: Any) -> list[str]:
-    """What a successful write has changed, in words."""
+    """Return the access set labels of the paths and child lists that a write changed."""
     if f not in ("create", "setData", "delete"):
         return []
     path = result[0] if f == "create" else value[0]
@@ -381,15 +383,14 @@ def _describe_changes(f: str, value: Any, result: Any) -> list[str]:
 
 
 class StickySessionLink(SessionLink):
-    """A session for people: it stays at its server while that is heard, or until it is told to go.
+    """A session link for interactive use, which stays at its server while the server responds.
 
-    The usual one looks for another server when an answer is late. A person wants to see what a
-    server does that is cut off, so here only silence of two thirds of the session's timeout, or the
-    operation CONNECT, makes the session move.
+    A normal link fails over when a reply is late, which would hide how a partitioned server
+    behaves. This one moves only on CONNECT, or after silence for two thirds of the session timeout.
     """
 
     def connect_to(self, server: NodeId, now: Nanos) -> None:
-        """Have the session at this server; where it does not take it, at the next."""
+        """Move the session to `server`. If that server rejects it, the next one is tried."""
         if self.state == CONNECTED and self.server == server:
             return
         self.server = server
@@ -397,11 +398,11 @@ class StickySessionLink(SessionLink):
             self._connect(now)
 
     def abandon_session(self, error_code: str, *, fail_over: bool) -> None:
-        """The next session begins here too, and the line says that no server has closed this."""
+        """Record the session as abandoned rather than closed, and stay at this server."""
         self._end_session(SESSION_ABANDONED, error_code)
 
     def tick(self, now: Nanos) -> None:
-        """Check the timeouts; the session does not move while its server is heard."""
+        """Check the timeouts, without failing over while the server responds."""
         is_server_responsive = now - self._last_heard_at < self._timeouts.session * 2 // 3
         self._pinned = self.state == CONNECTED and is_server_responsive
         super().tick(now)
@@ -409,7 +410,7 @@ class StickySessionLink(SessionLink):
 
 
 class StickySessionClient(ZkSessionClient):
-    """A client that knows CONNECT: a small read at the server that it goes to."""
+    """A client with the operation CONNECT, which moves the session and confirms it with a read."""
 
     def _run_op(self, op: Op) -> ZkOpCoroutine:
         return self._run_connect(op) if op.f == CONNECT else super()._run_op(op)
@@ -423,6 +424,6 @@ class StickySessionClient(ZkSessionClient):
 
 
 def make_sticky_client_type(client_type: type[ZkSessionClient]) -> type[ZkSessionClient]:
-    """A client's type, planted bugs and all, for people."""
+    """Return a sticky subclass of `client_type`, which keeps any seeded bugs."""
     link_type = type("StickySessionLink", (StickySessionLink, client_type.link_type), {})
     return type("StickySessionClient", (StickySessionClient, client_type), {"link_type": link_type})

@@ -1,9 +1,8 @@
-"""The replicated state of the ZooKeeper-like service: the tree and the sessions.
+"""The replicated state machine of the bundled ZooKeeper: the data tree and the sessions.
 
-A deterministic state machine: times, names and expiry come with the log's entries. What a session
-asked twice is done once and answered twice, as long as its client may still ask; a write whose
-predecessor was lost, or from a server that the session has left, is refused where it stands in the
-log, on every server alike.
+It is deterministic, because timestamps, session IDs and expiry all come from log entries. A recent
+duplicate write gets the cached result. A write is rejected, identically on all servers, if its
+predecessor was lost or its session has moved to another server.
 """
 
 from __future__ import annotations
@@ -41,16 +40,16 @@ from weaklink.systems.zookeeper.message import (
 
 SESSION_EXPIRED = ZkFailure("SessionExpired")
 SESSION_MOVED = ZkFailure("SessionMoved")
-OUT_OF_ORDER = ZkFailure("OutOfOrder")  # the session's write before it was lost
+OUT_OF_ORDER = ZkFailure("OutOfOrder")  # The session's previous write was lost.
 
-MAX_CACHED_RESULTS = 128  # results kept for a session; its client has fewer writes open at a time
-MAX_ZNODES_PER_CHUNK = 5_000  # znodes in one part of a snapshot, at most
-MAX_SESSIONS_PER_CHUNK = 100  # sessions, with what each was answered and owns, likewise
-MAX_CHUNK_BYTES = 500_000  # and about so many bytes of data
+MAX_CACHED_RESULTS = 128  # Per session; must exceed a client's outstanding writes.
+MAX_ZNODES_PER_CHUNK = 5_000
+MAX_SESSIONS_PER_CHUNK = 100
+MAX_CHUNK_BYTES = 500_000  # An approximate limit on the znode data in a chunk.
 
 
 class AppliedWrite(Struct, frozen=True, array_like=True, gc=False):
-    """A session's write that was done or refused: its number, at which zxid, and how."""
+    """The request number, zxid and result of a write that succeeded or was rejected."""
 
     seq: int
     zxid: int
@@ -58,8 +57,11 @@ class AppliedWrite(Struct, frozen=True, array_like=True, gc=False):
 
 
 class ReplicatedSession(Struct, frozen=True, gc=False):
-    """An open session. `connection_id` counts its servers, `last_write_seq` is the number of its last write,
-    `recent_writes` the last KEPT of them."""
+    """The replicated state of an open session.
+
+    `connection_id` identifies its current connection, to `server`. `recent_writes` caches the last
+    MAX_CACHED_RESULTS results, for duplicate requests.
+    """
 
     timeout_ms: int
     server: str
@@ -68,13 +70,15 @@ class ReplicatedSession(Struct, frozen=True, gc=False):
     recent_writes: tuple[AppliedWrite, ...] = ()
 
     def find_write(self, seq: int) -> AppliedWrite | None:
-        """What came of a write, if it was done and is remembered."""
+        """Return the cached result of write number `seq`, or None if there is none."""
         return next((write for write in reversed(self.recent_writes) if write.seq == seq), None)
 
 
 class ZooKeeperStateMachine:
-    """Tree and sessions. `changes` are those of the last entry, in order, for watches; `ended_session` is
-    the session that the last entry closed, or None."""
+    """The data tree and the open sessions.
+
+    `ended_session` is the session that the last applied entry closed or expired, or None.
+    """
 
     tree_type: type[DataTree] = DataTree
 
@@ -82,28 +86,28 @@ class ZooKeeperStateMachine:
         self.tree = self.tree_type(tree_limit)
         self.sessions: dict[str, ReplicatedSession] = {}
         self.ended_session: str | None = None
-        self._sessions_digest = 0  # of the sessions
+        self._sessions_digest = 0
 
     @property
     def digest(self) -> int:
-        """A number that follows from the state alone."""
+        """A hash of the tree and the sessions."""
         return self.tree.digest ^ self._sessions_digest
 
     @property
     def changes(self) -> list[ZnodeChange]:
-        """(created, deleted, changed or child, path) of the last entry, in order."""
+        """The `(kind, path)` changes that the last applied entry made, in order."""
         return self.tree.changes
 
     def query(self, query: ZkQuery) -> ZkResult:
-        """Look something up in the tree."""
+        """Return the result of an exists, getData or getChildren query."""
         return self.tree.query(query)
 
     def estimate_size(self, command: ZkCommand) -> int:
-        """The bytes of the data in a command."""
+        """Return the size of a command's paths and data, in bytes."""
         return write_size(command.op) if isinstance(command, SessionTxn) else 0
 
     def apply(self, entry: RaftEntry[ZkCommand], zxid: int) -> AppliedWrite:
-        """Carry out an entry of the log."""
+        """Apply the log entry at `zxid`, and return its result."""
         self.tree.changes = []
         self.ended_session = None
         command = entry.command
@@ -154,19 +158,19 @@ class ZooKeeperStateMachine:
         return applied
 
     def apply_write(self, op: Any, zxid: int, time_ms: int, session_id: str) -> ZkResult:
-        """What an open session's write does to the tree; `time_ms` in ms, of the entry."""
+        """Apply an open session's write to the tree. `time_ms` is the entry's timestamp."""
         return self.tree.apply_write(op, zxid, time_ms, session_id)
 
     def _apply_txn_without_session(
         self, session_id: str, txn: SessionTxn, zxid: int, time_ms: int
     ) -> ZkResult:
-        """The result of a write whose session is over."""
+        """Return the result of a write whose session has ended."""
         return SESSION_EXPIRED
 
     def _attach_session(
         self, session_id: str, session: ReplicatedSession, command: AttachSession
     ) -> ZkResult:
-        """A session moves, unless its client has moved on since it asked for that."""
+        """Move a session to a new server, unless a later connection attempt has succeeded."""
         if command.connection_id <= session.connection_id:
             is_duplicate = (command.connection_id, command.server) == (
                 session.connection_id,
@@ -179,7 +183,7 @@ class ZooKeeperStateMachine:
         return ZkSuccess(session_id)
 
     def _end_session(self, session_id: str, zxid: int) -> None:
-        """A session is over, and its ephemerals with it."""
+        """Remove a session, and delete its ephemeral znodes."""
         self.ended_session = session_id
         self._put_session(session_id, None)
         self.tree.delete_ephemerals(session_id, zxid)
@@ -187,7 +191,7 @@ class ZooKeeperStateMachine:
     def describe_entry(
         self, entry: RaftEntry[ZkCommand], position: int, result: AppliedWrite
     ) -> dict[str, Any]:
-        """An entry as a dump of the log shows it: as the operation that asked for it."""
+        """Return the fields that describe an entry in the log dump, as a client operation."""
         command = entry.command
         fields: dict[str, Any] = {"session": None, "seq": 0, "time": entry.time_ms}
         fields["error"] = result_to_error(result.result)
@@ -221,7 +225,7 @@ class ZooKeeperStateMachine:
     # --- the whole state
 
     def dump_state(self) -> dict[str, Any]:
-        """JSON-able: znodes by path, sessions by name."""
+        """Return the znodes by path and the sessions by ID, in a JSON-serializable form."""
         znodes = self.tree.znodes
         return {
             "znodes": {
@@ -245,14 +249,14 @@ class ZooKeeperStateMachine:
         }
 
     def snapshot(self) -> Iterator[bytes]:
-        """The state now, in parts of bounded size; nothing that happens later changes it."""
+        """Capture the current state as lazily encoded chunks of bounded size."""
         ephemerals = {
             session_id: tuple(paths) for session_id, paths in self.tree.ephemerals.items() if paths
         }
         return _encode_snapshot_chunks(dict(self.tree.znodes), ephemerals, dict(self.sessions))
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the state by the one that was saved in these parts."""
+        """Replace the state with the chunks that `snapshot` produced."""
         remaining = iter(chunks)
         limit = self.tree.max_bytes
         self.tree = tree = self.tree_type(limit)
@@ -284,8 +288,11 @@ def _encode_snapshot_chunks(
     ephemerals: dict[str, tuple[str, ...]],
     sessions: dict[str, ReplicatedSession],
 ) -> Iterator[bytes]:
-    """Yields the parts of a snapshot one after another, while the machine goes on: the number of
-    parts with sessions, each part of sessions and one of what they own, and the znodes."""
+    """Yield the chunks of a snapshot.
+
+    The first is the number of session batches. Each batch is a chunk of sessions and a chunk of
+    their ephemeral paths. The remaining chunks contain the znodes.
+    """
     session_ids = list(dict.fromkeys((*sessions, *ephemerals)))
     starts = range(0, len(session_ids), MAX_SESSIONS_PER_CHUNK)
     yield _encode(len(starts))

@@ -1,43 +1,47 @@
-"""ZooKeeper: a tree of znodes on the replicated log, read at any replica (USENIX ATC 2010).
+"""The bundled ZooKeeper: a replicated tree of znodes (Hunt et al., USENIX ATC 2010).
 
-All writes go through the leader and are linearizable. A read is answered by the server it is sent
-to, from its own state: it may be old, also for as long as that server is cut off and the session
-lives, but never older than what its session has seen, whichever server that was from. A session's
-operations take effect in the order they were invoked, however many are open. `position` is the
-zxid, term << 32 | index: of a write its own, of a read the server's last one, of a sync the one
-that the session's later reads wait for; `session` is named after the zxid that opened it, `seq`
-numbers its requests.
+Writes go through the leader and are linearizable. A server answers reads from its own state, which
+may be stale for as long as the server is partitioned and the session is alive. A read is never
+older than anything that its session has seen at any server. A session's operations take effect in
+FIFO order, even if several are outstanding.
 
-Registers, for `op.key` k at the znode /k<k>:
-- read: getData; a znode that is not there is None.
-- write: setData at any version; NoNode: create; NodeExists (somebody was faster): setData again.
-- cas (old, new): getData, compare, setData at the version read (create where there was none). An
-  old read says nothing about the value at any point of the operation, so where it differs the plain
-  mode fails with `busy`. With read_mode="sync" it was the value at one point within the operation:
-  `precondition-failed`, with what was observed. BadVersion and NodeExists say nothing of the value
-  either.
-- read_mode="sync": every register's read is a sync, then a getData, and linearizable.
+In a completion, `position` is a zxid (`term << 32 | index`): that of the write, the server's last
+applied zxid for a read, or the zxid that later reads will reflect for a sync. `session` is the zxid
+that opened the session, and `seq` is the request number.
 
-ZooKeeper's own, by `op.value`; errors are no-node, node-exists, bad-version, not-empty,
-no-children-for-ephemerals, too-large, no-memory, refused:
+The register with `op.key` k is stored in the znode `/k<k>`:
 
-| f | value | ok value |
-|---|---|---|
-| create | [path, data] or [path, data, flags]: "e" ephemeral, "s" sequential | [path, Stat] |
-| setData | [path, data, version], -1 for any | Stat |
-| delete | [path, version], -1 for any | None |
-| exists | path, or [path, watch] | Stat, or None |
-| getData | path, or [path, watch] | [data, Stat] |
-| getChildren | path, or [path, watch] | [sorted names, Stat] |
-| sync | path, or None | None |
-| multi | [["check", path, version], ["create", path, data, flags], ...] | [None, [path, Stat]] |
-| close | None: the session; the next operation opens another | None |
+- read: getData. A missing znode reads as None.
+- write: an unconditional setData. After NoNode the client creates the znode, and after NodeExists
+  it retries setData.
+- cas (old, new): getData, a comparison, and setData at the version read, or create. A plain read
+  may be stale, so a mismatch proves nothing and fails with `busy`. With `read_mode: sync`, the
+  value was current at some point during the operation, so a mismatch fails with
+  `precondition-failed` and the observed value. BadVersion and NodeExists also reveal nothing about
+  the value.
+- With `read_mode: sync`, each register read is a sync and a getData, and is linearizable.
 
-Administration: add-node, remove-node, transfer, of a node's name (systems.raft.store).
+The native operations take their arguments in `op.value`. Their errors are no-node, node-exists,
+bad-version, not-empty, no-children-for-ephemerals, too-large, no-memory and refused.
 
-A Stat is the dict of systems.zookeeper.command.Stat. A watch's event is a line of the history by
-process "watch", f "watch" and value [created, deleted, changed or child, path]; what becomes of a
-session is one with f "session" and value opened, moved, closed or expired.
+    f            value                                                       ok value
+    create       [path, data] or [path, data, flags]                         [path, Stat]
+    setData      [path, data, version]                                       Stat
+    delete       [path, version]                                             None
+    exists       path or [path, watch]                                       Stat or None
+    getData      path or [path, watch]                                       [data, Stat]
+    getChildren  path or [path, watch]                                       [sorted names, Stat]
+    sync         path or None                                                None
+    multi        [["check", path, version], ["create", path, data], ...]     [None, [path, Stat]]
+    close        None                                                        None
+
+The flags are "e" (ephemeral) and "s" (sequential). Version -1 matches any version. A Stat is a dict
+with the fields of `ZnodeStat`. After close, the next operation opens a new session. The admin
+operations add-node, remove-node and transfer take a node name (see systems.raft.kv_store).
+
+A watch event is recorded in the history with process "watch", f "watch" and the value `[kind,
+path]`, where the kind is created, deleted, changed or child. A session event has f "session" and
+the value opened, moved, closed or expired.
 """
 
 from __future__ import annotations
@@ -97,7 +101,7 @@ OPERATIONS = frozenset(
         *RAFT_ADMIN_OPERATIONS,
     }
 )
-# of a session's timeout, one such part is how often servers tell whom they have heard
+# The number of times per session timeout that a server reports its live sessions.
 TICKS_PER_SESSION_TIMEOUT = 6
 
 
@@ -174,7 +178,6 @@ class BundledZooKeeper(StateMachineSystem):
         self.client_type: type[ZkSessionClient] = ZkSessionClient
 
     def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
-        """A new server."""
         return self.node_type(
             node_id,
             self.nodes,
@@ -187,7 +190,7 @@ class BundledZooKeeper(StateMachineSystem):
         )
 
     def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
-        """A client whose session begins at `home`."""
+        """Create a client that opens its session at `home`, and supports admin operations."""
         sync_before_read = self.read_mode == "sync"
         client = self.client_type(
             home, self.nodes, self.timeout, self.session_timeout, sync_before_read=sync_before_read
@@ -195,5 +198,5 @@ class BundledZooKeeper(StateMachineSystem):
         return RaftAdminRouter(client, self.nodes, ADMIN_TIMEOUT_FACTOR * self.timeout)
 
     def invariants(self) -> InvariantChecker:
-        """The promises of the log; also, servers at one zxid hold one tree."""
+        """Return Raft's invariant checker, which also compares the servers' trees."""
         return RaftInvariants()

@@ -75,7 +75,7 @@ def test_stale_read_is_flagged_and_fixed_by_sync(run_token: str) -> None:
     stale, timed_out, fresh = transcript[7][1], transcript[8][1], transcript[11][1]
     assert stale.startswith("old "), output
     assert re.search(r"n3, zxid 1:\d+; STALE: /config was changed at zxid \d+:\d+", stale)
-    assert timed_out.startswith("no answer in time\n  links are cut, [n3] | [n1 n2]"), output
+    assert timed_out.startswith("timed out\n  links are cut, [n3] | [n1 n2]"), output
     assert fresh.startswith("new "), output
     assert "STALE" not in fresh
     assert re.search(r"n3    get /config +STALE: old", transcript[12][1])
@@ -110,7 +110,7 @@ def test_watch_fires_once_for_write_through_another_node(run_token: str) -> None
         "wait 0.5",
     )
     assert code == 0, output
-    events = re.findall(r"^\* watch: (.*) \(zxid \d+:\d+, told by (n\d)\)$", output, re.MULTILINE)
+    events = re.findall(r"^\* watch: (.*) \(zxid \d+:\d+, from (n\d)\)$", output, re.MULTILINE)
     assert events == [("/x was created", "n2")], output
     assert wait_for_leaked_processes(run_token, 0) == []
 

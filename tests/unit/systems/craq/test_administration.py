@@ -52,11 +52,20 @@ def test_chain_with_failed_node_stays_short_after_another_is_removed() -> None:
 
 def test_last_node_of_a_chain_cannot_be_removed() -> None:
     single_node = INITIAL_LAYOUT.with_new_epoch(0, ("n1",))
-    assert admin_decision(single_node, "remove-node", "n1").error == "n1 is the last of its chain"
+    assert (
+        admin_decision(single_node, "remove-node", "n1").error
+        == "n1 is the last usable node of its chain"
+    )
     joining = INITIAL_LAYOUT.with_new_epoch(0, ("n1", "n7"), "n7")
-    assert admin_decision(joining, "remove-node", "n1").error == "n1 is the last of its chain"
+    assert (
+        admin_decision(joining, "remove-node", "n1").error
+        == "n1 is the last usable node of its chain"
+    )
     layout = layout_after(layout_after(INITIAL_LAYOUT, "remove-node", "n1"), "remove-node", "n2")
-    assert admin_decision(layout, "remove-node", "n3").error == "n3 is the last of its chain"
+    assert (
+        admin_decision(layout, "remove-node", "n3").error
+        == "n3 is the last usable node of its chain"
+    )
 
 
 def test_readded_node_is_assigned_to_its_chain() -> None:

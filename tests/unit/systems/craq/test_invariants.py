@@ -185,7 +185,7 @@ def test_clientless_transaction_and_move_entries_are_described() -> None:
     assert "hands over slots 2 to 4" in describe_entry(
         replace(ENTRY, migration=SlotHandover(1, 2, 5))
     )
-    assert "takes part 3" in describe_entry(
+    assert "receives chunk 3" in describe_entry(
         replace(ENTRY, migration=SlotTakeover(1, 2, 5, 3, False, ()))
     )
 
@@ -249,12 +249,12 @@ def test_correct_move_is_accepted_in_either_observation_order() -> None:
     ],
 )
 def test_detects_update_of_key_owned_by_another_chain(logs: list[tuple[int, ChainEntry]]) -> None:
-    with pytest.raises(InvariantViolationError, match="not its slot"):
+    with pytest.raises(InvariantViolationError, match="does not own the slot"):
         check_slot_ownership(*logs)
 
 
 def test_detects_handover_of_unowned_slots() -> None:
-    with pytest.raises(InvariantViolationError, match="has not"):
+    with pytest.raises(InvariantViolationError, match="slots that it does not own"):
         check_slot_ownership((1, make_entry(1, move=HANDOVER)))
 
 
@@ -290,7 +290,7 @@ def test_detects_state_lost_or_invented_in_a_move(
 
 def test_detects_takeover_part_applied_twice() -> None:
     duplicate = replace(TAKEOVER_AT_TARGET[1], seq=2)
-    with pytest.raises(InvariantViolationError, match="after 1"):
+    with pytest.raises(InvariantViolationError, match="after chunk 1"):
         check_slot_ownership(
             WRITE_AT_SOURCE, HANDOVER_AT_SOURCE, TAKEOVER_AT_TARGET, (1, duplicate)
         )

@@ -131,7 +131,7 @@ def test_detects_same_entry_after_different_prefixes() -> None:
 
 
 def test_detects_two_committed_entries_at_one_index() -> None:
-    with pytest.raises(InvariantViolationError, match="committed another entry at 1"):
+    with pytest.raises(InvariantViolationError, match="committed a conflicting entry at index 1"):
         check_invariants(
             {"n2": make_follower("n2", "n1", NOOP, commit=1)},
             {"n3": make_follower("n3", "n1", put_entry(2, 1, 5), commit=1)},
@@ -140,7 +140,9 @@ def test_detects_two_committed_entries_at_one_index() -> None:
 
 def test_detects_leader_missing_a_committed_entry() -> None:
     entries = (NOOP, put_entry(1, 1, 5))
-    with pytest.raises(InvariantViolationError, match="leads term 2 without committed 2"):
+    with pytest.raises(
+        InvariantViolationError, match="leader of term 2, but lacks committed entry 2"
+    ):
         check_invariants(
             {"n2": make_follower("n2", "n1", *entries, commit=2)},
             {"n1": make_leader("n1", HardState(1, None), LogSuffix(1, (NOOP,)))},
@@ -159,7 +161,7 @@ def test_detects_committed_entry_lost_by_a_majority() -> None:
 def test_detects_different_states_after_the_same_entries() -> None:
     replicas = {n: make_follower(n, "n1", NOOP, put_entry(1, 1, 5), commit=2) for n in ("n2", "n3")}
     replicas["n3"]._digests[2] ^= 1
-    with pytest.raises(InvariantViolationError, match="n3 holds another state after entry 2"):
+    with pytest.raises(InvariantViolationError, match=r"n3's state differs .* after entry 2"):
         check_invariants(replicas)
 
 
@@ -217,7 +219,7 @@ def test_detects_decreasing_terms_in_a_log() -> None:
     invariants = RaftInvariants()
     invariants.check({"n2": replica})
     replica.raft.log.entries[1] = put_entry(2, 7, 5)
-    with pytest.raises(InvariantViolationError, match="n2's log falls to term 1 at 3"):
+    with pytest.raises(InvariantViolationError, match="n2's log decreases to 1 at index 3"):
         invariants.check({"n2": replica})
 
 
@@ -227,7 +229,7 @@ def test_detects_use_of_truncated_configuration() -> None:
         2, (RaftEntry(1, "", 0, None, 0, RaftConfiguration({"n2": 0}, (), 2)),)
     )
     with pytest.raises(
-        InvariantViolationError, match="n2 goes by members that its log does not hold"
+        InvariantViolationError, match="n2 uses a configuration that is not in its log"
     ):
         check_invariants({"n2": replica})
 

@@ -114,7 +114,7 @@ def test_acknowledged_write_survives_disk_loss_of_a_minority() -> None:
 def test_acknowledged_write_is_lost_if_wiped_node_votes() -> None:
     net = RaftTestCluster(nodes=3, patch=VARIANTS["blank-votes"].apply)
     with pytest.raises(
-        InvariantViolationError, match=r"without committed|is lost at|another entry"
+        InvariantViolationError, match=r"lacks committed|is lost at|conflicting entry"
     ):
         wipe_one_of_two_copies(net)
 

@@ -258,7 +258,7 @@ def test_leader_resumes_if_transfer_target_is_down() -> None:
 def test_spare_node_may_not_lead() -> None:
     net = RaftTestCluster(nodes=4, spares=1)
     net.elect()
-    assert "does not vote" in net.administer("transfer", "n4").error
+    assert "is not a voter" in net.administer("transfer", "n4").error
 
 
 def test_only_founding_members_enroll_with_each_other() -> None:

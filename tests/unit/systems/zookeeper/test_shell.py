@@ -74,19 +74,19 @@ def test_command_is_parsed_into_a_request(command: str, expected: ShellRequest) 
     ("command", "error"),
     [
         ("get", "get: expected get PATH"),
-        ("get a", "get: 'a' is no path: did you mean '/a'?"),
-        ("ls //a/", "ls: '//a/' is no path: did you mean '/a'?"),
+        ("get a", "get: 'a' is not a valid path: did you mean '/a'?"),
+        ("ls //a/", "ls: '//a/' is not a valid path: did you mean '/a'?"),
         (
             "set /a b c d",
             "set: expected set PATH DATA [VERSION] (quote data with spaces)",
         ),
-        ("set /a x one", "set: expected a whole number as version, got 'one'"),
+        ("set /a x one", "set: expected an integer version, got 'one'"),
         ("watch /a child", "watch: unknown kind 'child': did you mean 'children'?"),
-        ("sync now", "sync: nothing comes after it, got 'now'"),
-        ("create -x /a", "create: unknown option -x; -e or -s"),
+        ("sync now", "sync: expected no arguments, got 'now'"),
+        ("create -x /a", "create: unknown option -x; expected -e or -s"),
         ("delete /", "delete: the root cannot be deleted"),
         ("multi create /a; delete /", "delete: the root cannot be deleted"),
-        ("multi", "multi: of what? such as: multi create /a 1; set /b 2"),
+        ("multi", "multi: expected at least one write, as in: multi create /a 1; set /b 2"),
         ("multi get /a", "multi: unknown write 'get': did you mean 'set'?"),
         ("multi check", "check: expected check PATH [VERSION]"),
     ],
@@ -115,9 +115,9 @@ def test_ok_responses_are_formatted() -> None:
     assert format_ok_response("create", ["/a", None, ""], ["/a", STAT]) == "created /a"
     assert format_ok_response(
         "create", ["/a", None, "e"], ["/a", {**STAT, "ephemeralOwner": "0x1"}]
-    ) == ("created /a, which goes with session 0x1")
+    ) == ("created /a, an ephemeral znode of session 0x1")
     assert format_ok_response("exists", ["/a", True], None) == (
-        "watching /a, which is not there: one event, at n2"
+        "watching /a, which does not exist: one event, at n2"
     )
 
 
@@ -127,29 +127,29 @@ def test_errors_and_timeouts_are_formatted() -> None:
         SHELL.format_response(invocation, fail(invocation, "bad-version"))
         == "the version is not 0 (bad-version)"
     )
-    assert "nobody knows" in SHELL.format_response(invocation, info(invocation, "timeout"))
-    assert SHELL.format_response(invocation, fail(invocation, "timeout")) == "no answer in time"
+    assert "may or may not" in SHELL.format_response(invocation, info(invocation, "timeout"))
+    assert SHELL.format_response(invocation, fail(invocation, "timeout")) == "timed out"
 
 
 @pytest.mark.parametrize(
     ("command", "error", "expected"),
     [
-        ("set /nope x", "no-node", "there is no /nope (no-node)"),
-        ("get /nope", "no-node", "there is no /nope (no-node)"),
-        ("watch /nope data", "no-node", "there is no /nope (no-node)"),
-        ("create /a/b/c d", "no-node", "there is no parent /a/b (no-node)"),
+        ("set /nope x", "no-node", "/nope does not exist (no-node)"),
+        ("get /nope", "no-node", "/nope does not exist (no-node)"),
+        ("watch /nope data", "no-node", "/nope does not exist (no-node)"),
+        ("create /a/b/c d", "no-node", "the parent /a/b does not exist (no-node)"),
         ("delete /config 7", "bad-version", "the version is not 7 (bad-version)"),
         ("set /config x 7", "bad-version", "the version is not 7 (bad-version)"),
-        ("create /a", "node-exists", "there is one already (node-exists)"),
+        ("create /a", "node-exists", "/a already exists (node-exists)"),
         (
             "multi create /a; set /q x; check /{b} 3",
             ["bad-version", "operation 2"],
-            "the version is not 3 (bad-version) (write 3 of the multi; none was done)",
+            "the version is not 3 (bad-version) (write 3 of the multi; none was applied)",
         ),
         (
             "multi create /a; create /q/r",
             ["no-node", "operation 1"],
-            "there is no parent /q (no-node) (write 2 of the multi; none was done)",
+            "the parent /q does not exist (no-node) (write 2 of the multi; none was applied)",
         ),
     ],
 )
@@ -166,7 +166,7 @@ def test_abandoned_session_is_not_described_as_closed() -> None:
     shell.prepare(components.build_system(SystemSpec("zookeeper", 3, {"session_timeout": "3s"})))
     abandoned = observation("session", SESSION_ABANDONED, session="0x1", node="n1", position=1)
     assert shell.format_event(abandoned) == (
-        "session 0x1 was given up by your client; the servers keep it, and its ephemeral znodes, "
+        "session 0x1 was abandoned by your client; the servers keep it, and its ephemeral znodes, "
         "until its timeout (3 s)"
     )
     closed = observation("session", "closed", session="0x1", node="n1", position=1)
@@ -175,7 +175,7 @@ def test_abandoned_session_is_not_described_as_closed() -> None:
 
 def test_event_message_names_the_change_and_the_server() -> None:
     event = observation("watch", ["changed", "/a"], session="0x1", node="n3", position=1 << 32 | 9)
-    assert SHELL.format_event(event) == "watch: the data of /a was changed (zxid 1:9, told by n3)"
+    assert SHELL.format_event(event) == "watch: the data of /a was changed (zxid 1:9, from n3)"
     moved = observation("session", "moved", session="0x1", node="n2", position=1)
     assert SHELL.format_event(moved) == "session 0x1 moved to n2"
 

@@ -265,7 +265,7 @@ def reject_first_request(f: str, scenario: LockScenario, process: int) -> list[A
     def rejecting_invoke(op: Op, now: int) -> Any:
         if op.f == f and not rejected:
             rejected.append(op)
-            return [CompleteOp(fail(op, ["unavailable", "no server had a session"]))]
+            return [CompleteOp(fail(op, ["unavailable", "no server accepted a session"]))]
         return original_invoke(op, now)
 
     inner.invoke = rejecting_invoke  # type: ignore[method-assign]
