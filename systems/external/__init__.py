@@ -1,1 +1,1 @@
-"""Databases of others as systems under test: see docs/reference/databases.md."""
+"""Adapters for third-party databases and user-defined programs. See docs/reference/databases.md."""

@@ -1,4 +1,4 @@
-"""What makes a cluster of nodes that are up: requests and commands, tried until they succeed."""
+"""Helpers for the requests and commands that form a cluster after its nodes have started."""
 
 from __future__ import annotations
 
@@ -13,18 +13,23 @@ from weaklink.harness.base.log import log_command
 from weaklink.harness.contracts.external_system import format_client_error
 from weaklink.harness.drivers.live.hosts.child_env import start_command
 
-_WAIT_TIMEOUT_S = 0.5  # seconds to wait at a time
+_WAIT_TIMEOUT_S = 0.5  # How long one call of `poll_task` waits.
 
 
 class BootstrapTasks:
-    """Deeds by name, each done once."""
+    """Named background tasks, each of which runs until it has succeeded once."""
 
     def __init__(self) -> None:
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
     async def poll_task(self, name: str, action: Callable[[], Awaitable[object]]) -> bool:
-        """Whether this has succeeded; it goes on while nobody waits. Raises InfrastructureError
-        where it did not, and begins it anew when it is asked again."""
+        """Start `action` unless it has already started, and return whether it has succeeded.
+
+        Waits only briefly. The action continues in the background between calls.
+
+        Raises:
+            InfrastructureError: If the action failed. The next call starts it again.
+        """
 
         async def run_action() -> None:
             await action()
@@ -43,15 +48,23 @@ class BootstrapTasks:
 
 
 def _local_directory_or_none(directory: str) -> str | None:
-    """The folder, unless it is on another machine."""
+    """Return `directory` if it exists on this machine, otherwise None."""
     return directory if os.path.isdir(directory) else None
 
 
 async def run_local_command(
     command: list[str], directory: str = "", environment: Mapping[str, str] = {}
 ) -> str:
-    """What a command says that is run beside weaklink, in this folder (if it is there) and with
-    this added to its environment. Raises InfrastructureError where it fails."""
+    """Run a command on the controller's machine, and return its stdout and stderr combined.
+
+    Args:
+        command: The program and its arguments.
+        directory: The working directory. It is ignored if it does not exist on this machine.
+        environment: Additional environment variables.
+
+    Raises:
+        InfrastructureError: If the command exits with a nonzero status.
+    """
     log_command("local", command)
     process = await start_command(
         command,
@@ -71,7 +84,7 @@ async def run_local_command(
     if process.returncode:
         output = truncate_middle(output)
         raise InfrastructureError(
-            f"{command[0]} ended with code {process.returncode}: {output}",
+            f"{command[0]} exited with code {process.returncode}: {output}",
             code=ErrorCode.COMMAND_FAILED,
             program=command[0],
             exit_status=process.returncode,

@@ -91,7 +91,7 @@ def make_client_factory(
 
     Args:
         options: The program's `client` option.
-        resolve_node: Returns the address of the node that has a given name or address, to follow redirects.
+        resolve_node: Looks up a node by name or address, to follow redirects.
     """
     if options.http:
         return ClassifyingClientFactory(

@@ -1,13 +1,13 @@
-"""MariaDB with Galera: every node takes reads and writes, and a client stays at its own.
+"""An adapter for MariaDB with Galera, where every node accepts reads and writes.
 
-sql.py says what an operation is in SQL. A transaction is certified at its COMMIT: of two that wrote
-the same row at different nodes, one fails.
+Each client stays on one node. sql.py defines the SQL for each operation. A transaction is certified
+at COMMIT: if two transactions on different nodes wrote the same row, one fails.
 
-Nodes start as if they all had lost power: they know one another, wait until all are there, and go
-on together. So none has to be the first, and none copies another. After a kill a node reads from
-its own files how far it had come, as MariaDB's service does.
+Nodes first start as if the whole cluster had lost power: they know each other, wait until all are
+present, and resume together. This needs neither a bootstrap node nor a state transfer. After a
+kill, a node recovers its position from its files, as MariaDB's service script does.
 
-The client's user has a password, new for each run, in files that nobody else can read.
+The clients' user has a new password for each run, stored in files that only the owner can read.
 """
 
 from __future__ import annotations
@@ -41,14 +41,17 @@ MARIADB_DIALECT = sql.SqlDialect(
     overwrite_clause="on duplicate key update v = values(v)",
     append_clause="on duplicate key update v = concat(v, values(v))",
 )
-ROLLBACK_ERRORS = {  # errors that say that the transaction was rolled back, or never begun; and our codes
-    1020: "busy",  # its snapshot is older than a row that it changes
-    1047: "unavailable",  # the node is not in the primary component
-    1213: "busy",  # deadlock, or refused at certification
+ROLLBACK_ERRORS = {  # Errors that mean a rollback or no transaction, and their tags.
+    1020: "busy",  # A row changed after the transaction's snapshot.
+    1047: "unavailable",  # The node is not in the primary component.
+    1213: "busy",  # A deadlock, or a certification failure.
 }
-CLUSTER_UUID = "6f1d5c1e-0000-11f0-8000-0000776c6b21"  # any UUID, the same for all nodes
-FAST_FAILURE_DETECTION = """evs.keepalive_period=PT0.3S; evs.inactive_check_period=PT0.3S; evs.suspect_timeout=PT1S;
-evs.inactive_timeout=PT3S; evs.install_timeout=PT3S"""  # how soon a lost node is given up
+CLUSTER_UUID = "6f1d5c1e-0000-11f0-8000-0000776c6b21"  # Arbitrary, but the same on all nodes.
+# Short timeouts, so that an unreachable node is evicted quickly.
+FAST_FAILURE_DETECTION = (
+    "evs.keepalive_period=PT0.3S; evs.inactive_check_period=PT0.3S; evs.suspect_timeout=PT1S; "
+    "evs.inactive_timeout=PT3S; evs.install_timeout=PT3S"
+)
 START_SCRIPT = """
 mkdir -p tmp
 if test -e first; then
@@ -100,7 +103,7 @@ class GaleraSystem(sql.SqlDatabase):
         settings = {
             "datadir": f"{directory}/data",
             "tmpdir": f"{directory}/tmp",
-            "socket": "../my.sock",  # from its data, since a whole path may be too long
+            "socket": "../my.sock",  # Relative to datadir, because a full path may be too long.
             "pid_file": f"{directory}/my.pid",
             "bind_address": node.address,
             "port": str(node.ports["client"]),
@@ -119,7 +122,7 @@ class GaleraSystem(sql.SqlDatabase):
             "wsrep_sst_method": "rsync",
             "wsrep_sst_receive_address": node.endpoint("sst"),
             "wsrep_provider_options": f'"gmcast.listen_addr=tcp://{node.endpoint("group")}; '
-            f'ist.recv_addr={node.endpoint("ist")}; gcache.size=32M; {" ".join(FAST_FAILURE_DETECTION.split())}"',
+            f'ist.recv_addr={node.endpoint("ist")}; gcache.size=32M; {FAST_FAILURE_DETECTION}"',
             **self._settings,
         }
         files = {"my.cnf": "\n".join(["[mysqld]", *(f"{k}={v}" for k, v in settings.items()), ""])}
@@ -133,7 +136,7 @@ class GaleraSystem(sql.SqlDatabase):
         return f"mysql://weaklink:{self._password}@{node.endpoint('client')}/weaklink"
 
     def _first_start_files(self, name: NodeId) -> dict[str, str]:
-        """The files of a node that was down together with all others, before any transaction."""
+        """Return the files of a node in a cluster that lost power before its first transaction."""
         ids = {node: f"{i:08x}-0000-11f0-8000-{i:012x}" for i, node in enumerate(self.nodes, 1)}
         members = "".join(f"member: {member} 0\n" for member in ids.values())
         return {
@@ -170,12 +173,12 @@ class GaleraSystem(sql.SqlDatabase):
         return sql.SqlClient(node, MARIADB_DIALECT, lambda: self.connect(addresses[node]))
 
     async def connect(self, node: NodeAddress) -> MySqlSession:
-        """A connection to this node."""
+        """Open a session with `node`."""
         return await MySqlSession.connect(self.url(node), node)
 
 
 class MySqlSession:
-    """A connection to MariaDB or MySQL, or to what speaks as they do."""
+    """A connection to MariaDB, MySQL or a compatible server."""
 
     def __init__(self, node: NodeAddress, connection: Any) -> None:
         self.node, self._connection = node.name, connection
@@ -183,8 +186,11 @@ class MySqlSession:
 
     @classmethod
     async def connect(cls, url: str, node: NodeAddress) -> MySqlSession:
-        """Connect; what stands behind `?` are options of asyncmy, such as init_command. Raises
-        Failed."""
+        """Connect to `url`, whose query parameters are asyncmy options such as `init_command`.
+
+        Raises:
+            SqlStatementError: If the connection fails.
+        """
         import asyncmy
         from asyncmy.constants.CLIENT import FOUND_ROWS
 
@@ -199,15 +205,15 @@ class MySqlSession:
                     database=unquote(parts.path.strip("/")) or None,
                     autocommit=True,
                     connect_timeout=sql.CONNECT_TIMEOUT_S,
-                    client_flag=FOUND_ROWS,  # a row that is as it should be counts as changed
+                    client_flag=FOUND_ROWS,  # Count matched rows, even if they are unchanged.
                     **dict(parse_qsl(parts.query)),
                 )
-            except RuntimeError as error:  # of a connection that is lost as soon as it is made
+            except RuntimeError as error:  # Raised if the connection is lost right after it opens.
                 raise OSError(str(error)) from error
         return cls(node, connection)
 
     async def execute(self, statement: str, *values: Any) -> Sequence[Any]:
-        """The rows that a statement returns. Raises Failed."""
+        """Execute a statement, and return its rows. Raise SqlStatementError on failure."""
         scalar_types = (str, int, float, type(None))
         parameters = [v if isinstance(v, scalar_types) else json.encode(v).decode() for v in values]
         with translate_errors():
@@ -218,13 +224,13 @@ class MySqlSession:
                 return rows
 
     def close(self) -> None:
-        """Close the connection at once."""
+        """Close the connection immediately."""
         self._connection.close()
 
 
 @contextmanager
 def translate_errors() -> Iterator[None]:
-    """Makes Failed of what the library raises."""
+    """Convert asyncmy and connection errors to SqlStatementError."""
     from asyncmy.errors import MySQLError
 
     try:
@@ -234,5 +240,5 @@ def translate_errors() -> Iterator[None]:
 
 
 def definite_error_code(error: Exception) -> str | None:
-    """Our code for an error that says that the transaction is undone, even at its COMMIT."""
+    """Return the error tag if `error` guarantees a rollback, even at COMMIT, or else None."""
     return ROLLBACK_ERRORS.get(error.args[0]) if error.args else None

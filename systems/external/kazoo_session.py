@@ -1,13 +1,15 @@
-"""A session of ZooKeeper: kazoo's client, whose thread answers into asyncio.
+"""An asyncio wrapper for a ZooKeeper session of the kazoo client.
 
-kazoo has one thread here for each session, which reads, writes and keeps it alive. Answers, watch
-events and what becomes of the session are handed over from that thread in the order in which they
-came, so that nobody hears of a change before its watch. Nothing is sent twice: what was open when
-a connection was lost has failed, and only the session itself goes on, at the next server of its
-list. kazoo forgets watches then; they are set again first of all, as ZooKeeper's own client does.
+Each session has one kazoo thread, which reads, writes and sends heartbeats. Replies, watch events
+and session events are passed to the event loop in the order of their arrival, so a client never
+sees a change before the watch event for it.
 
-Every answer carries the zxid in its header, which kazoo's own results do not show: hence requests
-go to kazoo's queue directly.
+Requests are never resent. When a connection is lost, its pending requests end with an error, and
+the session moves to the next server in its list. kazoo then forgets all watches, so this module
+restores them before any other request, as ZooKeeper's Java client does.
+
+Requests are put directly on kazoo's queue, because kazoo's public results omit the zxid from the
+reply header.
 """
 
 from __future__ import annotations
@@ -33,8 +35,7 @@ from weaklink.harness.history.op import observation
 
 KAZOO_LOGGER = logging.getLogger("weaklink.kazoo")
 KAZOO_LOGGER.addHandler(logging.NullHandler())
-KAZOO_LOGGER.propagate = False  # kazoo logs every request and every lost connection
-KAZOO_LOGGER.propagate = False
+KAZOO_LOGGER.propagate = False  # kazoo logs every request and every lost connection.
 CONNECTION_RETRY = {
     "max_tries": -1,
     "delay": 0.05,
@@ -51,8 +52,15 @@ WATCH_EVENT_NAMES = {
 
 
 class KazooReply(Struct, frozen=True):
-    """The outcome of a request: a value or one of kazoo's exceptions; the zxid of the state that
-    answered it (0 if unknown); the session and the server."""
+    """The outcome of a ZooKeeper request.
+
+    Attributes:
+        value: The result, if the request succeeded.
+        error: kazoo's exception, or None if the request succeeded.
+        zxid: The zxid of the server's state when it replied, or 0 if unknown.
+        session: The session ID, in hexadecimal.
+        node: The server that the session was connected to.
+    """
 
     value: Any
     error: BaseException | None
@@ -62,20 +70,24 @@ class KazooReply(Struct, frozen=True):
 
 
 class CloseSessionRequest(wire.Close):  # type: ignore[misc]
-    """The end of a session, whose answer is waited for: kazoo tells nobody of a request that is
-    false, as an empty tuple is."""
+    """A Close request whose reply can be awaited.
+
+    kazoo's own Close is an empty tuple, and kazoo does not deliver the replies to falsy requests.
+    """
 
     def __bool__(self) -> bool:
         return True
 
     @classmethod
     def deserialize(cls, data: bytes, offset: int) -> None:
-        """Nothing to read: the answer is empty."""
+        """Return None, because the reply has no body."""
 
 
 class SetWatchesRequest:
-    """Sets the watches of a lost connection again at another server, which fires those that were
-    missed since `zxid`."""
+    """A request that restores watches after a reconnect.
+
+    The server fires the watches whose events the client has missed since `zxid`.
+    """
 
     type = 101
 
@@ -83,7 +95,7 @@ class SetWatchesRequest:
         self._zxid, self._path_lists = zxid, (data, exists, child)
 
     def serialize(self) -> bytes:
-        """The zxid and three lists of paths, as bytes."""
+        """Encode the zxid and the three lists of paths."""
         packet = bytearray(wire.long_struct.pack(self._zxid))
         for paths in self._path_lists:
             packet += wire.int_struct.pack(len(paths))
@@ -93,11 +105,11 @@ class SetWatchesRequest:
 
     @classmethod
     def deserialize(cls, data: bytes, offset: int) -> None:
-        """Nothing to read: the answer is empty."""
+        """Return None, because the reply has no body."""
 
 
 class _InlineCallbackHandler(SequentialThreadingHandler):  # type: ignore[misc]
-    """Callbacks are made where they come up, in the connection's own thread: in order."""
+    """A kazoo handler that runs callbacks in the connection's thread, to preserve their order."""
 
     def start(self) -> None:
         self._running = True
@@ -110,34 +122,36 @@ class _InlineCallbackHandler(SequentialThreadingHandler):  # type: ignore[misc]
 
 
 class _FutureResult:
-    """Takes an answer in kazoo's thread, and hands it to a future of the loop."""
+    """A kazoo result object that passes the reply to an asyncio future."""
 
     def __init__(self, session: KazooSession, future: asyncio.Future[KazooReply]) -> None:
         self._session, self._future = session, future
 
     def set(self, value: Any = None) -> None:
-        """Hand over the answer."""
         self._session.deliver_reply(self._future, value, None)
 
     def set_exception(self, error: BaseException) -> None:
-        """Hand over the error."""
         self._session.deliver_reply(self._future, None, error)
 
 
 class _IgnoredResult:
-    """Takes an answer that nobody waits for."""
+    """A kazoo result object that discards the reply."""
 
     def set(self, value: Any = None) -> None:
-        """Ignore the answer."""
+        """Ignore the reply."""
 
     def set_exception(self, error: BaseException) -> None:
         """Ignore the error."""
 
 
 class KazooSession:
-    """One session, at the first of `hosts` ("address:port": node) that takes it, later at others.
+    """A ZooKeeper session that connects to the first available server, and fails over.
 
-    `seen` is told in the loop of watch events, and of the session: opened, moved, expired, closed.
+    Args:
+        hosts: Maps "address:port" to the node, in the order in which to try them.
+        timeout_s: The requested session timeout, in seconds.
+        on_observation: Called in the event loop for each watch event and session event (opened,
+            moved, expired or closed).
     """
 
     def __init__(
@@ -146,7 +160,7 @@ class KazooSession:
         self._loop = asyncio.get_running_loop()
         self._nodes, self._on_observation = hosts, on_observation
         self._connected = asyncio.Event()
-        self._watches: dict[tuple[str, str], Any] = {}  # kind and path: those that are set
+        self._watches: dict[tuple[str, str], Any] = {}  # The active watches, by kind and path.
         self._node = next(iter(hosts.values()))
         self._session_id = ""
         self._kazoo = KazooClient(
@@ -162,38 +176,40 @@ class KazooSession:
         self._kazoo.start_async()
 
     async def wait_connected(self) -> None:
-        """Wait until a server has the session."""
+        """Wait until the session is connected to a server."""
         await self._connected.wait()
 
     @property
     def is_connected(self) -> bool:
-        """Whether a server has it now, as far as is known."""
+        """Whether the session is connected, as far as the client knows."""
         return self._connected.is_set()
 
     def send(self, request: Any) -> asyncio.Future[KazooReply]:
-        """Send a request after those before it; returns the answer. If the connection is lost, the
-        outcome is unknown."""
+        """Queue a request behind all earlier ones, and return a future for its reply.
+
+        If the connection is lost, the request's outcome is unknown.
+        """
         future: asyncio.Future[KazooReply] = self._loop.create_future()
         self._kazoo._call(request, _FutureResult(self, future))
         return future
 
     def make_watcher(self, kind: str, path: str) -> Any:
-        """The watcher for a request that sets a watch ("data", "exist" or "child") on a path."""
+        """Return the callback for a watch of the given kind: "data", "exist" or "child"."""
         return partial(self._on_watch_event, kind, path)
 
     def register_watch(self, kind: str, path: str, watcher: Any) -> None:
-        """Note a watch that the server has set, to set it again at another server."""
+        """Remember a watch that the server has set, to restore it after a reconnect."""
         self._watches.setdefault((kind, path), watcher)
 
     async def close(self) -> KazooReply:
-        """End the session, and wait for the server's word."""
+        """Close the session, and wait for the server's reply."""
         self._kazoo._stopped.set()
         reply = await self.send(CloseSessionRequest())
         self._close_in_background()
         return reply
 
     def abandon(self) -> None:
-        """Say no more, as a client that has died: the session runs out."""
+        """Drop the connection as a crashed client would, and let the session expire."""
         self._on_observation = lambda op: None
         self._kazoo._stopped.set()
         with contextlib.suppress(Exception):
@@ -201,17 +217,17 @@ class KazooSession:
         self._close_in_background()
 
     def _close_in_background(self) -> None:
-        """Wait for the end of kazoo's thread elsewhere: it may take as long as a session."""
+        """Shut kazoo down in another thread, because that can take a whole session timeout."""
         threading.Thread(target=_close_kazoo_client, args=(self._kazoo,), daemon=True).start()
 
-    # --- from kazoo's thread
+    # The following methods run in kazoo's thread.
 
     def deliver_reply(
         self, future: asyncio.Future[KazooReply], value: Any, error: BaseException | None
     ) -> None:
-        """Hand an answer over, with what the connection knew when it came."""
+        """Resolve `future` in the event loop, with the current zxid, session and node."""
         reply = KazooReply(value, error, self._kazoo.last_zxid, self._session_id, self._node)
-        with contextlib.suppress(RuntimeError):  # the loop is closed: the run is over
+        with contextlib.suppress(RuntimeError):  # The loop is closed because the run is over.
             self._loop.call_soon_threadsafe(_resolve_future, future, reply)
 
     def _on_state_change(self, state: str) -> None:
@@ -253,14 +269,14 @@ class KazooSession:
     def _on_watch_event(self, kind: str, path: str, event: Any) -> None:
         event_name = WATCH_EVENT_NAMES.get(event.type)
         if event_name is None:
-            return  # the connection was lost: that is said otherwise
+            return  # A lost connection, which `_on_state_change` handles.
         self._watches.pop((kind, path), None)
         self._emit_observation(
             observation("watch", [event_name, path], session=self._session_id, node=self._node)
         )
 
     def _report_state(self, event: str, is_connected: bool) -> None:
-        """Tell what became of the session, and who waits for a connection."""
+        """Update the connection state, and record a session event unless `event` is ""."""
         with contextlib.suppress(RuntimeError):
             update = self._connected.set if is_connected else self._connected.clear
             self._loop.call_soon_threadsafe(update)

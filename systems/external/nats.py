@@ -1,10 +1,10 @@
-"""NATS JetStream: one stream, replicated to every node, with a subject for each element of a set.
+"""An adapter for NATS JetStream, with one stream that is replicated to every node.
 
-- add publishes a message under "set.<key>.<element>" and waits until JetStream acknowledges it.
-- elements asks for the stream's subjects that have messages, which its leader answers.
+- add publishes a message to "set.<key>.<element>", and waits for JetStream's acknowledgment.
+- elements asks the stream's leader for the subjects that have messages.
 
-`sync_interval` is how long a node may leave to the machine what it has acknowledged; `always` syncs
-first. What comes of each error is in docs/reference/databases.md.
+`sync_interval` is how long a node may leave acknowledged data unsynced. With `always`, it syncs
+before it acknowledges. docs/reference/databases.md lists the outcome of each error.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.systems.external.database_options import NATS_DEFAULT_SYNC_INTERVAL, NatsOptions
 
 STREAM_NAME = "weaklink"
-# seconds until a stream that is not found is asked for again
+# The delays between lookups of a stream that is not found.
 STREAM_RETRY_DELAYS_S = (0.5, 0.5, 0.5)
 
 
@@ -74,7 +74,7 @@ class NatsSystem(ExternalSystem):
         """Start a server with a configuration file that lists all routes."""
         routes = ", ".join(f"nats://{peer.endpoint('cluster')}" for peer in addresses.values())
         listen = f"listen: {node.endpoint('cluster')}, routes: [{routes}]"
-        # Servers before 2.10 do not know the word: to them it is always 2m.
+        # Servers before 2.10 reject this setting, and always use 2m.
         sync = (
             ""
             if self._sync_interval == NATS_DEFAULT_SYNC_INTERVAL
@@ -120,13 +120,13 @@ class NatsSystem(ExternalSystem):
 
 
 class NatsClient:
-    """One client at one node."""
+    """A client of one NATS server."""
 
     def __init__(self, node: NodeAddress, connection: Any, timeout_s: float) -> None:
         self._node, self._connection, self._timeout_s = node, connection, timeout_s
 
     async def invoke(self, op: Op) -> Op:
-        """One operation; its outcome by the table of docs/reference/databases.md."""
+        """Perform an operation, and classify errors as in docs/reference/databases.md."""
         return replace(await self._invoke(op), node=self._node.name)
 
     async def _invoke(self, op: Op) -> Op:
@@ -144,20 +144,22 @@ class NatsClient:
                 await stream.publish(f"set.{op.key}.{json.encode(op.value).decode()}")
                 return ok(op, op.value)
             return ok(op, await _read_elements(stream, f"set.{op.key}."))
-        except NoStreamResponseError as error:  # nobody was there to take it
+        except NoStreamResponseError as error:  # No server received the message.
             return fail(op, ["unavailable", format_client_error(error)])
         except (Error, OSError) as error:
             complete = fail if op.f in NatsSystem.client_settings.read_operations else info
             return complete(op, ["unavailable", format_client_error(error)])
 
     async def close(self) -> None:
-        """Close the connection."""
         await self._connection.close()
 
 
 async def _read_elements(stream: Any, prefix: str) -> list[Any]:
-    """What follows this prefix in the subjects of all messages; nothing where the stream is gone,
-    and stays so: a new leader may not have heard of it yet."""
+    """Return the set elements that are encoded in the subjects that start with `prefix`.
+
+    A missing stream is looked up several times, because a new leader may not know it yet. If it is
+    still missing, the set is empty.
+    """
     from nats.js.errors import NotFoundError
 
     for delay_s in (*STREAM_RETRY_DELAYS_S, 0):
@@ -172,11 +174,11 @@ async def _read_elements(stream: Any, prefix: str) -> list[Any]:
 
 
 async def _connect(node: NodeAddress) -> Any:
-    """A connection that is not made again by itself."""
+    """Connect to `node`, with automatic reconnection disabled."""
     import nats
 
     async def ignore(error: Exception) -> None:
-        """What an operation needs to know is raised there."""
+        """Ignore a background error. Operations raise the errors that affect them."""
 
     return await nats.connect(
         f"nats://{node.endpoint('client')}",

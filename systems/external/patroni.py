@@ -1,8 +1,8 @@
-"""PostgreSQL under Patroni, which elects another primary where one is lost. Its nodes keep their
-cluster's state in a Raft log of their own, without etcd.
+"""An adapter for PostgreSQL with automatic failover by Patroni.
 
-Clients ask the nodes who is the primary, their own first, and stay until the connection is lost.
-All else is as in postgres.py.
+Patroni keeps the cluster state in its built-in Raft store, so etcd is not needed. A client looks
+for the primary, starting with its assigned node, and stays there until the connection is lost.
+Everything else is as in postgres.py.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class PatroniSystem(PostgresSystem):
     name = "patroni"
     capabilities = ExternalCapabilities(
         excluded_faults={
-            "packet": "a standby whose connection hangs after heavy loss waits for TCP to give up"
+            "packet": "after heavy packet loss, a standby's connection hangs until TCP times out"
         }
     )
     node_settings = replace(
@@ -80,7 +80,7 @@ class PatroniSystem(PostgresSystem):
             },
             "bootstrap": {
                 "dcs": {
-                    "ttl": 20,  # the least that Patroni takes
+                    "ttl": 20,  # Patroni's minimum.
                     "loop_wait": 1,
                     "retry_timeout": 3,
                     "postgresql": {"use_pg_rewind": True, "parameters": parameters},
@@ -125,7 +125,11 @@ class PatroniSystem(PostgresSystem):
         return sql.SqlClient(node, POSTGRES_DIALECT, lambda: self._connect_to_primary(candidates))
 
     async def _connect_to_primary(self, candidates: Sequence[NodeAddress]) -> PostgresSession:
-        """A connection to the first node that says it is the primary. Raises Failed."""
+        """Connect to the first candidate that reports being the primary.
+
+        Raises:
+            SqlStatementError: If no candidate does.
+        """
         for node in candidates:
             with suppress(sql.SqlStatementError), ExitStack() as cleanup:
                 session = await self.connect(node, self._isolation)
@@ -133,7 +137,7 @@ class PatroniSystem(PostgresSystem):
                 if not await is_standby(session):
                     cleanup.pop_all()
                     return session
-        raise sql.SqlStatementError(OSError("no node says that it is the primary"), None)
+        raise sql.SqlStatementError(OSError("no reachable node is the primary"), None)
 
 
 def _listen_settings(node: NodeAddress, port_name: str) -> dict[str, str]:

@@ -1,5 +1,4 @@
-"""What the nodes of a program are called: words in braces for whoever is started, and back from an
-address that a program names to its node."""
+"""Placeholders that describe a program's nodes, and the lookup of nodes by address."""
 
 from __future__ import annotations
 
@@ -17,19 +16,34 @@ REPEAT_PLACEHOLDER = re.compile(r"\{(each_peer|each_member)\}")
 
 
 class NodePlaceholders:
-    """The `nodes`, each written like `member` in lists with this `separator`. `by_node` are those of
-    each node that was started."""
+    """The placeholder values of each node of a program.
+
+    Args:
+        nodes: All nodes of the program.
+        peer_format: The template for one node in `{peers}`, `{members}` and `{n1}`.
+        separator: The text between the nodes in `{peers}` and `{members}`.
+
+    Attributes:
+        by_node: The placeholders of each node that has been registered.
+        service_placeholders: The placeholders that refer to other services.
+    """
 
     def __init__(self, nodes: Sequence[NodeId], peer_format: str, separator: str) -> None:
         self._nodes, self._peer_format, self._separator = nodes, peer_format, separator
         self.by_node: dict[NodeId, PlaceholderValues] = {}
-        self.service_placeholders: PlaceholderValues = {}  # of other services
-        self._node_by_address: dict[str, NodeId] = {}  # nodes, by all addresses that programs know
+        self.service_placeholders: PlaceholderValues = {}
+        self._node_by_address: dict[str, NodeId] = {}  # By every known "host:port".
 
     def register_node(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str
     ) -> PlaceholderValues:
-        """The words of a node that listens here and reaches all at these places."""
+        """Compute, store and return the placeholders of a node.
+
+        Args:
+            node: The address at which the node listens.
+            addresses: The addresses at which it reaches all nodes.
+            directory: The node's working directory.
+        """
         public_address = addresses.get(node.name, node)
         members = {name: self._format_peer(peer) for name, peer in addresses.items()}
         peers = [text for name, text in members.items() if name != node.name]
@@ -50,7 +64,7 @@ class NodePlaceholders:
         return self.by_node[node.name]
 
     def list_names(self, example: NodeAddress) -> list[str]:
-        """Return the names that `learn` defines for nodes with the same ports as `example`."""
+        """Return the placeholder names of a node that has the same ports as `example`."""
         scratch = NodePlaceholders(self._nodes, "", "")
         return [
             *self.service_placeholders,
@@ -58,8 +72,7 @@ class NodePlaceholders:
         ]
 
     def resolve_node_id(self, name: str) -> NodeId:
-        """The node that a program calls so: by an address of whichever of its ports, or by its
-        name.
+        """Return the node that a URL or "host:port" refers to, or else `name` unchanged.
 
         >>> names = NodePlaceholders(["n1"], "{node}", ",")
         >>> place = NodeAddress("n1", "127.0.0.1", {"client": 7000, "raft": 7001})
@@ -82,8 +95,9 @@ class NodePlaceholders:
 
 
 def render_argv(command: Sequence[str | int], placeholders: PlaceholderValues) -> list[str]:
-    """A command with its words; an argument with {each_peer} or {each_member} is there once for
-    each.
+    """Fill in the placeholders of a command.
+
+    An argument that contains `{each_peer}` or `{each_member}` is repeated for each such node.
 
     >>> render_argv(["x", "--join={each_peer}"], {"each_peer": ["n2:1", "n3:1"]})
     ['x', '--join=n2:1', '--join=n3:1']

@@ -1,10 +1,11 @@
-"""PostgreSQL with streaming replication: n1 is the primary, n2, n3, ... are hot standbys.
+"""An adapter for PostgreSQL with streaming replication and no failover.
 
-Nobody fails over. Clients turn to the primary; an operation that names a node goes to that node, so
-it may read at a standby. sql.py says what an operation is in SQL.
+n1 is the primary, and the other nodes are hot standbys. Clients connect to the primary, but an
+operation that names a node goes to that node, so it can read from a standby. sql.py defines the SQL
+for each operation.
 
-All nodes ask for a password, new for each run: a superuser of PostgreSQL can run commands as the
-user who started it. It stands in files that nobody else can read.
+All nodes require a password, because a PostgreSQL superuser can run commands as the user who
+started the server. It is new for each run, and stored in files that only the owner can read.
 """
 
 from __future__ import annotations
@@ -42,11 +43,11 @@ POSTGRES_DIALECT = sql.SqlDialect(
     overwrite_clause="on conflict (k) do update set v = excluded.v",
     append_clause="on conflict (k) do update set v = kv.v || excluded.v",
 )
-ROLLBACK_SQLSTATES = {  # SQLSTATEs that say that the transaction was rolled back, or never begun; and our codes
-    "40001": "busy",  # serialization failure
-    "40P01": "busy",  # deadlock
-    "25006": "not-leader",  # read-only: a standby
-    "57P03": "unavailable",  # starting, or shutting down
+ROLLBACK_SQLSTATES = {  # SQLSTATEs that mean a rollback or no transaction, and their tags.
+    "40001": "busy",  # Serialization failure.
+    "40P01": "busy",  # Deadlock.
+    "25006": "not-leader",  # Read-only transaction: the node is a standby.
+    "57P03": "unavailable",  # The server is starting or shutting down.
 }
 NUMERIC_PARSERS: Mapping[str, Callable[[str], Any]] = {
     **dict.fromkeys(("int2", "int4", "int8", "oid"), int),
@@ -56,7 +57,7 @@ NUMERIC_PARSERS: Mapping[str, Callable[[str], Any]] = {
 HBA_CONF = """host all all 0.0.0.0/0 password
 host replication all 0.0.0.0/0 password
 """
-# All programs from where `postgres` is.
+# Take all PostgreSQL programs from the directory that has `postgres`.
 SET_PATH_SCRIPT = 'PATH=$(dirname "$(readlink -f "$(command -v postgres)")"):$PATH; '
 START_SCRIPT = f"""{SET_PATH_SCRIPT}
 if ! test -d data/pg; then
@@ -83,7 +84,7 @@ class PostgresSystem(sql.SqlDatabase):
         ports={"client": 5432},
         stop_signal="SIGINT",  # After SIGTERM, the server waits for all clients to disconnect.
         run_as_non_root=True,
-        # Not "PANIC", nor signal 6: that is how it stops when its disk is full.
+        # Not "PANIC" or signal 6, because the server stops that way when its disk is full.
         fatal_log_patterns=(
             "was terminated by signal 11",
             "^TRAP: ",
@@ -168,7 +169,7 @@ class PostgresSystem(sql.SqlDatabase):
     async def connect(
         self, node: NodeAddress, isolation: str = "repeatable read"
     ) -> PostgresSession:
-        """A connection to this node; standbys know no serializable."""
+        """Open a session with `node`. The default level is the strongest that standbys support."""
         settings = {"default_transaction_isolation": isolation}
         return await PostgresSession.connect(
             self.url(node), node, ssl=False, server_settings=settings
@@ -176,7 +177,7 @@ class PostgresSystem(sql.SqlDatabase):
 
 
 class PostgresSession:
-    """A connection to PostgreSQL, or to what speaks as it does."""
+    """A connection to PostgreSQL or a compatible server."""
 
     def __init__(self, node: NodeAddress, connection: Any) -> None:
         self.node, self._connection = node.name, connection
@@ -185,7 +186,7 @@ class PostgresSession:
 
     @classmethod
     async def connect(cls, url: str, node: NodeAddress, **options: Any) -> PostgresSession:
-        """Connect, with these options of asyncpg. Raises Failed."""
+        """Connect to `url` with the given asyncpg options. Raise SqlStatementError on failure."""
         import asyncpg
 
         options = _connection_defaults(url) | options
@@ -193,7 +194,7 @@ class PostgresSession:
             return cls(node, await asyncpg.connect(url, timeout=sql.CONNECT_TIMEOUT_S, **options))
 
     async def execute(self, statement: str, *values: Any) -> Sequence[Any]:
-        """The rows that a statement returns. Raises Failed."""
+        """Execute a statement, and return its rows. Raise SqlStatementError on failure."""
         numbers = count(1)
         text = re.sub("%[%s]", lambda m: "%" if m[0] == "%%" else f"${next(numbers)}", statement)
         with translate_errors():
@@ -208,7 +209,7 @@ class PostgresSession:
             return rows
 
     def close(self) -> None:
-        """Close the connection at once."""
+        """Close the connection immediately."""
         self._connection.terminate()
 
 
@@ -236,10 +237,12 @@ def _connection_defaults(url: str) -> dict[str, Any]:
 
 
 def _coerce_parameter(value: Any, type_name: str) -> Any:
-    """A value as asyncpg wants it for a parameter of this type.
+    """Convert a value to the Python type that asyncpg expects for a PostgreSQL type.
 
-    >>> _coerce_parameter(5, "text"), _coerce_parameter("5", "int4"), _coerce_parameter([5], "jsonb")
-    ('5', 5, '[5]')
+    >>> _coerce_parameter(5, "text"), _coerce_parameter("5", "int4")
+    ('5', 5)
+    >>> _coerce_parameter([5], "jsonb")
+    '[5]'
     """
     if value is None or (type_name == "bool" and isinstance(value, bool)):
         return value
@@ -250,17 +253,16 @@ def _coerce_parameter(value: Any, type_name: str) -> Any:
     try:
         return NUMERIC_PARSERS[type_name](text) if type_name in NUMERIC_PARSERS else text
     except (ValueError, ArithmeticError):
-        return value  # which the driver refuses, with its own words
+        return value  # asyncpg rejects it with a suitable message.
 
 
 async def is_standby(session: PostgresSession) -> bool:
-    """Whether a node is a standby."""
     return bool((await session.execute("select pg_is_in_recovery()"))[0][0])
 
 
 @contextmanager
 def translate_errors() -> Iterator[None]:
-    """Makes Failed of what the library raises."""
+    """Convert asyncpg and connection errors to SqlStatementError."""
     import asyncpg
 
     errors = (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)
@@ -271,5 +273,5 @@ def translate_errors() -> Iterator[None]:
 
 
 def definite_error_code(error: Exception) -> str | None:
-    """Our code for an error that says that the transaction is undone, even at its COMMIT."""
+    """Return the error tag if `error` guarantees a rollback, even at COMMIT, or else None."""
     return ROLLBACK_SQLSTATES.get(getattr(error, "sqlstate", None) or "")

@@ -100,8 +100,8 @@ class ProgramSystem(ExternalSystem):
         self._files, self._environment = options.files or {}, options.environment or {}
         self._healthcheck = options.healthcheck or HealthcheckOptions()
         self._bootstrap_tasks = BootstrapTasks()
-        self._listen_addresses: dict[NodeId, NodeAddress] = {}  # where nodes listen
-        self._client_addresses: NodeAddresses = {}  # where clients reach them
+        self._listen_addresses: dict[NodeId, NodeAddress] = {}
+        self._client_addresses: NodeAddresses = {}
         self._members: set[NodeId] = set()
 
         argv = [str(arg) for arg in options.command]
@@ -128,7 +128,7 @@ class ProgramSystem(ExternalSystem):
 
     def _declare_settings(self, ports: Mapping[str, int]) -> None:
         options = self._options
-        # Nodes can be identified by address only if each is told the address that its peers use.
+        # Nodes can be identified by address only if each is given the address that its peers use.
         knows_address = _PUBLIC_ADDRESS_PLACEHOLDER.search(msgspec.json.encode(options))
         peers_have_names = re.search(r"\{(node|number)\}", options.peer_format)
         self.capabilities = ExternalCapabilities(
@@ -229,11 +229,14 @@ class ProgramSystem(ExternalSystem):
         return super().implements(protocol) and bool(configured.get(protocol, True))
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """The command with this node's words; the same each time. Raises InfrastructureError where
-        the script that it starts is not here."""
+        """Return the command, files and environment of a node, with placeholders filled in.
+
+        Raises:
+            InfrastructureError: If the command's script does not exist.
+        """
         if directory and self._missing_script:
             raise InfrastructureError(
-                f"there is no {self._missing_script} in {Path.cwd()}, where weaklink runs",
+                f"cannot find {self._missing_script} in the working directory {Path.cwd()}",
                 code=ErrorCode.DEPENDENCY_MISSING,
                 program=self._missing_script,
             )
@@ -247,7 +250,7 @@ class ProgramSystem(ExternalSystem):
             }
 
         command = tuple(render_argv(self._command, placeholders))
-        # a plan that is only read runs nothing
+        # `directory` is empty during validation, which must not run anything.
         module_environment = python_path_variables(command) if directory else {}
         environment = module_environment | render_mapping(self._environment)
         return LaunchSpec(command, render_mapping(self._files), environment)
@@ -255,13 +258,13 @@ class ProgramSystem(ExternalSystem):
     def backup(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
     ) -> Sequence[str]:
-        """The plan's own command."""
+        """Return the plan's `backup` command."""
         return self._render_backup_command(self._options.backup, node, addresses, directory, file)
 
     def restore(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
     ) -> Sequence[str]:
-        """The plan's own command."""
+        """Return the plan's `restore` command."""
         return self._render_backup_command(self._options.restore, node, addresses, directory, file)
 
     def _render_backup_command(
@@ -279,8 +282,10 @@ class ProgramSystem(ExternalSystem):
         return render_argv(_resolve_file_paths(command), placeholders)
 
     async def ready(self, node: NodeAddress) -> bool:
-        """Whether it answers as the plan says, and is a member of the cluster. The last one to be
-        up has what all need made."""
+        """Return whether the node passes its health check and has joined the cluster.
+
+        The last node to become ready also runs `post_start` and the SQL `setup`.
+        """
         options = self._options
         if self._healthcheck.get:
             await self._http_get(node, self._healthcheck.get)
@@ -289,7 +294,7 @@ class ProgramSystem(ExternalSystem):
         ):
             return False
         receives_sql_clients = self._sql and self._sql.node in ("", node.name)
-        # which may be what makes its user
+        # Skip the login if there is a `post_start`, which may create the user.
         if self._sql and receives_sql_clients and not options.post_start:
             await self._sql.check_login(node)
         self._members.add(node.name)
@@ -305,7 +310,10 @@ class ProgramSystem(ExternalSystem):
     async def _poll_bootstrap_step(
         self, name: str, step: HttpRequest | CommandArgv | None, node: NodeAddress
     ) -> bool:
-        """Whether this has been done for a node, if there is anything to do."""
+        """Start or poll a `join` or `post_start` step, and return whether it is done.
+
+        A step that the plan omits counts as done.
+        """
         if not step:
             return True
         if isinstance(step, HttpRequest):
@@ -318,7 +326,7 @@ class ProgramSystem(ExternalSystem):
         )
 
     async def role(self, node: NodeAddress) -> Role | None:
-        """What the node says it is."""
+        """Query the node for its role, or return None if the plan has no `role` section."""
         role = self._options.role
         if role is None:
             return None
@@ -334,7 +342,7 @@ class ProgramSystem(ExternalSystem):
         return Role(names.get(name, fallback), int(epoch))
 
     async def dump(self, node: NodeAddress) -> Any:
-        """What the node says that it holds."""
+        """Fetch the node's state, or return None if the plan has no `dump` section."""
         return await self._http_get(node, self._options.dump.get) if self._options.dump else None
 
     async def open_client(
@@ -346,13 +354,13 @@ class ProgramSystem(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """A client that asks as the plan says."""
+        """Create a client as described by the plan's `client` section."""
         self._client_addresses = addresses
         assert self._client_factory is not None
         return await self._client_factory.open(addresses[node])
 
     def url(self, node: NodeAddress) -> str:
-        """What other services know a node by."""
+        """Return the URL at which other services reach `node`."""
         return render_text(self._options.url, node_placeholders(node))
 
     @property
@@ -360,7 +368,7 @@ class ProgramSystem(ExternalSystem):
         return self._options.client.headers if self._options.client else {}
 
     def _resolve_node(self, name: str) -> NodeAddress | None:
-        """Where clients reach the node that a program calls so."""
+        """Return the address at which clients reach the node with this name or address."""
         return self._client_addresses.get(self._placeholders.resolve_node_id(name))
 
     async def _http_get(self, node: NodeAddress, path: str) -> Any:
@@ -368,7 +376,12 @@ class ProgramSystem(ExternalSystem):
         return response.json() if response.content.strip()[:1] in (b"{", b"[") else response.text
 
     async def _send_request(self, node: NodeAddress, request: HttpRequest) -> httpx.Response:
-        """The answer to a request with a node's words; raises httpx.HTTPError for a refusal."""
+        """Send a request with the placeholders of `node`, and return the response.
+
+        Raises:
+            httpx.HTTPError: If the request fails, or the status is an error that it does not
+                handle.
+        """
         target = self._listen_addresses.get(request.node, node)
         async with NodeHttpConnection(target, timeout_s=1.0, headers=self._headers) as http:
             response = await http.request(
@@ -385,12 +398,15 @@ def _check_standalone(options: ProgramOptions, *, listens: bool) -> Iterator[Opt
         message = "required, but missing; it describes the requests of the workload's operations"
         yield OptionError(("client",), message, OptionCode.MISSING_KEY)
     if not listens:
-        message = "nothing tells a node where to listen: write {client} where it takes its port"
+        message = (
+            "the nodes do not know which port to listen on: put {client} where the program takes "
+            "its port"
+        )
         yield OptionError(("command",), message, OptionCode.MISSING_PORT_PLACEHOLDER)
 
 
 def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:
-    """Return the script that an interpreter is to run if it does not exist, or else "".
+    """Return the script that `command` runs if that file does not exist, or else "".
 
     >>> _find_missing_script(["python3", "-u", "no/such.py"], ())
     'no/such.py'
@@ -403,7 +419,7 @@ def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:
 
 
 def _infer_program_name(command: Sequence[str], resolved_command: Sequence[str]) -> str:
-    """What a program is called: as its script, its module, or what a shell starts in the end."""
+    """Derive a program's name from its script, module, `exec` target or executable."""
     files = [arg for arg in resolved_command if _is_file(arg)]
     modules = [arg for flag, arg in pairwise(command) if flag in ("-m", "-jar")]
     exec_targets = re.findall(r"\bexec ([\w./-]+)", " ".join(command))
@@ -413,14 +429,20 @@ def _infer_program_name(command: Sequence[str], resolved_command: Sequence[str])
 def _resolve_file_paths(
     command: Sequence[str | int], node_files: Collection[str] = ()
 ) -> list[str]:
-    """A command in which files that are here have their whole path, since nodes run in folders of
-    their own. A node's `node_files` files and installed programs come before a file of their name."""
+    """Make the paths of local files in a command absolute.
+
+    This is needed because each node runs in a separate directory. The names in `node_files` and of
+    installed programs are left unchanged, even if a local file has the same name.
+    """
     return [_resolve_argument(str(arg), node_files) for arg in command]
 
 
 def _resolve_argument(arg: str, node_files: Collection[str]) -> str:
-    """One word of it. A file may also stand in an option (--config=my.conf), or in what a shell is
-    given ("exec python3 my.py")."""
+    """Make the paths of local files in one argument absolute.
+
+    A path can also be an option's value (--config=my.conf) or part of a shell command ("exec
+    python3 my.py").
+    """
     if re.search(r"\s", arg):
         return re.sub(
             r"(?<!\S)[\w./-]*[./][\w./-]*(?!\S)", lambda m: _resolve_argument(m[0], node_files), arg
@@ -435,5 +457,5 @@ def _resolve_argument(arg: str, node_files: Collection[str]) -> str:
 def _is_file(arg: str) -> bool:
     try:
         return Path(arg).is_file()
-    except (OSError, ValueError):  # no path: a script that is given as an argument
+    except (OSError, ValueError):  # Not a path, but an inline script for example.
         return False

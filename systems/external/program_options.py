@@ -55,7 +55,7 @@ HostAndPort = Annotated[
 
 
 class HealthcheckOptions(Options):
-    """When a node is ready. By default it is once it accepts connections, or SQL logins.
+    """When a node is ready. By default, that is when it accepts connections or SQL logins.
 
     Attributes:
         get: A path that must return a status below 300.

@@ -1,6 +1,8 @@
-"""What a program speaks that nobody has described: a protocol that many programs share, or a usual
-way to write a key over HTTP and to read it again. Each is tried on a node that runs, with values of
-its own."""
+"""Detect how to write to and read from an unknown program, for `weaklink init`.
+
+Well-known protocols and common HTTP key-value conventions are tried against a running node. Each
+candidate writes different values.
+"""
 
 from __future__ import annotations
 
@@ -32,15 +34,20 @@ KeyValuePairs = tuple[tuple[int, int], ...]  # keys and values
 
 
 class DetectedProtocol(Struct, frozen=True):
-    """What a program speaks, and how it is asked: `options` of its system, which are `client` and
-    what that needs; and the workload that they allow."""
+    """A client configuration that works with a program.
+
+    Attributes:
+        description: The protocol's name, for messages.
+        options: The system's options: `client`, and `post_start` if the protocol needs it.
+        workload: The workload that the protocol's operations support.
+    """
 
     description: str
     options: Mapping[str, Any]
     workload: str = "register"
 
 
-# As in a system's file, with `speaks`, and `workload` where that is not `register`.
+# Each entry has system options, a description (`speaks`), and `workload` unless that is `register`.
 TCP_PROTOCOLS_YAML = r"""
 - speaks: Redis' protocol
   client:
@@ -143,7 +150,7 @@ KEY_PATHS = (
     *(f"{first}/{root}/k{{key}}" for first in ("/v1", "/v2", "/api") for root in PATH_ROOTS[:3]),
     "/{key}",
 )
-VALUE_BODIES: tuple[Mapping[str, Any], ...] = (  # where the key stands in the path
+VALUE_BODIES: tuple[Mapping[str, Any], ...] = (  # For APIs that have the key in the path.
     {"json": {"value": "{value}"}},
     {"json": {"value": "{value:text}"}},
     {"text": "{value}"},
@@ -156,23 +163,24 @@ KEY_VALUE_BODIES: tuple[Mapping[str, Any], ...] = (
     {"json": {"key": "k{key}", "value": "{value:text}"}},
     {"query": "?key=k{key}&value={value}"},
 )
-PROBE_PAIRS = ((9001, 799_701), (9002, 799_702))  # what is written once it is known how
-ABSENT_KEY = 424_243  # a key that nobody writes
-MAX_ROUNDS = 4  # some elect a leader first, or say that it is done before it can be read
-RETRY_DELAY_S = 1.0  # seconds between them
-# times to ask a node that was started again, and may still read its log
+PROBE_PAIRS = ((9001, 799_701), (9002, 799_702))  # Written after the protocol has been detected.
+ABSENT_KEY = 424_243  # A key that is never written.
+MAX_ROUNDS = 4  # Some programs elect a leader first, or acknowledge writes before they are visible.
+RETRY_DELAY_S = 1.0  # The delay between rounds.
+# A restarted node may need time to replay its log.
 MAX_POLLS_AFTER_RESTART = 20
-PROBE_TIMEOUT_S = 3.0  # seconds for a way that is no way of this program
+PROBE_TIMEOUT_S = 3.0  # The time limit for each candidate protocol.
 
 
 async def detect_protocol(node: NodeAddress) -> DetectedProtocol | None:
-    """How the program at this node is asked; None where no way works."""
+    """Probe a running node, and return the first protocol that works, or None."""
     try:
         async with NodeHttpConnection(node, timeout_s=1.0) as http:
             await http.request("GET", "/")
-    except httpx.HTTPError as error:  # no answer, or none of HTTP's
+    except httpx.HTTPError as error:  # No response, or one that is not HTTP.
         tcp_protocol = await _find_working_protocol(TCP_PROTOCOLS_YAML, node)
-        if tcp_protocol or isinstance(error, httpx.TimeoutException):  # each way would take as long
+        # Each HTTP probe would time out.
+        if tcp_protocol or isinstance(error, httpx.TimeoutException):
             return tcp_protocol
     async with NodeHttpConnection(node, timeout_s=1.0) as http:
         for _ in range(MAX_ROUNDS):
@@ -203,8 +211,10 @@ async def _find_working_protocol(
 
 
 def make_probe_pairs(number: int) -> KeyValuePairs:
-    """Two keys and their values, which no answer has by chance. Each way that is tried has its own,
-    in each round the same: so none is taken for another, whose values may be there only later.
+    """Return two distinctive `(key, value)` pairs for the candidate with this number.
+
+    Each candidate has different pairs, which are the same in every round. A write that becomes
+    visible late is therefore never credited to another candidate.
 
     >>> make_probe_pairs(0), make_probe_pairs(1)
     (((1, 790701), (2, 790702)), ((3, 790703), (4, 790704)))
@@ -213,7 +223,7 @@ def make_probe_pairs(number: int) -> KeyValuePairs:
 
 
 def _common_http_candidates() -> Iterator[tuple[Sequence[str], Mapping[str, Any]]]:
-    """Usual ways to write over HTTP, each with paths at which the value may be read again."""
+    """Yield `(read paths, write request)` for each common HTTP key-value convention."""
     for path, method, body in product(KEY_PATHS, ("put", "post"), VALUE_BODIES):
         yield (path,), _make_request_spec(method, path, body)
     for verb, method, body in product(WRITE_ENDPOINTS, ("post", "put"), KEY_VALUE_BODIES):
@@ -231,7 +241,11 @@ async def _probe_http_candidate(
     write: Mapping[str, Any],
     pairs: KeyValuePairs,
 ) -> dict[str, Any] | None:
-    """Requests that read and write, where what is written so is read at one of the paths."""
+    """Send a candidate write request, and look for the value at each of `read_paths`.
+
+    Returns:
+        The `client.http` options for `read` and `write`, or None if the value was not found.
+    """
     (key, value), *_ = pairs
     placeholders = {"key": key, "value": value}
     try:
@@ -262,7 +276,7 @@ async def _probe_http_candidate(
 
 
 def _find_value_paths(document: Any, value: int, path: str = "") -> Iterator[str]:
-    """The ways that lead to a value in an answer.
+    """Yield each path in a JSON document at which `value` appears, plain or in base64.
 
     >>> list(_find_value_paths({"node": {"key": "1", "value": "7907"}}, 7907))
     ['node.value']
@@ -281,14 +295,14 @@ def _find_value_paths(document: Any, value: int, path: str = "") -> Iterator[str
 async def _can_write_and_read(
     protocol: DetectedProtocol, node: NodeAddress, pairs: KeyValuePairs
 ) -> bool:
-    """Whether what is written at a node is read there again."""
+    """Run the protocol's setup, write `pairs` to the node, and check that it returns them."""
     spec = convert_options(ClientOptions, protocol.options["client"])
     if spec.sql:
         await SqlClientFactory(spec.sql).run_setup(node)
     if "post_start" in protocol.options:
         post_start = convert_options(HttpRequest, protocol.options["post_start"])
         async with NodeHttpConnection(node, timeout_s=1.0, headers=spec.headers) as http:
-            with suppress(httpx.HTTPError):  # the next step says whether it is there
+            with suppress(httpx.HTTPError):  # If this fails, the write below fails too.
                 await http.request(**render_request(post_start, {}))
     return (
         await try_write(protocol, node, pairs) and await has_values(protocol, node, pairs) is True
@@ -298,7 +312,7 @@ async def _can_write_and_read(
 async def try_write(
     protocol: DetectedProtocol, node: NodeAddress, pairs: KeyValuePairs = PROBE_PAIRS
 ) -> bool:
-    """Whether a node takes these values."""
+    """Write or enqueue `pairs`, and return whether all operations succeeded."""
     f = "enqueue" if protocol.workload == "queue" else "write"
     return all(op.type == OK for op in await _invoke_all(protocol, node, f, pairs))
 
@@ -306,8 +320,7 @@ async def try_write(
 async def has_values(
     protocol: DetectedProtocol, node: NodeAddress, pairs: KeyValuePairs = PROBE_PAIRS
 ) -> bool | None:
-    """Whether a node gives back these values, which were put there or elsewhere; None where it does
-    not answer, or refuses to."""
+    """Return whether the node returns the values in `pairs`, or None if a read fails."""
     f = "dequeue" if protocol.workload == "queue" else "read"
     completions = await _invoke_all(protocol, node, f, [(key, None) for key, _ in pairs])
     if any(op.type != OK for op in completions):
@@ -318,7 +331,7 @@ async def has_values(
 async def _invoke_all(
     protocol: DetectedProtocol, node: NodeAddress, f: str, pairs: Sequence[tuple[int, Any]]
 ) -> Sequence[Op]:
-    """What comes of this operation at a node, for these keys and values."""
+    """Perform the operation `f` for each `(key, value)` pair, and return the completions."""
     client = await make_client_factory(
         convert_options(ClientOptions, protocol.options["client"])
     ).open(node)
@@ -329,21 +342,28 @@ async def _invoke_all(
 
 
 async def has_values_after_restart(protocol: DetectedProtocol, node: NodeAddress) -> bool:
-    """Whether a node that was told something and then killed still has it, once it answers."""
+    """Poll a restarted node until it responds, and return whether it kept the probe values.
+
+    Returns True if it never responds.
+    """
     for _ in range(MAX_POLLS_AFTER_RESTART):
         is_present = await has_values(protocol, node)
         if is_present is not None:
             return is_present
         await asyncio.sleep(RETRY_DELAY_S)
-    return True  # that it does not serve any more is for a run to say
+    return True  # A real run will report that the node does not recover.
 
 
 async def probe_replication(
     protocol: DetectedProtocol, node: NodeAddress, others: Mapping[str, NodeAddress]
 ) -> tuple[DetectedProtocol, Sequence[str], bool]:
-    """Which other nodes answer, and do not have what this one was told: they know nothing of it;
-    and whether some leave answers to this one. Where they send clients there, clients are to
-    follow."""
+    """Write to `node`, and check whether the values reach the other nodes.
+
+    Returns:
+        `(protocol, unreplicated, some_do_not_serve)`. `protocol` has `follow_redirects` set if the
+            other nodes redirect writes. `unreplicated` names the nodes that respond without the
+            values. `some_do_not_serve` is True if any other node fails to serve reads.
+    """
     if protocol.workload == "queue" or not await try_write(protocol, node):
         return protocol, [], False
     unreplicated = dict(others)
@@ -371,17 +391,17 @@ async def probe_replication(
 
 
 async def describe_response(node: NodeAddress) -> str:
-    """In a sentence, what a program says to whoever comes; "" where it says nothing."""
+    """Describe a program's banner or its response to an HTTP PUT, or return "" if it is silent."""
     with suppress(OSError, TimeoutError):
         async with asyncio.timeout(RETRY_DELAY_S):
             reader, writer = await asyncio.open_connection(node.address, node.ports["client"])
             try:
                 if banner := await reader.read(60):
-                    return f"It greets with {banner.decode(errors='replace')!r}."
+                    return f"On connection, it sends {banner.decode(errors='replace')!r}."
             finally:
                 writer.close()
     with suppress(httpx.HTTPError):
         async with NodeHttpConnection(node, timeout_s=RETRY_DELAY_S) as http:
             response = await http.request("PUT", "/kv/1", json={"value": 1})
-            return f"PUT /kv/1 is answered with {response.status_code}: {response.text[:60]!r}."
+            return f"PUT /kv/1 returns status {response.status_code}: {response.text[:60]!r}."
     return ""

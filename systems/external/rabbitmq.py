@@ -1,17 +1,20 @@
-"""RabbitMQ: a cluster of brokers, with queues that are replicated, or not.
+"""An adapter for a RabbitMQ cluster with quorum, classic or mirrored queues.
 
-For `op.key` k, in the durable queue "q<k>":
-- enqueue: a persistent message, and the broker's confirm.
-- dequeue: one message, acknowledged once the client has it; null where the queue is empty.
-- drain: one message after the other until the queue is empty; then all are acknowledged.
-Requests are sent once. What comes of each error is in docs/reference/databases.md.
+Operations use the durable queue "q<key>":
 
-Brokers look up one another's ports at epmd, a small program of Erlang's on each host. Here each
-broker has an epmd of its own, which ends with it. Where all are on one address it asks no other, so
-that one is told the ports of the peers: those of the relays that can cut links.
+- enqueue: publishes a persistent message, and waits for the publisher confirm.
+- dequeue: gets and acknowledges one message. The result is None if the queue is empty.
+- drain: gets messages until the queue is empty, and then acknowledges them all.
 
-Brokers ask one another for a cookie, and clients for a password. Both are new for each run, so that
-no other user of the machine can write there.
+Requests are never retried. docs/reference/databases.md lists the outcome of each error.
+
+Brokers look up each other's ports in epmd, the Erlang port mapper, which normally runs once per
+host. Here each broker has a separate epmd, which exits with it. If all brokers share one address, a
+broker queries only its own epmd, so the peers are registered there, with the ports of the relays
+that can cut links.
+
+The Erlang cookie and the clients' password are new for each run, so that other users of the machine
+cannot write to the cluster.
 """
 
 from __future__ import annotations
@@ -47,10 +50,10 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.systems.external.database_options import RabbitMQOptions
 
-SERVER_PATH = "/usr/lib/rabbitmq/bin/rabbitmq-server"  # that on the path wants a user of its own
+SERVER_PATH = "/usr/lib/rabbitmq/bin/rabbitmq-server"  # The wrapper on PATH needs a dedicated user.
 USER = "weaklink"
-SILENCED_LOGGERS = ("aio_pika", "aiormq")  # what they log is in the outcomes, too
-CLOSE_TIMEOUT_S = 0.5  # seconds for a connection to say goodbye: it may be cut off
+SILENCED_LOGGERS = ("aio_pika", "aiormq")  # Their errors are already in the history.
+CLOSE_TIMEOUT_S = 0.5  # Short, because the broker may be unreachable.
 
 # Peers stay registered with epmd for as long as the connections are open.
 START_SCRIPT = """umask 077
@@ -91,16 +94,16 @@ class RabbitMQSystem(ExternalSystem):
         self.options = options
         self.client_settings = replace(self.client_settings, timeout=options.timeout)
         self._password = self._cookie = database_password()
-        self._started_nodes: set[NodeId] = set()  # who has answered, in a cluster that begins
+        self._started_nodes: set[NodeId] = set()  # The brokers that responded during startup.
         for library in SILENCED_LOGGERS:
             logging.getLogger(library).setLevel(logging.CRITICAL + 1)
-        # What the library wants to close when the run is over has been closed by then.
+        # The connections that the library tries to close after the run are already closed.
         warnings.filterwarnings("ignore", "coroutine 'Connection.close' was never awaited")
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """Start a broker and its epmd."""
         has_distinct_hosts = len({peer.address for peer in addresses.values()}) > 1
-        # the same on all hosts
+        # With distinct hosts, epmd must use the same port on all of them.
         epmd_port = (addresses[self.nodes[0]] if has_distinct_hosts else node).ports["epmd"]
         local_peers = (
             []
@@ -109,10 +112,10 @@ class RabbitMQSystem(ExternalSystem):
         )
         interface = node.address.replace(".", ",")
         erlang_flags = (
-            "-start_epmd false "  # a second one would share the port of the first
+            "-start_epmd false "  # A second epmd would share the first one's port.
             f"-kernel inet_dist_use_interface {{{interface}}} "
             f"-kernel net_ticktime {self.options.tick} "
-            "+S 2:2 +sbwt none"  # schedulers that do not spin while they wait
+            "+S 2:2 +sbwt none"  # Disable busy waiting in the schedulers.
         )
         return LaunchSpec(
             ("bash", "-c", START_SCRIPT, SERVER_PATH, *map(_encode_epmd_registration, local_peers)),
@@ -141,7 +144,7 @@ class RabbitMQSystem(ExternalSystem):
     def _render_config(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> str:
         lines = [
             f"listeners.tcp.1 = {node.endpoint('client')}",
-            "heartbeat = 5",  # who is gone soon gives back what it had taken
+            "heartbeat = 5",  # Requeue a lost client's unacknowledged messages quickly.
             "log.console = true",
             "log.console.use_colors = off",
             "log.file = false",
@@ -162,7 +165,7 @@ class RabbitMQSystem(ExternalSystem):
         return f"amqp://{USER}:{self._password}@{node.endpoint('client')}/"
 
     def _render_definitions(self) -> str:
-        """What a new cluster has: the user, and how queues are mirrored."""
+        """Return the definitions file of a new cluster: the user and the mirroring policy."""
         permissions = dict.fromkeys(("configure", "write", "read"), ".*")
         mirror_policy = {
             "vhost": "/",
@@ -207,7 +210,7 @@ class RabbitMQSystem(ExternalSystem):
         return RabbitMQClient(self, addresses[node])
 
     async def connect(self, node: NodeAddress) -> Any:
-        """A connection that is not made again when it is lost."""
+        """Open a connection to `node` that does not reconnect automatically."""
         from aio_pika import connect
 
         port, address = node.ports["client"], node.address
@@ -216,28 +219,28 @@ class RabbitMQSystem(ExternalSystem):
         )
 
     async def declare_queue(self, channel: Any, name: str) -> Any:
-        """A queue, which is made where it is not there."""
+        """Declare a durable queue of the configured type, and return it."""
         arguments = {"x-queue-type": "quorum"} if self.options.queue == "quorum" else {}
         return await channel.declare_queue(name, durable=True, arguments=arguments)
 
 
 class RabbitMQClient:
-    """One client with one connection."""
+    """A client with one connection to one broker."""
 
     def __init__(self, database: RabbitMQSystem, node: NodeAddress) -> None:
         self._database, self._node = database, node
         self._connection: Any = None
         self._channel: Any = None
         self._queues: dict[str, Any] = {}
-        self._lock = asyncio.Lock()  # one request at a time
+        self._lock = asyncio.Lock()
 
     async def invoke(self, op: Op) -> Op:
-        """One operation; its outcome by the table of docs/reference/databases.md."""
+        """Perform an operation, and classify errors as in docs/reference/databases.md."""
         async with self._lock:
             try:
                 completion = await self._invoke(op)
             except asyncio.CancelledError:
-                await self.close()  # what it had taken goes back
+                await self.close()  # Make the broker requeue unacknowledged messages.
                 raise
             if completion.error is not UNSET:
                 await self.close()
@@ -258,9 +261,9 @@ class RabbitMQClient:
             return classify_error(op, error)
 
     async def _ensure_queue(self, name: str) -> Any:
-        """The queue, over a connection that is open."""
+        """Return the named queue, reconnecting and declaring it if necessary."""
         if self._connection is not None and (self._connection.is_closed or self._channel.is_closed):
-            await self.close()  # it was lost since: a new one, or nothing is sent
+            await self.close()  # The connection was lost since the last operation.
         if self._connection is None:
             self._connection = await self._database.connect(self._node)
             self._channel = await self._connection.channel(on_return_raises=True)
@@ -276,7 +279,7 @@ class RabbitMQClient:
         return ok(op, op.value)
 
     async def close(self) -> None:
-        """Close the connection; the next operation makes another."""
+        """Close the connection. The next operation opens a new one."""
         connection, self._connection, self._queues = self._connection, None, {}
         if connection is not None:
             with contextlib.suppress(Exception):
@@ -285,7 +288,7 @@ class RabbitMQClient:
 
 
 async def _consume(op: Op, queue: Any) -> Op:
-    """One message, or all that are left, acknowledged at last."""
+    """Dequeue one message or drain all of them, and acknowledge them at the end."""
     values, last = [], None
     while (message := await queue.get(fail=False, timeout=None)) is not None:
         values.append(json.decode(message.body))
@@ -298,8 +301,11 @@ async def _consume(op: Op, queue: Any) -> Op:
 
 
 def classify_error(op: Op, error: BaseException) -> Op:
-    """What came of an operation that had been sent. A message that came back went into no queue;
-    one that was refused (basic.nack) may be in some."""
+    """Return the completion of an operation that raised `error` after it was sent.
+
+    A returned message reached no queue, so the operation failed. A rejected message (basic.nack)
+    may have reached some, so the outcome is indeterminate, as for a lost connection.
+    """
     from aio_pika.exceptions import DeliveryError, PublishError
 
     if isinstance(error, PublishError):
@@ -309,11 +315,12 @@ def classify_error(op: Op, error: BaseException) -> Op:
 
 
 def _encode_epmd_registration(node: NodeAddress) -> str:
-    """What tells epmd the port of a peer (ALIVE2_REQ of Erlang's distribution protocol), as printf
-    writes it.
+    r"""Return the request that registers a peer's port with epmd, as escapes for printf.
+
+    This is ALIVE2_REQ in the Erlang distribution protocol.
 
     >>> _encode_epmd_registration(NodeAddress("n2", "127.0.0.1", {"peer": 25672}))
-    '\\\\000\\\\017\\\\170\\\\144\\\\110\\\\115\\\\000\\\\000\\\\006\\\\000\\\\005\\\\000\\\\002\\\\156\\\\062\\\\000\\\\000'
+    '\\000\\017\\170\\144\\110\\115\\000\\000\\006\\000\\005\\000\\002\\156\\062\\000\\000'
     """
     name = node.name.encode()
     request = struct.pack("!BHBBHHH", 120, node.ports["peer"], 77, 0, 6, 5, len(name))

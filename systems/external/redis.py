@@ -1,21 +1,21 @@
-"""Redis or Valkey with Sentinel: a primary, replicas that follow it, and sentinels that elect
-another.
+"""Adapters for Redis and Valkey, with replicas and failover by Sentinel.
 
-Nodes n1, n2, ... are servers, n1 the first primary; managers m1, m2, ... are sentinels. A
-client asks the sentinels who the primary is, connects to that one, and stays until the connection
-is lost or the server says that it is none: as Redis's own clients do. An operation that names a
-node goes to that node. Requests are sent once. What comes of each error
-is in docs/reference/databases.md.
+The nodes n1, n2, ... are servers, and n1 is the initial primary. The managers m1, m2, ... are
+sentinels. Like the official clients, a client asks the sentinels for the primary, and stays there
+until the connection is lost or the server reports that it is no longer the primary. An operation
+that names a node goes to that node. Requests are never retried. docs/reference/databases.md lists
+the outcome of each error.
 
-For `op.key` k:
-- read, write, cas (old, new): the string "k<k>"; cas is a script, which compares and sets at once:
-  `precondition-failed` with what was there.
-- add, elements: the set "s<k>".
-Redis replicates after it has answered, so what it acknowledges may be lost with its primary:
-`min_replicas` refuses writes at a primary with fewer replicas that answered within `lag` seconds.
+- read, write and cas (old, new) use the string "k<key>". cas is an atomic Lua script. On a mismatch
+  it fails with `precondition-failed` and the observed value.
+- add and elements use the set "s<key>".
 
-Servers and sentinels ask for a password, new for each run, so that no other user of the machine can
-write there. It stands in their configuration only, which nobody else can read.
+Replication is asynchronous, so acknowledged writes can be lost with the primary. With
+`min_replicas`, a primary rejects writes unless that many replicas responded in the last `lag`
+seconds.
+
+Servers and sentinels require a password, so that other users of the machine cannot write to them.
+It is new for each run, and stored only in configuration files that only the owner can read.
 """
 
 from __future__ import annotations
@@ -53,13 +53,14 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.systems.external.database_options import RedisOptions
 
-MASTER_NAME = "weaklink"  # what sentinels call the primary and its replicas
+MASTER_NAME = "weaklink"  # The sentinels' name for the primary and its replicas.
 GET_PRIMARY_COMMAND = ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME)
 CAS_SCRIPT = """local now = redis.call('GET', KEYS[1])
 if (now or '') ~= ARGV[1] then return {0, now or ''} end
 redis.call('SET', KEYS[1], ARGV[2])
 return {1, ''}"""
-DEFINITE_ERRORS = {  # first words of the server's errors that say that nothing was done, and our codes
+# The prefixes of server errors that mean that a command had no effect, and their error tags.
+DEFINITE_ERRORS = {
     "READONLY": "not-leader",
     "NOREPLICAS": "refused",
     "LOADING": "unavailable",
@@ -102,9 +103,9 @@ class RedisSystem(ExternalSystem):
         excluded = {}
         if options.fsync != "always":
             setting = f"`appendfsync {options.fsync}`"
-            excluded["kill"] = f"with {setting} a write may be acknowledged that is in memory alone"
+            excluded["kill"] = f"with {setting}, a write may be acknowledged before it is on disk"
         if sentinels:
-            excluded["restart"] = "a primary that is back at once may have been replaced already"
+            excluded["restart"] = "a primary may already have been replaced when it restarts"
         simulation = SimulationSupport.NONE if sentinels else SimulationSupport.NATIVE_SERVER
         self.capabilities = ExternalCapabilities(excluded_faults=excluded, simulation=simulation)
         self.client_settings = replace(self.client_settings, timeout=options.timeout)
@@ -133,7 +134,7 @@ class RedisSystem(ExternalSystem):
             f"dir {directory}/data",
             f"requirepass {self._password}",
         ]
-        # Rewritten, it would be everybody's to read, but for the umask.
+        # Without the umask, the rewritten file would be world-readable.
         script = "umask 077; test -s data/own.conf || cp first.conf data/own.conf; exec"
         flag = " --sentinel" if is_sentinel else ""
         return LaunchSpec(
@@ -183,7 +184,7 @@ class RedisSystem(ExternalSystem):
 
     async def ready(self, node: NodeAddress) -> bool:
         """Check that a replica is in sync, or that a sentinel knows all replicas and sentinels."""
-        if node.name in self.managers:  # which ask who the replicas are every ten seconds
+        if node.name in self.managers:  # By default, sentinels look for replicas only every 10 s.
             await self._query_node(node, "SENTINEL", "DEBUG", "info-period", "500")
             fields = await self._query_node(node, "SENTINEL", "MASTER", MASTER_NAME)
             state = dict(zip(fields[::2], fields[1::2], strict=True))
@@ -239,7 +240,7 @@ class RedisSystem(ExternalSystem):
             return RedisSentinelClient(self._password, [], {}, node, addresses[node])
         start = self.nodes.index(node) % len(self.managers)
         order = [*self.managers[start:], *self.managers[:start]]
-        nodes = {  # sentinels may know them at 127.0.0.1, where all seem to share a machine
+        nodes = {  # Sentinels may report 127.0.0.1 if all nodes appear to share a machine.
             (address, peer.ports["client"]): peer.name
             for peer in addresses.values()
             for address in ("127.0.0.1", peer.address)
@@ -259,7 +260,7 @@ class ValkeySystem(RedisSystem):
 
 
 class RedisSentinelClient:
-    """One client with one connection, to its node or to the primary."""
+    """A client with one connection, to its pinned node or to the current primary."""
 
     def __init__(
         self,
@@ -273,10 +274,10 @@ class RedisSentinelClient:
         self._sentinels, self._nodes, self._pinned_address = sentinels, nodes, pinned_address
         self._node = node
         self._connection: Any = None
-        self._lock = asyncio.Lock()  # one request at a time
+        self._lock = asyncio.Lock()
 
     async def invoke(self, op: Op) -> Op:
-        """One operation; its outcome by the table of docs/reference/databases.md."""
+        """Perform an operation, and classify errors as in docs/reference/databases.md."""
         async with self._lock:
             completion = await self._invoke(op)
         return replace(completion, node=self._node)
@@ -294,7 +295,7 @@ class RedisSentinelClient:
         except ResponseError as error:
             code = definite_error_code(error)
             if code is not None:
-                await self.close()  # the next operation asks the sentinels again
+                await self.close()  # The next operation asks the sentinels again.
             complete = fail if code or op.f in RedisSystem.client_settings.read_operations else info
             return complete(op, [code or "unavailable", format_client_error(error)])
         except (RedisError, OSError) as error:
@@ -303,7 +304,7 @@ class RedisSentinelClient:
                 op, ["connection-lost", format_client_error(error)]
             )
         except asyncio.CancelledError:
-            await self.close()  # or the answer would be taken for that of the next request
+            await self.close()  # Otherwise the next request would receive this reply.
             raise
         return _complete_op(op, reply)
 
@@ -316,10 +317,10 @@ class RedisSentinelClient:
         return await _open_connection(address, port, self._password)
 
     async def _discover_primary(self) -> tuple[str, int]:
-        """The primary's address, by the first sentinel that answers."""
+        """Return the primary's host and port, according to the first sentinel that responds."""
         from redis.exceptions import RedisError
 
-        error: Exception = OSError("no sentinel answers")
+        error: Exception = OSError("no sentinel responded")
         for sentinel in self._sentinels:
             try:
                 async with asyncio.timeout(0.2):
@@ -327,20 +328,23 @@ class RedisSentinelClient:
                         sentinel, self._password, *GET_PRIMARY_COMMAND
                     )
                 return address, int(port)
-            except (RedisError, OSError) as last_error:  # a TimeoutError is one
+            except (RedisError, OSError) as last_error:  # OSError includes TimeoutError.
                 error = last_error
-        raise OSError(f"no sentinel answers: {format_client_error(error)}")
+        raise OSError(f"no sentinel responded: {format_client_error(error)}")
 
     async def close(self) -> None:
-        """Close the connection; the next operation makes another."""
+        """Close the connection. The next operation opens a new one."""
         connection, self._connection = self._connection, None
         if connection is not None:
             await connection.disconnect(nowait=True)
 
 
 def definite_error_code(error: Exception) -> str | None:
-    """Our code for an error that says that nothing was done; None for others. The library takes the
-    server's first word out of the text, and keeps it beside, or in the error's name alone."""
+    """Return the error tag if `error` guarantees that the command had no effect, or else None.
+
+    redis-py strips the server's error prefix from the message. The prefix survives in
+    `status_code`, or only in the name of the exception class.
+    """
     text = f"{getattr(error, 'status_code', '')} {type(error).__name__.upper()} {error}"
     return next((code for prefix, code in DEFINITE_ERRORS.items() if prefix in text), None)
 
@@ -381,7 +385,7 @@ def _decode_value(text: str | None) -> Any:
 
 
 async def _open_connection(address: str, port: int, password: str) -> Any:
-    """A connection without retries, on which nothing but our requests is sent."""
+    """Open a connection without retries or health checks."""
     from redis.asyncio.connection import Connection
     from redis.asyncio.retry import Retry
     from redis.backoff import NoBackoff
@@ -405,7 +409,7 @@ async def _execute(connection: Any, *args: Any) -> Any:
 
 
 async def _execute_once(node: NodeAddress, password: str, *args: Any) -> Any:
-    """Ask over a new connection."""
+    """Execute one command on a new connection."""
     connection = await _open_connection(node.address, node.ports["client"], password)
     try:
         return await _execute(connection, *args)

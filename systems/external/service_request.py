@@ -40,12 +40,18 @@ from weaklink.systems.external.clients.template import (
     render_value,
 )
 
-QUERY_TIMEOUT_S = 5.0  # seconds for an answer to a question
+QUERY_TIMEOUT_S = 5.0  # The time limit of a property's HTTP query.
 
 
 class RequestTarget(Struct, frozen=True):
-    """Where a call goes: the node's place, and its URL, which may have a password. A command is run
-    in the node's folder, with its environment."""
+    """The destination of a request.
+
+    Attributes:
+        node: The node's address.
+        url: The node's URL, which may include a password.
+        directory: The node's working directory, in which commands run.
+        environment: The node's environment variables, which commands receive.
+    """
 
     node: NodeAddress
     url: str = ""
@@ -53,7 +59,11 @@ class RequestTarget(Struct, frozen=True):
     environment: Mapping[str, str] = {}
 
     async def run_command(self, command: Sequence[Any]) -> str:
-        """What a command says. Raises InfrastructureError where it fails."""
+        """Run a command with the node's directory and environment, and return its output.
+
+        Raises:
+            InfrastructureError: If the command exits with a nonzero status.
+        """
         return await run_local_command(
             [str(arg) for arg in command], self.directory, self.environment
         )
@@ -127,7 +137,10 @@ async def send_query(
 class ServiceClient:
     """A client that sends each operation's request to that operation's target.
 
-    `words` are the placeholders of the services, which commands may use.
+    Args:
+        requests: The request of each operation.
+        targets: The destination of each operation.
+        placeholders: The placeholders of the services, which commands may use.
     """
 
     def __init__(
@@ -157,11 +170,14 @@ class ServiceClient:
 
 
 async def _run_command_op(op: Op, target: RequestTarget, command: list[Any]) -> Op:
-    """A command that fails may have done a part of its work."""
+    """Run a command as an operation.
+
+    A nonzero exit status is indeterminate, because the command may have done part of its work.
+    """
     try:
         await target.run_command(command)
     except FileNotFoundError as error:
-        raise DefiniteFailureError("unavailable", f"there is no {error.filename}") from error
+        raise DefiniteFailureError("unavailable", f"cannot find {error.filename}") from error
     except InfrastructureError as error:
         raise IndeterminateError("failed", str(error)) from error
     return ok(op, op.value)

@@ -1,12 +1,12 @@
-"""Several services side by side, each of its own kind: an API, its workers, a database.
+"""The system `services`: an application of several services, such as an API and a database.
 
-Each is a program with what that has elsewhere (program.py), or one of the databases that Weaklink
-knows, by its name and options. Its nodes are called after it: api1, api2. In every command, file
-and environment `{db}` is the URL of that service's first node, `{db1}`, `{db2}` are those of each;
-`{db_host}`, `{db_port}`, `{db_user}` and `{db_password}` are its parts.
+Each service is either a program (see program.py) or a built-in database. Its nodes are named after
+it: api1, api2. In every command, file and environment variable, `{db}` is the URL of the first node
+of the service `db`, and `{db1}`, `{db2}` are the URLs of individual nodes. `{db_host}`,
+`{db_port}`, `{db_user}` and `{db_password}` are the parts of `{db}`.
 
-Clients come to one of the services, whose nodes are this system's `nodes`; those of all others are
-its `managers`.
+Clients are assigned to one service, whose nodes are the system's `nodes`. The nodes of all other
+services are its `managers`.
 """
 
 from __future__ import annotations
@@ -73,11 +73,11 @@ from weaklink.systems.external.service_request import (
 )
 from weaklink.systems.external.sql import SqlDatabase
 
-# Words that mean something else already, in commands or as targets of faults.
+# Names that are already used as placeholders or fault targets.
 RESERVED_NAMES = frozenset(
     {"node", "number", "data", "address", "clients", "client", "members", "peers", "member", "peer",
-     "each_peer", "each_member", "key", "value", "old", "new", "unique", *ROLE_TARGETS, *COUNT_TARGETS,
-     TRIGGER_NODE, *RENAMED_TARGETS}
+     "each_peer", "each_member", "key", "value", "old", "new", "unique", *ROLE_TARGETS,
+     *COUNT_TARGETS, TRIGGER_NODE, *RENAMED_TARGETS}
 )  # fmt: skip
 _DATABASE_PROTOCOLS = {
     **dict.fromkeys(("postgres", "patroni", "galera"), RequestKind.SQL),
@@ -144,7 +144,7 @@ class ServicesSystem(ExternalSystem):
         )
         self.node_settings = NodeSettings(share_localhost=True, host_services=host_services)
         self._written_strings = WrittenStrings()
-        # with their environments
+        # The working directory and environment of each launched node.
         self._launch_contexts: dict[NodeId, tuple[str, Mapping[str, str]]] = {}
         self._requests: dict[str, OperationOptions] = {}
         self._assign_clients(self._default_client_service())
@@ -260,11 +260,11 @@ class ServicesSystem(ExternalSystem):
         return [_SCHEME_PROTOCOLS[scheme]] if scheme in _SCHEME_PROTOCOLS else list(RequestKind)
 
     def service_of(self, node: NodeId) -> ExternalSystem:
-        """The service that a node is of, or that is to run to its end."""
+        """Return the adapter that owns a node or one-shot job, or `self` if there is none."""
         return self._adapters.get(self._service_by_node.get(node, node), self)
 
     def startup_stages(self) -> Sequence[Collection[NodeId]]:
-        """The services in the order in which they depend on one another."""
+        """Return groups of nodes and one-shot jobs, in dependency order."""
         stages: list[list[NodeId]] = []
         for names in self._start_groups:
             service_stages = [
@@ -276,8 +276,8 @@ class ServicesSystem(ExternalSystem):
                 together = [
                     node
                     for stage_list in service_stages
-                    for node in stage_list[i : i + 1]
-                    for node in node
+                    for stage in stage_list[i : i + 1]
+                    for node in stage
                 ]
                 stages.append(
                     [*together, *(name for name in names if name in self._oneshot_jobs and not i)]
@@ -285,7 +285,7 @@ class ServicesSystem(ExternalSystem):
         return stages
 
     def url_placeholders(self, addresses: NodeAddresses) -> dict[str, str]:
-        """The words of all services, whose nodes are at these places."""
+        """Return the URL placeholders of all services, given the addresses of their nodes."""
         placeholders: dict[str, str] = {}
         for name, nodes in self.services.items():
             adapter = self._adapters[name]
@@ -306,8 +306,7 @@ class ServicesSystem(ExternalSystem):
         return launch
 
     async def run_setup_task(self, name: str, addresses: NodeAddresses) -> None:
-        """Make the request that a plan wants made once. Raises InfrastructureError where it is
-        refused."""
+        """Send the one-shot request `name`. Raise InfrastructureError unless it succeeds."""
         request = self._setup_requests[name]
         client = ServiceClient(
             {name: request},
@@ -327,19 +326,21 @@ class ServicesSystem(ExternalSystem):
             )
 
     async def ready(self, node: NodeAddress) -> bool:
-        """Whether its service says so."""
+        """Delegate the readiness check to the node's service."""
         return await check_ready(self.service_of(node.name), node)
 
     async def role(self, node: NodeAddress) -> Role | None:
-        """What its service says that it is. Each service that has roles is a group of its own,
-        since it has its own leader."""
+        """Return the role that the node's service reports.
+
+        Each service with roles is a separate group, because each has a separate leader.
+        """
         role = await fetch_role(self.service_of(node.name), node)
         groups = [name for name in self.services if self._adapters[name].roles]
         name = self._service_by_node[node.name]
         return role and replace(role, group=groups.index(name) if name in groups else len(groups))
 
     async def dump(self, node: NodeAddress) -> Any:
-        """What it holds, of the service that clients turn to."""
+        """Return the node's state if it belongs to the clients' service, or else None."""
         if not self._has_dumps or node.name not in self.nodes:
             return None
         return await fetch_state(self.service_of(node.name), node)
@@ -353,8 +354,10 @@ class ServicesSystem(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """A client of the service that clients turn to; one that makes calls in the plan's own
-        words asks the same node of each service."""
+        """Create a client of the clients' service, or one that sends custom operations.
+
+        The latter uses the node with the same index as `node` in each program service.
+        """
         if not self._requests:
             service_addresses = {
                 name: addresses[name] for name in all_node_ids(self.service_of(node))
@@ -386,8 +389,11 @@ class ServicesSystem(ExternalSystem):
     def resolve_target(
         self, request: ServiceRequest, addresses: NodeAddresses, node_index: int = 0
     ) -> RequestTarget:
-        """Where a call goes: to the first node of a database, which may be written to, and of
-        others to the node at this place in the list."""
+        """Return the destination of a request.
+
+        For a database, this is the first node, which accepts writes. For a program, it is the node
+        at `node_index`, modulo the number of nodes.
+        """
         if not request.service:
             return RequestTarget(next(iter(addresses.values())))
         adapter = self._adapters[request.service]
@@ -414,7 +420,7 @@ def _check_names(services: Collection[str], jobs: Collection[str]) -> Iterator[O
 
 
 def _referenced_services(service: ServiceOptions, names: Collection[str]) -> list[str]:
-    """The services that another one names in braces."""
+    """Return those of `names` that appear in the placeholders of `service`."""
     spec = {**dump_options(service), "depends_on": None, "logs": None}
     referenced = set(re.findall(r"\{([a-z]\w*?)\d*(?:_host|_port|_user|_password)?\}", str(spec)))
     return sorted(name for name in names if name.replace("-", "_") in referenced)
@@ -423,7 +429,7 @@ def _referenced_services(service: ServiceOptions, names: Collection[str]) -> lis
 def _depends_transitively(
     dependencies: Mapping[str, Sequence[str]], name: str, target: str
 ) -> bool:
-    """Whether a service starts after another one, by whatever way."""
+    """Return whether the service `name` depends on `target`, directly or indirectly."""
     visited: set[str] = set()
     frontier = {name}
     while frontier - visited:
@@ -513,7 +519,7 @@ def _empty_placeholders(services: Mapping[str, Sequence[NodeId]]) -> dict[str, s
 def _service_placeholders(
     name: str, nodes: Sequence[NodeId], urls: Mapping[NodeId, str] | None = None
 ) -> dict[str, str]:
-    """The words of a service, without `urls` only which there are.
+    """Return the placeholders of one service. Without `urls`, their values are empty.
 
     >>> _service_placeholders("db", ["db1"], {"db1": "redis://:pw@127.0.0.1:7000/0"})["db_password"]
     'pw'

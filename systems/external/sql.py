@@ -1,15 +1,17 @@
-"""What an operation is in SQL, for the databases that speak it.
+"""The SQL implementation of the built-in operations, shared by all SQL databases.
 
-Each operation is one transaction, at the level of isolation that the database is set to, and a read
-alone is one statement:
-- read, write, cas (old, new), and txn with parts ["r", key, None], ["w", key, x] and ["append",
-  key, x]: table `kv`, a row for each key. A list is kept as ",1,2", so that an append reads
-  nothing. A cas locks its row: `precondition-failed` with what was there.
-- add, elements: table `element`, a row for each element.
+Each operation is one transaction, at the database's configured isolation level. A single read is
+one statement, without an explicit transaction.
 
-COMMIT is sent by itself. Whatever goes wrong before it, nothing was done. If it fails, nothing was
-done only where the database documents the error as a rollback; otherwise nobody knows. The errors
-are in docs/reference/databases.md.
+- read, write, cas (old, new) and txn use the table `kv`, with one row per key. The micro-operations
+  of txn are ["r", key, None], ["w", key, x] and ["append", key, x]. A list is stored as ",1,2", so
+  that an append needs no read. A cas locks its row, and on a mismatch fails with
+  `precondition-failed` and the observed value.
+- add and elements use the table `element`, with one row per element.
+
+COMMIT is sent as a separate statement, so any earlier error is a definite failure. An error during
+COMMIT is a definite failure only if the database documents it as a rollback, and is otherwise
+indeterminate. docs/reference/databases.md lists the errors.
 """
 
 from __future__ import annotations
@@ -34,43 +36,57 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.systems.external.database_options import SqlOptions
 
-# operations and parts of them that change nothing
+# The read-only operations and micro-operations.
 READ_MICRO_OPS = frozenset({"read", "elements", "r"})
-CONNECT_TIMEOUT_S = 1  # seconds
+CONNECT_TIMEOUT_S = 1
 
 
 class SqlDialect(Struct, frozen=True):
-    """What databases say differently: the type of long texts, and how an insert ends that finds a
-    row of its key: with its value `overwrite_clause` of the one that is there, or `append_clause` it."""
+    """The SQL of the built-in operations, with the syntax that differs between databases.
+
+    Attributes:
+        text_type: The column type for long strings.
+        overwrite_clause: The end of an INSERT that replaces the value of an existing row.
+        append_clause: The end of an INSERT that appends to the value of an existing row.
+    """
 
     text_type: str
     overwrite_clause: str
     append_clause: str
 
     def create_table_statements(self) -> tuple[str, ...]:
-        """The statements that make the tables."""
+        """Return the statements that create the tables `kv` and `element`."""
         return (
-            f"create table if not exists kv (k varchar(99) primary key, v {self.text_type} not null)",
+            "create table if not exists kv "
+            f"(k varchar(99) primary key, v {self.text_type} not null)",
             "create table if not exists element (k varchar(99), e varchar(99), primary key (k, e))",
         )
 
     def is_read_only(self, op: Op) -> bool:
-        """Whether no part of an operation changes anything."""
+        """Return whether all micro-operations of `op` are reads."""
         return all(f in READ_MICRO_OPS for f, *_ in _micro_ops(op))
 
     def is_single_read(self, op: Op) -> bool:
-        """Whether it is a read alone."""
+        """Return whether `op` consists of exactly one read."""
         return len(_micro_ops(op)) == 1 and self.is_read_only(op)
 
     async def execute_op(self, session: SqlSession, op: Op) -> Any:
-        """Do all parts; a transaction's with their answers. Raises Differs."""
+        """Execute an operation, and return its result, or the completed micro-operations of a txn.
+
+        Raises:
+            SqlPreconditionError: If a cas finds a different value.
+        """
         results = [await self._execute_micro_op(session, *micro_op) for micro_op in _micro_ops(op)]
         return results if op.f == "txn" else results[0][2]
 
     async def _execute_micro_op(
         self, session: SqlSession, f: str, key: Any, value: Any
     ) -> list[Any]:
-        """Do one part; the part with its answer. Raises Differs."""
+        """Execute one micro-operation, and return `[f, key, value]`, with the result of a read.
+
+        Raises:
+            SqlPreconditionError: If a cas finds a different value.
+        """
         row_key, insert = str(key), "insert into kv values (%s, %s)"
         if f in ("read", "r"):
             return [
@@ -86,7 +102,8 @@ class SqlDialect(Struct, frozen=True):
             old, new = value
             if (current := _decode_value(rows)) != old:
                 raise SqlPreconditionError("precondition-failed", observed=current)
-            # Where there is no row nothing is locked, and another may have made one meanwhile.
+            # A missing row is not locked, so use a plain INSERT, which fails if another client has
+            # created the row since.
             await session.execute(
                 f"{insert} {self.overwrite_clause}" if rows else insert, row_key, _encode_json(new)
             )
@@ -108,8 +125,12 @@ def _micro_ops(op: Op) -> Sequence[Any]:
 
 
 class SqlStatementError(Exception):
-    """A statement failed. `code` is set where the transaction is certainly undone, even if the
-    statement was its COMMIT."""
+    """A statement or a connection attempt failed.
+
+    Attributes:
+        code: An error tag if the transaction was definitely rolled back, even if the statement was
+            its COMMIT. Otherwise None.
+    """
 
     def __init__(self, error: Exception, code: str | None) -> None:
         super().__init__(format_client_error(error))
@@ -117,24 +138,38 @@ class SqlStatementError(Exception):
 
 
 class SqlStringLiteral(str):
-    """A text of a statement, with words in it: what is in it may be JSON."""
+    """A rendered string literal from a statement.
+
+    It is passed to a JSON parameter unchanged, because it may already be JSON.
+    """
 
     __slots__ = ()
 
 
 class SqlSession(Protocol):
-    """One connection of a database's library, to `node`. `rows_affected` is how many rows the last
-    statement changed; None if it was one that returns rows."""
+    """A connection to a SQL database, independent of the client library.
+
+    Attributes:
+        node: The node that it is connected to.
+        rows_affected: The number of rows that the last statement changed, or None if that statement
+            was a query.
+    """
 
     node: NodeId
     rows_affected: int | None
 
     async def execute(self, statement: str, *values: Any) -> Sequence[Any]:
-        """The rows that a statement returns. %s stands for a value, %% for %. Raises Failed."""
+        """Execute a statement, and return its rows.
+
+        In `statement`, %s marks a parameter, and %% is a literal %.
+
+        Raises:
+            SqlStatementError: If the statement fails.
+        """
         ...
 
     def close(self) -> None:
-        """Close the connection at once, whatever it is doing."""
+        """Close the connection immediately, even during a statement."""
         ...
 
 
@@ -143,8 +178,8 @@ class SqlDatabase(ExternalSystem):
 
     Attributes:
         dialect: The SQL dialect.
-        table_statements: The statements that create the tables of the built-in operations. Empty if the plan
-            defines its own operations.
+        table_statements: The statements that create the tables of the built-in operations. Empty if
+            the plan defines its own operations.
     """
 
     supports = frozenset({"read", "write", "cas", "add", "elements", "txn"})
@@ -159,7 +194,11 @@ class SqlDatabase(ExternalSystem):
         self._setup = list(options.setup)
 
     async def run_setup(self, session: SqlSession) -> None:
-        """Run what is left of the setup. Raises Failed."""
+        """Create the tables, and run the `setup` statements that have not succeeded yet.
+
+        Raises:
+            SqlStatementError: If a statement fails.
+        """
         for statement in self.table_statements:
             await session.execute(statement)
         while self._setup:
@@ -167,7 +206,7 @@ class SqlDatabase(ExternalSystem):
             del self._setup[0]
 
     async def has_tables(self, session: SqlSession) -> bool:
-        """Whether this node has them, too. Raises Failed where it does not."""
+        """Return True if the session's node has the tables, or else raise SqlStatementError."""
         await session.execute(
             "select 1 from element limit 1" if self.table_statements else "select 1"
         )
@@ -175,7 +214,7 @@ class SqlDatabase(ExternalSystem):
 
     @abstractmethod
     async def connect(self, node: NodeAddress) -> SqlSession:
-        """A connection to this node. Raises Failed."""
+        """Open a session with `node`. Raise SqlStatementError on failure."""
 
     async def dump(self, node: NodeAddress) -> Any:
         """Return the contents of the built-in tables on this node."""
@@ -189,7 +228,12 @@ class SqlDatabase(ExternalSystem):
 
 
 class SqlPreconditionError(Exception):
-    """Nothing is to be done, and why: the error of the operation, and what else it is told."""
+    """An operation's precondition does not hold, so its transaction must be rolled back.
+
+    Attributes:
+        error: The error of the `fail` completion.
+        op_fields: Additional fields of the completion, such as `observed`.
+    """
 
     def __init__(self, error: Any, **op_fields: Any) -> None:
         super().__init__(error)
@@ -197,24 +241,34 @@ class SqlPreconditionError(Exception):
 
 
 class SqlOpExecutor(Protocol):
-    """What operations are in SQL."""
+    """Translates operations to SQL statements, and executes them."""
 
     def is_read_only(self, op: Op) -> bool:
-        """Whether an operation changes nothing."""
+        """Return whether `op` changes nothing."""
         ...
 
     def is_single_read(self, op: Op) -> bool:
-        """Whether it is one statement that reads, and so needs no transaction."""
+        """Return whether `op` is a single read-only statement, which needs no transaction."""
         ...
 
     async def execute_op(self, session: SqlSession, op: Op) -> Any:
-        """Run the statements; the operation's answer. Raises Failed and Differs."""
+        """Execute the statements of `op`, and return its result.
+
+        Raises:
+            SqlStatementError: If a statement fails.
+            SqlPreconditionError: If the operation's precondition does not hold.
+        """
         ...
 
 
 class SqlClient:
-    """A client with one connection, which `connect` makes, mostly to `node`; that may raise
-    Failed."""
+    """A client that runs each operation as a transaction on one connection.
+
+    Args:
+        node: The node to record in completions until the first connection is made.
+        executor: Executes the statements of each operation.
+        connect: Opens a session, possibly with another node. It may raise SqlStatementError.
+    """
 
     def __init__(
         self, node: NodeId, executor: SqlOpExecutor, connect: Callable[[], Awaitable[SqlSession]]
@@ -222,10 +276,10 @@ class SqlClient:
         self._node, self._executor, self._connect = node, executor, connect
         self._session: SqlSession | None = None
         self._is_committing = False
-        self._lock = asyncio.Lock()  # one whose time is over may not have let go yet
+        self._lock = asyncio.Lock()  # An operation that timed out may still be using the session.
 
     async def invoke(self, op: Op) -> Op:
-        """One operation; its outcome by the table of docs/reference/databases.md."""
+        """Perform an operation, and classify errors as in docs/reference/databases.md."""
         async with self._lock:
             return replace(await self._invoke(op), node=self._node)
 
@@ -244,12 +298,12 @@ class SqlClient:
                 return info(op, ["connection-lost", str(error)])
             return fail(op, [error.code or "unavailable", str(error)])
         except BaseException:
-            await self.close()  # its answer would be taken for that of the next statement
+            await self.close()  # Otherwise the next statement would receive this response.
             raise
         return ok(op, result)
 
     async def _transact(self, session: SqlSession, op: Op) -> Any:
-        """Do all of it at once; the answer. Raises Differs."""
+        """Execute `op` atomically, and return its result. Roll back on SqlPreconditionError."""
         if self._executor.is_single_read(op):
             return await self._executor.execute_op(session, op)
         await session.execute("begin")
@@ -263,14 +317,16 @@ class SqlClient:
         return result
 
     async def close(self) -> None:
-        """Close the connection; the next operation makes another."""
+        """Close the connection. The next operation opens a new one."""
         session, self._session = self._session, None
         if session is not None:
             session.close()
 
 
 def format_settings(settings: Mapping[str, Any]) -> dict[str, str]:
-    """A database's own settings as its files have them; YAML takes on and off for truth values.
+    """Format server settings as strings for a configuration file.
+
+    Booleans become on and off again, because YAML parses those as booleans.
 
     >>> format_settings({"synchronous_commit": False, "port": 1})
     {'synchronous_commit': 'off', 'port': '1'}
@@ -287,7 +343,7 @@ def _encode_json(value: Any) -> str:
 
 
 def _decode_value(rows: Sequence[Sequence[str]]) -> Any:
-    """A key's value; None where it has no row.
+    """Decode a key's value from the rows of a query, or return None if there are none.
 
     >>> _decode_value([["5"]]), _decode_value([[",5,6"]]), _decode_value([])
     (5, [5, 6], None)

@@ -1,17 +1,19 @@
-"""Apache ZooKeeper 3.8, asked through kazoo.
+"""An adapter for Apache ZooKeeper 3.8, which uses the kazoo client.
 
-Operations are those of the bundled service `zookeeper` (systems.zookeeper.system has their table),
-with the same values, answers and error codes, so that its workloads run unchanged: registers (read,
-write, cas; `read_mode: sync` puts a sync before each read, `local` or `plain` does not), create,
-setData, delete, exists, getData, getChildren, sync, multi and close. Data is text as it is, None
-as no bytes, anything else as JSON; a create within a multi is answered with an empty Stat, since
-the server says the path alone. `position` is the zxid in the answer's header, `session` the
-session's id. ZooKeeper's own znode /zookeeper is left out of what is said of "/".
+It has the same operations, values, results and error codes as the bundled system `zookeeper` (see
+systems.zookeeper.system), so that its workloads run unchanged:
 
-A client's session begins at its own server and moves on when that is gone, as ZooKeeper's sessions
-do; an operation that names a node has a session that stays there. Requests are sent once.
+- Registers: read, write and cas. `read_mode: sync` sends a sync before each read; `local` and
+  `plain` do not.
+- Znodes: create, setData, delete, exists, getData, getChildren, sync, multi and close.
 
-What comes of each error of kazoo is in docs/reference/databases.md.
+Strings are stored unchanged, None as zero bytes, and other data as JSON. A create inside a multi
+returns an empty Stat, because the server sends only the path. `position` is the zxid in the reply
+header, and `session` is the session ID. Results for "/" omit the system znode /zookeeper.
+
+A client's session starts at its assigned server, and moves to another if that one becomes
+unreachable. An operation that names a node uses a session that is pinned to that node. Requests are
+never retried. docs/reference/databases.md lists the outcome of each kazoo error.
 """
 
 from __future__ import annotations
@@ -46,7 +48,7 @@ from weaklink.systems.external.database_options import ZooKeeperServerOptions
 if TYPE_CHECKING:
     from weaklink.systems.external.kazoo_session import KazooReply, KazooSession
 
-ANY_VERSION = -1  # any version
+ANY_VERSION = -1
 READ_OPERATIONS = frozenset({"read", "exists", "getData", "getChildren", "sync"})
 ERROR_CODES = {
     "NoNodeError": "no-node",
@@ -63,9 +65,9 @@ CONNECTION_LOST_ERRORS = (
     "SessionExpiredError",
     "CancelledError",
 )
-# parts of a multi beside the one refused
+# Reported for the other operations of a multi when one is rejected.
 MULTI_ROLLBACK_ERRORS = ("RolledBackError", "RuntimeInconsistency")
-SYSTEM_ZNODE = "zookeeper"  # its own znode, below the root
+SYSTEM_ZNODE = "zookeeper"  # ZooKeeper's internal znode under the root.
 JARS = ("/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar")
 
 KazooOpCoroutine = Generator[Any, Any, Op]
@@ -81,7 +83,8 @@ class ApacheZooKeeperSystem(ExternalSystem):
         reads_anywhere=True,
         has_terms=True,
         excluded_faults={
-            "pause": "a leader that stood still answers syncs from an old state (ZOOKEEPER-1675)"
+            "pause": "after a pause, a former leader can serve a sync from stale state "
+            "(ZOOKEEPER-1675)"
         },
     )
     node_settings = NodeSettings(
@@ -175,7 +178,7 @@ class ApacheZooKeeperSystem(ExternalSystem):
 
 
 class ApacheZooKeeperClient:
-    """One client: a session, and another one after a close."""
+    """A client with one session at a time. The `close` operation starts a new session."""
 
     def __init__(
         self,
@@ -195,7 +198,7 @@ class ApacheZooKeeperClient:
         )
 
     async def invoke(self, op: Op) -> Op:
-        """One operation; its outcome by the table of docs/reference/databases.md."""
+        """Perform an operation, and classify errors as in docs/reference/databases.md."""
         session = self._session
         if not session.is_connected:
             timeout_s = self._database.client_settings.timeout / SECOND * 0.9
@@ -203,7 +206,7 @@ class ApacheZooKeeperClient:
                 async with asyncio.timeout(timeout_s):
                     await session.wait_connected()
             except TimeoutError:
-                return fail(op, ["unavailable", "no server had the session"])
+                return fail(op, ["unavailable", "the session is not connected to any server"])
         self._seq += 1
         seq, coroutine, reply = self._seq, self._start_op(op), None
         while True:
@@ -222,7 +225,14 @@ class ApacheZooKeeperClient:
                 return _with_position(_complete_without_reply(op, error), reply, seq)
 
     async def _send(self, session: KazooSession, request: Any) -> KazooReply:
-        """A request's answer; `close` is a session's end, after which there is another."""
+        """Send a request that an operation's generator yielded, and return the reply.
+
+        `request` is one of:
+
+        - a function that builds a kazoo request from a watcher or None;
+        - a tuple `(function, path, watch kind)`, where the kind "" sets no watch;
+        - "close", which closes the session and opens a new one.
+        """
         if request == "close":
             self._session = self._open_session()
             return await session.close()
@@ -242,10 +252,10 @@ class ApacheZooKeeperClient:
         return reply
 
     async def close(self) -> None:
-        """Leave the session to run out: nobody says good-bye for a client that has retired."""
+        """Abandon the session without closing it, so that it expires as after a client crash."""
         self._session.abandon()
 
-    # --- operations: what they ask, one request after another
+    # Each operation is a generator that yields requests and receives their replies.
 
     def _start_op(self, op: Op) -> KazooOpCoroutine:
         if op.f in ("read", "write", "cas"):
@@ -253,7 +263,7 @@ class ApacheZooKeeperClient:
         return _run_znode_op(op)
 
     def _get_register(self, op: Op) -> Generator[Any, Any, tuple[Any, Any]]:
-        """A register's value and Stat, or None and None."""
+        """Read a register, and return `(value, stat)`, or `(None, None)` if it does not exist."""
         path = _register_path(op)
         if self._database.sync_before_read:
             yield lambda watcher: _kazoo_serialization().Sync(path)
@@ -284,7 +294,7 @@ class ApacheZooKeeperClient:
         if value != old:
             if self._database.sync_before_read:
                 return fail(op, "precondition-failed", observed=value)
-            return fail(op, ["busy", "the value read, perhaps an old one, differs"])
+            return fail(op, ["busy", "the value that was read differs, but may be stale"])
         if stat is None:
             reply = yield _create2_request(path, data, "")
         else:
@@ -293,7 +303,7 @@ class ApacheZooKeeperClient:
 
 
 def _run_znode_op(op: Op) -> KazooOpCoroutine:
-    """Carry out ZooKeeper's own operations."""
+    """Yield the request for a native ZooKeeper operation, and return its completion."""
     value = op.value
     if op.f == "multi":
         reply = yield lambda watcher: _multi_request(value)
@@ -327,7 +337,7 @@ def _query_request(f: str, path: str) -> Any:
 
 
 def _create2_request(path: str, data: bytes, flags: str) -> Any:
-    """A create that is answered with the path and the Stat."""
+    """Return a builder for a Create2 request, whose reply has both the path and the Stat."""
     return lambda watcher: _kazoo_serialization().Create2(*_create_request(path, data, flags))
 
 
@@ -355,7 +365,7 @@ def _multi_request(sub_ops: Any) -> Any:
 
 
 def _complete_multi(op: Op, reply: KazooReply) -> Op:
-    """The completion of a multi: the result of each operation, or the one that was refused."""
+    """Complete a multi with the result of each operation, or with the one that was rejected."""
     if reply.error is not None:
         return fail(op, _error_code(reply))
     for index, part in enumerate(reply.value):
@@ -367,10 +377,10 @@ def _complete_multi(op: Op, reply: KazooReply) -> Op:
 
 
 def _convert_result(f: str, args: Any, value: Any) -> Any:
-    """An answer as the bundled service gives it."""
+    """Convert a kazoo result to the format of the bundled ZooKeeper system."""
     if f in ("sync", "close", "delete", "check"):
         return None
-    if f == "create":  # within a multi the server says the path alone
+    if f == "create":  # Inside a multi, the server sends only the path.
         return [value, {}] if isinstance(value, str) else [value[0], _convert_stat(value[1])]
     path = args[0] if isinstance(args, (list, tuple)) else args
     if f == "getData":
@@ -382,7 +392,7 @@ def _convert_result(f: str, args: Any, value: Any) -> Any:
 
 
 def _convert_stat(stat: Any, path: str = "") -> dict[str, Any]:
-    """A Stat in ZooKeeper's own words; that of the root without /zookeeper."""
+    """Convert a Stat to a dict with ZooKeeper's field names. The root's omits /zookeeper."""
     is_root = path == "/"
     return {
         "czxid": stat.czxid,
@@ -400,19 +410,19 @@ def _convert_stat(stat: Any, path: str = "") -> dict[str, Any]:
 
 
 def _complete_without_reply(op: Op, error: BaseException) -> Op:
-    """An operation of which nobody knows what came."""
+    """Complete an operation that got no definite reply: fail for a read, otherwise info."""
     name = type(error).__name__
     code = "connection-lost" if name in CONNECTION_LOST_ERRORS else "unavailable"
     return (fail if op.f in READ_OPERATIONS else info)(op, [code, name])
 
 
 def _error_code(reply: KazooReply) -> str:
-    """The code of a refusal; "" for an answer that is none."""
+    """Return the error tag of a rejected request, or "" if it was not rejected."""
     return ERROR_CODES.get(type(reply.error).__name__, "")
 
 
 def _with_position(op: Op, reply: KazooReply | None, seq: int) -> Op:
-    """The completion with the zxid, session and server of the last answer."""
+    """Add the last reply's zxid, session and server, and the sequence number, to a completion."""
     if reply is None:
         return op
     position = reply.zxid if reply.zxid > 0 and op.type != "info" else UNSET
@@ -420,7 +430,7 @@ def _with_position(op: Op, reply: KazooReply | None, seq: int) -> Op:
 
 
 async def _read_tree(client: ExternalClient) -> dict[str, Any]:
-    """The data and version of every path."""
+    """Return `[data, version]` for every znode, by path, after a sync."""
     await client.invoke(invoke("sync", "/"))
     znodes: dict[str, Any] = {}
     pending = ["/"]
@@ -437,7 +447,7 @@ async def _read_tree(client: ExternalClient) -> dict[str, Any]:
 
 
 async def _send_four_letter_word(node: NodeAddress, word: str) -> str:
-    """Send a four-letter word to a server; returns the answer."""
+    """Send a four-letter admin command such as `srvr`, and return the response."""
     reader, writer = await asyncio.open_connection(node.address, node.ports["client"])
     try:
         writer.write(word.encode())
@@ -462,7 +472,7 @@ def _register_path(op: Op) -> str:
 
 
 def _encode_data(data: Any) -> bytes:
-    """A text as it is, None as nothing, anything else as JSON.
+    """Encode znode data: a string as UTF-8, None as zero bytes, and anything else as JSON.
 
     >>> _encode_data("a"), _encode_data(None), _encode_data([1])
     (b'a', b'', b'[1]')

@@ -1,1 +1,1 @@
-"""How clients that a plan describes ask a program: a protocol a file."""
+"""Clients that are configured by request templates in a plan, with one module per protocol."""

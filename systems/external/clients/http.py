@@ -1,4 +1,4 @@
-"""Clients over HTTP: an operation is a request, or several."""
+"""HTTP clients, which perform each operation as one or more templated requests."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ MAX_REDIRECTS = 3
 
 
 def render_request(request: HttpRequest, placeholders: Mapping[str, Any]) -> dict[str, Any]:
-    """Fill in a request's placeholders, and return the arguments for `Connection.request`."""
+    """Fill in a request's placeholders, and return arguments for `NodeHttpConnection.request`."""
     body: dict[str, Any] = {}
     if request.json is not UNSET:
         body["json"] = render_value(request.json, placeholders)
@@ -58,7 +58,7 @@ def render_request(request: HttpRequest, placeholders: Mapping[str, Any]) -> dic
 def check_http_requests(
     path: OptionPath, requests: HttpRequest | list[HttpRequest], known_names: Collection[str]
 ) -> Iterator[OptionError]:
-    """Yield an error for each placeholder that is neither `known_names` nor captured before its use."""
+    """Yield an error for each placeholder that is neither known nor captured before its use."""
     for request_path, request in pair_with_paths(path, requests):
         for key in (request.method, "json", "text", "headers", "value_path", "expect", "capture"):
             yield from check_placeholders((*request_path, key), getattr(request, key), known_names)
@@ -66,9 +66,15 @@ def check_http_requests(
 
 
 class HttpClientFactory:
-    """Requests by operation, with `headers` that all have. `follow_redirects` says whether a client goes on
-    to the node that another one names: in the header Location, or at this way in its answer; `resolve_node`
-    gives that node's place."""
+    """Creates HTTP clients from request templates.
+
+    Attributes:
+        requests: The requests of each operation, in order.
+        headers: Headers for all requests.
+        follow_redirects: Whether clients follow the Location header. A string is also the path to
+            the leader's name or address in a JSON error response.
+        resolve_node: Looks up a node by name or address.
+    """
 
     def __init__(
         self,
@@ -89,23 +95,26 @@ class HttpClientFactory:
         )
 
     async def open(self, node: NodeAddress) -> ExternalClient:
-        """A client with a connection of its own."""
+        """Return a client that has a separate connection to `node`."""
         return HttpTemplateClient(self, node)
 
 
 class HttpTemplateClient:
-    """A client at one node."""
+    """A client that sends templated HTTP requests to one node."""
 
     def __init__(self, factory: HttpClientFactory, node: NodeAddress) -> None:
         self._factory, self._node = factory, node
         self._http = NodeHttpConnection(node, headers=factory.headers)
 
     async def invoke(self, op: Op) -> Op:
-        """Ask once. Of several requests the last says what came of the operation; one before it
-        that comes to nothing has done nothing, unless something may have been changed by then."""
+        """Send the operation's requests in order, without retries.
+
+        The last request determines the result. If an earlier one fails, the operation has
+        definitely failed, unless a request may already have written something.
+        """
         placeholders = op_placeholders(op)
         *preceding, last = self._factory.requests[op.f]
-        may_have_written = False  # perhaps something, by requests that succeeded
+        may_have_written = False  # True once a request other than GET has succeeded.
         for request in preceding:
             try:
                 _, response = await self._send(request, placeholders)
@@ -142,7 +151,11 @@ class HttpTemplateClient:
     def _capture_values(
         self, request: HttpRequest, placeholders: Mapping[str, Any], response: httpx.Response
     ) -> dict[str, Any]:
-        """The words that an answer adds. Raises Refused where it is not the one to expect."""
+        """Check a response against `expect`, and return the placeholders that it captures.
+
+        Raises:
+            DefiniteFailureError: If the response does not have the expected value.
+        """
         if isinstance(request.expect, str):
             actual = {"seen": _extract_value(request, request.value_path, placeholders, response)}
             if render_text("{seen}", actual) != render_text(request.expect, placeholders):
@@ -155,8 +168,16 @@ class HttpTemplateClient:
     async def _send(
         self, template: HttpRequest, placeholders: Mapping[str, Any]
     ) -> tuple[NodeAddress, httpx.Response]:
-        """Who answered, and what: a success, or that there is no value. Raises Refused, Unsure, and
-        OSError."""
+        """Send one request, following redirects if they are enabled.
+
+        Returns:
+            The node that responded, and its response, whose status is 2xx or in `not_found_on`.
+
+        Raises:
+            DefiniteFailureError: If the request was rejected or not sent.
+            IndeterminateError: If the status leaves the outcome unknown.
+            OSError: If the connection was lost.
+        """
         node, request = self._node, render_request(template, placeholders)
         path = request["url"]
         if template.node:
@@ -179,7 +200,7 @@ class HttpTemplateClient:
                 break
             leader_node = self._factory.resolve_node(leader)
             if leader_node is None:
-                raise DefiniteFailureError("not-leader", f"it names {leader}, which is no node")
+                raise DefiniteFailureError("not-leader", f"redirected to unknown node {leader}")
             node = leader_node
             target = urlsplit(leader)
             if target.scheme and target.path.strip("/"):
@@ -191,7 +212,7 @@ class HttpTemplateClient:
         )
 
     def _redirect_target(self, response: httpx.Response) -> str:
-        """Whom a node names instead of doing it, if the plan says to go there; else ""."""
+        """Return the URL or node that a response redirects to, or "" if there is none to follow."""
         follow = self._factory.follow_redirects
         if follow and response.status_code in REDIRECT_STATUSES and "location" in response.headers:
             return str(response.url.join(response.headers["location"]))
@@ -203,14 +224,16 @@ class HttpTemplateClient:
         return ""
 
     async def close(self) -> None:
-        """Close the connection."""
         self._http.close()
 
 
 def _error_after_partial_write(
     error: DefiniteFailureError,
 ) -> DefiniteFailureError | IndeterminateError:
-    """What a refusal means after others have succeeded: the plan's own word for it counts."""
+    """Return the error to raise when a request fails after an earlier one may have written.
+
+    The failure stays definite only if the plan declares it, with `fail_on` or `expect`.
+    """
     is_declared_failure = error.args[0] in ("refused", "bad-version")
     return error if is_declared_failure else IndeterminateError(*error.args)
 
@@ -218,7 +241,13 @@ def _error_after_partial_write(
 def _extract_value(
     request: HttpRequest, path: str, placeholders: Mapping[str, Any], response: httpx.Response
 ) -> Any:
-    """What an answer has at this way; None where it may be missing. Raises InfrastructureError."""
+    """Return the value at `path` in a response's JSON body, or at `headers.NAME`.
+
+    Returns None if the response means "not found".
+
+    Raises:
+        InfrastructureError: If any other response lacks `path`.
+    """
     path = render_text(path, placeholders)
     prefix, _, header = path.partition(".")
     if prefix == "headers" and header in response.headers:
@@ -228,7 +257,7 @@ def _extract_value(
     try:
         return get_json_path(decode_stored_value(response.content.strip()), path)
     except KeyError:
-        # and not cut short
+        # Test the header, because a truncated response can also have an empty body.
         is_empty = request.get and response.headers.get("content-length") == "0"
         if _is_not_found(request, response) or (
             is_empty and path == render_text(request.value_path, placeholders)
@@ -237,7 +266,8 @@ def _extract_value(
         body = truncate_middle(response.text, 200)
         description = f"{response.request.method} {response.request.url.path}: {body!r}"
         raise InfrastructureError(
-            f"there is no {path!r} in the answer to {description}", code=ErrorCode.INVALID_RESPONSE
+            f"{path!r} is missing from the response to {description}",
+            code=ErrorCode.INVALID_RESPONSE,
         ) from None
 
 

@@ -1,8 +1,8 @@
-"""Plain HTTP to a node: requests and answers are httpx's, HTTP/1.1 is h11's.
+"""A minimal HTTP/1.1 client, built on h11 and on the request and response types of httpx.
 
-`httpx.AsyncClient` is not used. Its pool and its layers take most of the time of a short request,
-and there are hundreds a second, also in simulated time. It also loads certificates, which would
-hold up all clients for up to 70 ms.
+`httpx.AsyncClient` is not used. Its connection pool and other layers take most of the time of a
+short request, and a run sends hundreds per second, even in simulation. It also loads certificates,
+which would block all clients for up to 70 ms.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ import httpx
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.systems.external.clients.template import render_text
 
-READ_CHUNK_BYTES = 1 << 16  # bytes that are read at a time
-DEFAULT_HEADERS = {  # headers, as httpx sends them
+READ_CHUNK_BYTES = 1 << 16
+DEFAULT_HEADERS = {  # The same as httpx sends.
     "Accept": "*/*",
     "Accept-Encoding": "gzip, deflate",
     "Connection": "keep-alive",
@@ -29,8 +29,15 @@ DEFAULT_HEADERS = {  # headers, as httpx sends them
 
 
 class NodeHttpConnection:
-    """Requests to the port `client` of a node, with cookies and these `headers`. Each may take
-    `limit` seconds. The machine's proxy settings are ignored, and no redirect is followed."""
+    """An HTTP session with a node's `client` port, with cookies and keep-alive.
+
+    It ignores the machine's proxy settings, and does not follow redirects.
+
+    Args:
+        node: The node to connect to.
+        timeout_s: The time limit of each request, in seconds. None means no limit.
+        headers: Headers for all requests.
+    """
 
     def __init__(
         self, node: NodeAddress, timeout_s: float | None = None, headers: Mapping[str, str] = {}
@@ -49,9 +56,18 @@ class NodeHttpConnection:
     async def request(
         self, method: str, url: str, headers: Mapping[str, str] = {}, **body: Any
     ) -> httpx.Response:
-        """The whole answer. `url` is a path at this node, or a whole URL; `body` is `json` or
-        `content`. Raises httpx.ConnectError, httpx.ConnectTimeout or httpx.UnsupportedProtocol
-        where nothing was sent, and another httpx.TransportError where nobody knows."""
+        """Send a request, and read the complete response.
+
+        Args:
+            method: The HTTP method.
+            url: A path on this node, or an absolute URL.
+            headers: Additional headers.
+            **body: `json` or `content`, as in httpx.
+
+        Raises:
+            httpx.TransportError: If the request fails. ConnectError, ConnectTimeout and
+                UnsupportedProtocol mean that nothing was sent. Otherwise the outcome is unknown.
+        """
         cookies = self._cookies or None
         request = httpx.Request(
             method,
@@ -67,7 +83,7 @@ class NodeHttpConnection:
         return response
 
     async def _send(self, request: httpx.Request) -> httpx.Response:
-        if request.url.scheme != "http":  # where somebody was sent on to
+        if request.url.scheme != "http":  # Possible after a redirect.
             raise httpx.UnsupportedProtocol(f"{request.url} is not plain HTTP", request=request)
         endpoint = request.url.host, request.url.port or 80
         stream = self._idle_streams.pop(endpoint, None) or _HttpStream()
@@ -80,17 +96,17 @@ class NodeHttpConnection:
                 return await stream.send_request(request)
         except TimeoutError as error:
             error_type = httpx.ReadTimeout if stream.was_connected else httpx.ConnectTimeout
-            raise error_type("no answer in time", request=request) from error
+            raise error_type("the request timed out", request=request) from error
         except (OSError, h11.RemoteProtocolError) as error:
             raise httpx.ReadError(str(error) or type(error).__name__, request=request) from error
-        finally:  # also of one whose answer would be taken for that of the next request
+        finally:  # Never reuse an interrupted stream: the next request would get its response.
             if stream.is_reusable and endpoint not in self._idle_streams:
                 self._idle_streams[endpoint] = stream
             else:
                 stream.close()
 
     def close(self) -> None:
-        """Close all that is open."""
+        """Close all idle connections."""
         while self._idle_streams:
             self._idle_streams.popitem()[1].close()
 
@@ -101,7 +117,7 @@ def _resolve_url(base: str, path: str) -> httpx.URL:
 
 
 class _HttpStream:
-    """One connection of TCP, with one request at a time."""
+    """One TCP connection, which carries one request at a time."""
 
     def __init__(self) -> None:
         self._protocol = h11.Connection(h11.CLIENT)
@@ -110,22 +126,22 @@ class _HttpStream:
 
     @property
     def was_connected(self) -> bool:
-        """Whether it ever came about."""
+        """Whether the connection was ever established."""
         return self._writer is not None
 
     @property
     def is_reusable(self) -> bool:
-        """Whether it can be asked something else."""
+        """Whether the connection can carry another request."""
         return self._protocol.our_state is h11.IDLE and not self.is_closed
 
     @property
     def is_closed(self) -> bool:
-        """Whether it was closed, by whichever end."""
+        """Whether the connection was closed by either end, or never opened."""
         reader, writer = self._reader, self._writer
         return reader is None or writer is None or reader.at_eof() or writer.is_closing()
 
     async def open(self, request: httpx.Request, host: str, port: int) -> None:
-        """Connect, unless it is. Raises httpx.ConnectError."""
+        """Connect unless already connected. Raise httpx.ConnectError on failure."""
         if self._writer is None:
             try:
                 self._reader, self._writer = await asyncio.open_connection(host, port)
@@ -133,7 +149,12 @@ class _HttpStream:
                 raise httpx.ConnectError(str(error), request=request) from error
 
     async def send_request(self, request: httpx.Request) -> httpx.Response:
-        """The answer to a request. Raises OSError and h11.RemoteProtocolError."""
+        """Send a request, and read the complete response.
+
+        Raises:
+            OSError: If the connection is lost.
+            h11.RemoteProtocolError: If the response is malformed.
+        """
         assert self._reader is not None and self._writer is not None
         protocol, body = self._protocol, await request.aread()
         head = h11.Request(
@@ -153,7 +174,7 @@ class _HttpStream:
             elif isinstance(event, h11.Data):
                 content.append(bytes(event.data))
             elif isinstance(event, h11.ConnectionClosed):
-                raise ConnectionResetError("the connection was closed without an answer")
+                raise ConnectionResetError("the connection was closed without a response")
         if protocol.our_state is h11.DONE and protocol.their_state is h11.DONE:
             protocol.start_next_cycle()
         return httpx.Response(
@@ -164,6 +185,6 @@ class _HttpStream:
         )
 
     def close(self) -> None:
-        """Close it at once."""
+        """Close the connection without flushing it."""
         if self._writer is not None:
             self._writer.transport.abort()

@@ -1,4 +1,4 @@
-"""Clients that are programs themselves, in any language: an operation is a line of JSON."""
+"""Clients that run as subprocesses, in any language, and exchange JSON lines with Weaklink."""
 
 from __future__ import annotations
 
@@ -29,15 +29,15 @@ from weaklink.systems.external.clients.template import (
 )
 from weaklink.systems.external.placeholders import render_argv
 
-MAX_LINE_BYTES = 1 << 26  # bytes of an answer
-STARTUP_POLL_INTERVAL_S = 0.02  # seconds between looks whether a program has begun
-STARTUP_TIMEOUT_S = 120.0  # seconds: ten of them may start at once on a busy machine
-# operations in a row in which nothing was heard of a program: then it is replaced
+MAX_LINE_BYTES = 1 << 26  # The maximum size of a response.
+STARTUP_POLL_INTERVAL_S = 0.02
+STARTUP_TIMEOUT_S = 120.0  # Generous, because ten clients may start at once on a busy machine.
+# A process is replaced after this many consecutive operations without any output.
 MAX_UNANSWERED_OPS = 2
 
 
 class JsonlClientFactory:
-    """A client in any language: a process for each client."""
+    """Creates clients that each run `command` in a separate process."""
 
     def __init__(self, command: CommandArgv, operations: list[str]) -> None:
         self.supports = frozenset(operations)
@@ -45,7 +45,11 @@ class JsonlClientFactory:
         self.command = command
 
     async def open(self, node: NodeAddress) -> ExternalClient:
-        """A client whose program has begun to read what it is asked. Raises InfrastructureError."""
+        """Start a client process, and wait until it reads its standard input.
+
+        Raises:
+            InfrastructureError: If the process exits or times out first.
+        """
         client = JsonlProcessClient(self._render_argv(node), node)
         try:
             await client.ensure_started()
@@ -59,8 +63,10 @@ class JsonlClientFactory:
 
 
 class JsonlProcessClient:
-    """A client's process: a line of JSON in for each operation, one out. Where it ends, or says
-    nothing any more, another one takes its place, and is begun at once."""
+    """A client that writes each operation to a subprocess as a JSON line, and reads one back.
+
+    A process that exits or stops responding is replaced immediately.
+    """
 
     def __init__(self, command: list[str], node: NodeAddress) -> None:
         self._command, self._node = command, node
@@ -69,7 +75,7 @@ class JsonlProcessClient:
         self._last_request_id = self._unanswered_ops = 0
 
     async def ensure_started(self) -> None:
-        """Returns once a program has begun."""
+        """Start the process if necessary, and wait until it reads its standard input."""
         if self._process is None:
             if self._start_task is None:
                 self._start_task = asyncio.create_task(_start_client_process(self._command))
@@ -80,7 +86,7 @@ class JsonlProcessClient:
                     self._start_task = None
 
     async def invoke(self, op: Op) -> Op:
-        """Hand over an operation."""
+        """Send an operation to the process, and wait for its result."""
         try:
             await self.ensure_started()
         except (InfrastructureError, OSError) as error:
@@ -108,8 +114,12 @@ class JsonlProcessClient:
         raise error_type(*_error_args(response.error or "unavailable"))
 
     async def _read_response(self, process: _ClientProcess) -> _JsonlResponse:
-        """The answer to the last request; those to older ones, which nobody waits for, are passed
-        over. Raises EOFError, and InfrastructureError for a line that is no answer."""
+        """Read the response to the latest request, skipping late responses to earlier ones.
+
+        Raises:
+            EOFError: If the process has exited.
+            InfrastructureError: If a line is not a valid response.
+        """
         while True:
             line = await process.read_line()
             self._unanswered_ops = 0
@@ -122,7 +132,8 @@ class JsonlProcessClient:
                 ) from None
             if response.id > self._last_request_id or response.type not in ("ok", "fail", "info"):
                 raise InfrastructureError(
-                    f"the client printed {_format_line(line)}, which is no answer",
+                    f"the client printed {_format_line(line)}, which is not a valid response: "
+                    "`id` must match a request, and `type` must be ok, fail or info",
                     code=ErrorCode.INVALID_RESPONSE,
                 )
             if response.id == self._last_request_id:
@@ -136,7 +147,7 @@ class JsonlProcessClient:
             await process.kill()
 
     async def close(self) -> None:
-        """End it."""
+        """Kill the process, even if it is still starting."""
         processes: list[object] = [self._process]
         if self._start_task is not None:
             self._start_task.cancel()
@@ -156,11 +167,11 @@ class _ClientProcess:
         self._stdin.write(json.dumps(request).encode() + b"\n")
 
     async def read_line(self) -> bytes:
-        """The next line. Raises EOFError once it has ended."""
+        """Read the next line of output. Raise EOFError if the process has exited."""
         assert self._process.stdout is not None
         line = await self._process.stdout.readline()
         if not line:
-            raise EOFError("the client's program ended")
+            raise EOFError("the client process exited")
         return line
 
     async def kill(self) -> None:
@@ -173,9 +184,14 @@ class _ClientProcess:
 
 
 async def _start_client_process(command: list[str]) -> _ClientProcess:
-    """A program that reads its standard input: the time that it takes to start is no operation's.
-    It finds a space there, which does not matter before a line of JSON. Raises
-    InfrastructureError."""
+    """Start a client process, and wait until it reads its standard input.
+
+    Waiting keeps the startup time out of the first operation's latency. To detect the first read,
+    the pipe is preloaded with a space, which JSON parsers ignore.
+
+    Raises:
+        InfrastructureError: If the process exits or times out first.
+    """
     read_fd, write_fd = os.pipe()
     process = None
     try:
@@ -186,7 +202,9 @@ async def _start_client_process(command: list[str]) -> _ClientProcess:
         async with asyncio.timeout(STARTUP_TIMEOUT_S):
             while _count_unread_bytes(read_fd):
                 if process.returncode is not None:
-                    problem = f"ended with code {process.returncode} before it read anything"
+                    problem = (
+                        f"exited with code {process.returncode} before reading its standard input"
+                    )
                     raise InfrastructureError(
                         f"the client {command[0]} {problem}",
                         code=ErrorCode.CLIENT_START_FAILED,
@@ -205,7 +223,7 @@ async def _start_client_process(command: list[str]) -> _ClientProcess:
         if isinstance(error, TimeoutError):
             problem = f"the client {command[0]} did not read its standard input"
             raise InfrastructureError(
-                f"{problem} in {STARTUP_TIMEOUT_S:g} s",
+                f"{problem} within {STARTUP_TIMEOUT_S:g} s",
                 code=ErrorCode.CLIENT_START_FAILED,
                 program=command[0],
             ) from None
@@ -217,7 +235,7 @@ async def _start_client_process(command: list[str]) -> _ClientProcess:
 
 
 def _count_unread_bytes(fd: int) -> int:
-    """How many bytes nobody has read yet."""
+    """Return the number of bytes that are waiting in a pipe."""
     count = array.array("i", [0])
     fcntl.ioctl(fd, termios.FIONREAD, count)
     return count[0]
@@ -228,7 +246,7 @@ def _format_line(line: bytes) -> str:
 
 
 def _error_args(error: Any) -> list[Any]:
-    """An error as the client told it: its code, and more."""
+    """Convert a response's `error` to a list: the error tag, followed by any details."""
     return list(error) if isinstance(error, list) and error else [error]
 
 

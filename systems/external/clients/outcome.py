@@ -1,12 +1,17 @@
-"""What an answer means, whatever a program speaks: one rule for all ways to ask.
+"""Classify client results as ok, fail or info, by one rule for all protocols.
 
-Certain success is ok, certain refusal fails, and everything else fails where the operation only
-reads and leaves it open where it may have changed something. So a client returns `ok` or raises:
-`DefiniteFailureError` where nothing was done, `IndeterminateError` where nobody knows, OSError or EOFError where the
-connection was lost, and anything else for an answer that it cannot read.
+A definite success is `ok`, and a definite rejection is `fail`. Any other result is `fail` for a
+read-only operation, and `info` (indeterminate) for one that may have changed something.
 
-Values are those that were written: 5 may come back as "5", alone or within a list, and is 5, unless
-somebody wrote the text "5".
+A protocol client therefore returns an `ok` completion, or raises:
+
+- `DefiniteFailureError` if the operation had no effect;
+- `IndeterminateError` if its outcome is unknown;
+- OSError or EOFError if the connection was lost;
+- any other exception if the response cannot be parsed.
+
+Values are restored to the types that were written. A server may return 5 as "5", alone or in a
+list. It is recorded as 5, unless a client wrote the string "5".
 """
 
 from __future__ import annotations
@@ -27,52 +32,66 @@ from weaklink.harness.history.op import OK, Op, fail, info
 
 
 class DefiniteFailureError(Exception):
-    """Nothing was done: a code (`unavailable`: it was never asked), and the program's words."""
+    """The operation had no effect.
+
+    The arguments are an error tag and, optionally, the server's message. The tag `unavailable`
+    means that the request was never sent.
+    """
 
 
 class IndeterminateError(Exception):
-    """Nobody knows whether it was done: a code, and the program's words."""
+    """The operation may or may not have taken effect.
+
+    The arguments are an error tag and, optionally, the server's message.
+    """
 
 
-# by operation
+# The error tag of each operation whose precondition does not hold.
 REJECTION_CODES = {"cas": "precondition-failed", "dequeue": "empty", "acquire": "busy"}
 
 
 def raise_if_rejected(op: Op, response: Any) -> None:
-    """Raises Refused where this answer says that a condition did not hold: a compare-and-set found
-    another value, somebody else has the lock."""
+    """Raise DefiniteFailureError if a cas, acquire or release got a false-like response.
+
+    Such a response means that a precondition did not hold: a compare-and-set found a different
+    value, or another client holds the lock.
+    """
     if op.f in ("cas", "acquire", "release") and response in (None, False, 0, "0", "false", ""):
         raise DefiniteFailureError(REJECTION_CODES.get(op.f, "refused"))
 
 
 class ClientFactory(Protocol):
-    """A way to ask a program: which operations it `supports`, which of them only read, and its
-    clients."""
+    """Creates the clients for one protocol.
+
+    Attributes:
+        supports: The names of the operations that the clients can perform.
+        read_operations: The subset that is read-only.
+    """
 
     supports: frozenset[str]
     read_operations: frozenset[str]
 
     async def open(self, node: NodeAddress) -> ExternalClient:
-        """A client at a node."""
+        """Return a new client for `node`."""
         ...
 
 
 class ClassifyingClientFactory:
-    """A way whose clients' answers are outcomes, by the rule above."""
+    """Wraps a factory so that its clients return fail or info completions instead of raising."""
 
     def __init__(self, inner: ClientFactory) -> None:
         self.supports, self.read_operations = inner.supports, inner.read_operations
         self._inner, self._written_strings = inner, WrittenStrings()
 
     async def open(self, node: NodeAddress) -> ExternalClient:
-        """A client at a node."""
+        """Return a new client for `node`."""
         return ClassifyingClient(
             await self._inner.open(node), self.read_operations, self._written_strings
         )
 
 
 class ClassifyingClient:
-    """A client that never raises, and asks one thing at a time."""
+    """A client wrapper that serializes operations, and converts exceptions to completions."""
 
     def __init__(
         self,
@@ -88,7 +107,7 @@ class ClassifyingClient:
         self._lock = asyncio.Lock()
 
     async def invoke(self, op: Op) -> Op:
-        """Ask once."""
+        """Perform an operation once, and return its ok, fail or info completion."""
         self._written_strings.record(op.value)
         try:
             async with self._lock:
@@ -106,18 +125,17 @@ class ClassifyingClient:
         return completion
 
     async def close(self) -> None:
-        """Close what it has opened."""
         await self._client.close()
 
 
 class WrittenStrings:
-    """The texts that were written and look like something else, as "5" does."""
+    """The written strings that would be decoded as another type, such as "5"."""
 
     def __init__(self) -> None:
         self._ambiguous: set[str] = set()
 
     def record(self, value: Any) -> None:
-        """Somebody writes this."""
+        """Remember the ambiguous strings in a value that a client is about to write."""
         if isinstance(value, (list, tuple)):
             for item in value:
                 self.record(item)
@@ -125,13 +143,13 @@ class WrittenStrings:
             self._ambiguous.add(value)
 
     def restore_type(self, value: Any) -> Any:
-        """What was written, of what a program answers.
+        """Convert a value from a response back to the type in which it was written.
 
-        >>> texts = WrittenStrings()
-        >>> texts.restore_type(["5", {"a": "b"}])
+        >>> written = WrittenStrings()
+        >>> written.restore_type(["5", {"a": "b"}])
         [5, {'a': 'b'}]
-        >>> texts.record("5")
-        >>> texts.restore_type(["5", 5, 6])
+        >>> written.record("5")
+        >>> written.restore_type(["5", 5, 6])
         ['5', '5', 6]
         """
         if isinstance(value, (list, tuple)):

@@ -1,4 +1,4 @@
-"""Clients over Redis' protocol: an operation is a command."""
+"""Redis protocol clients, which perform each operation as one templated command."""
 
 from __future__ import annotations
 
@@ -26,8 +26,14 @@ from weaklink.systems.external.clients.template import (
 
 
 class RedisClientFactory:
-    """Words of a command by operation, as one types them. `follow_redirects` says whether clients go on to
-    the node that another one names (MOVED, in a cluster), whose place `resolve_node` gives."""
+    """Creates Redis clients from command templates.
+
+    Attributes:
+        commands: The command name and arguments of each operation.
+        follow_redirects: Whether clients follow the MOVED replies of Redis Cluster.
+        resolve_node: Looks up a node by name or address.
+        password: The password for AUTH, or "" for none.
+    """
 
     def __init__(
         self,
@@ -46,19 +52,19 @@ class RedisClientFactory:
         self.password = password
 
     async def open(self, node: NodeAddress) -> ExternalClient:
-        """A client that connects when it first asks."""
+        """Return a client that connects on its first operation."""
         return RedisTemplateClient(self, node)
 
 
 class RedisTemplateClient:
-    """A client at one node, which asks one thing at a time."""
+    """A client that sends templated Redis commands to one node, one at a time."""
 
     def __init__(self, factory: RedisClientFactory, node: NodeAddress) -> None:
         self._factory, self._node = factory, node
         self._connections: dict[NodeId, _RespConnection] = {}
 
     async def invoke(self, op: Op) -> Op:
-        """Ask once."""
+        """Send the operation's command, and follow at most one MOVED redirect."""
         args = [
             _encode_argument(arg)
             for arg in render_value(self._factory.commands[op.f], op_placeholders(op))
@@ -73,7 +79,7 @@ class RedisTemplateClient:
             target = self._factory.resolve_node(rest[-1])
             if target is None:
                 raise DefiniteFailureError(
-                    "not-leader", f"it names {rest[-1]}, which is no node"
+                    "not-leader", f"redirected to unknown node {rest[-1]}"
                 ) from None
             node = target
             reply = await self._send(node, args)
@@ -96,7 +102,7 @@ class RedisTemplateClient:
                 await connection.execute([b"AUTH", self._factory.password.encode()])
         try:
             reply = await connection.execute(args)
-        except BaseException:  # or the next one would get this answer
+        except BaseException:  # Otherwise the next command would receive this reply.
             connection.close()
             raise
         self._connections[node.name] = connection
@@ -105,20 +111,22 @@ class RedisTemplateClient:
         return reply
 
     async def close(self) -> None:
-        """Close the connections."""
         for connection in self._connections.values():
             connection.close()
         self._connections.clear()
 
 
 class _RespConnection:
-    """Redis' protocol, RESP2."""
+    """A connection that uses RESP2, the Redis serialization protocol."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
 
     async def execute(self, args: list[bytes]) -> Any:
-        """The answer to a command; Refused, not raised, where it is an error."""
+        """Send a command, and return its reply.
+
+        An error reply is returned as a DefiniteFailureError, not raised.
+        """
         payload = b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)
         self._writer.write(b"*%d\r\n%b" % (len(args), payload))
         return await self._read_reply()
@@ -139,7 +147,7 @@ class _RespConnection:
                 (item for item in items if isinstance(item, DefiniteFailureError)), None
             ):
                 raise InfrastructureError(
-                    f"a part of the answer is an error: {error.args[1]}",
+                    f"an element of the reply is an error: {error.args[1]}",
                     code=ErrorCode.INVALID_RESPONSE,
                 )
             return items if int(payload) >= 0 else None
@@ -148,7 +156,7 @@ class _RespConnection:
         if type_byte == b"+":
             return payload.decode(errors="replace")
         raise InfrastructureError(
-            f"{truncate_middle(repr(line), 100)} is no answer of Redis' protocol",
+            f"{truncate_middle(repr(line), 100)} is not a valid Redis protocol reply",
             code=ErrorCode.INVALID_RESPONSE,
         )
 

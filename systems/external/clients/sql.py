@@ -1,7 +1,8 @@
-"""Clients in SQL: an operation is one statement, or several in one transaction.
+"""SQL clients, which perform each operation as one statement or one transaction.
 
-What an error means is as for the databases that have adapters (systems/external/sql.py): before
-COMMIT nothing was done, and after it the database's own table says what is certain.
+Errors are classified as for the built-in SQL adapters (systems/external/sql.py). An error before
+COMMIT is a definite failure. After COMMIT is sent, the database's error code determines whether the
+outcome is known.
 """
 
 from __future__ import annotations
@@ -38,12 +39,13 @@ from weaklink.systems.external.clients.template import (
     render_value,
 )
 
-# Statements that are to change something. An insert may find a row and leave it, for the next one.
+# Statements that must affect a row. INSERT is not one of them, because it may skip an existing row
+# that the next statement then updates.
 MODIFYING_VERBS = frozenset(("update", "delete", "merge", "replace"))
-# where a word may stand
+# Matches a string literal, a quoted identifier or a bare placeholder.
 QUOTED_OR_PLACEHOLDER = re.compile(r"'((?:[^']|'')*)'|\"[^\"]*\"|" + PLACEHOLDER_PATTERN.pattern)
 
-# connects to a URL
+# The required client library, and a function that connects to a URL.
 SqlDriver = tuple[ClientLibrary | None, Callable[[str, NodeAddress], Awaitable[sql.SqlSession]]]
 POSTGRES_DRIVER: SqlDriver = (
     postgres.PostgresSystem.client_settings.library,
@@ -59,18 +61,23 @@ DRIVERS_BY_SCHEME = {
 
 
 class SqlStatement(Struct, frozen=True):
-    """A statement with %s where a value belongs, and the templates of those values."""
+    """A parameterized statement: text with %s markers, and a template for each parameter."""
 
     text: str
     parameters: tuple[str, ...]
 
     @classmethod
     def parse(cls, text: str) -> SqlStatement:
-        """A statement as a plan has it. A word becomes a value that the driver hands over, and so
-        does a whole text in quotes that has some. Raises ValueError.
+        """Parse a statement from a plan, and turn its placeholders into query parameters.
 
-        >>> SqlStatement.parse("select v from t where k = 'k{key}' and n % 2 = {value}")
-        SqlStatement(text='select v from t where k = %s and n %% 2 = %s', parameters=('k{key}', '{value}'))
+        A string literal that contains placeholders becomes a single parameter.
+
+        Raises:
+            ValueError: If a quoted identifier contains a placeholder.
+
+        >>> parsed = SqlStatement.parse("select v from t where k = 'k{key}' and n % 2 = {value}")
+        >>> parsed.text, parsed.parameters
+        ('select v from t where k = %s and n %% 2 = %s', ('k{key}', '{value}'))
         """
         parameters: list[str] = []
 
@@ -78,7 +85,9 @@ class SqlStatement(Struct, frozen=True):
             if not PLACEHOLDER_PATTERN.search(match[0]):
                 return match[0].replace("%", "%%")
             if match[0].startswith('"'):
-                raise ValueError(f"{match[0]}: a name cannot be filled in, only a value")
+                raise ValueError(
+                    f"{match[0]}: placeholders can be used only in values, not in identifiers"
+                )
             parameters.append(match[0] if match[1] is None else match[1].replace("''", "'"))
             return "%s"
 
@@ -90,7 +99,7 @@ class SqlStatement(Struct, frozen=True):
         return cls(restore_braces("".join(pieces)), tuple(parameters))
 
     def render_parameters(self, placeholders: Mapping[str, Any]) -> list[Any]:
-        """The values with these words. Raises ValueError for a word that is not known."""
+        """Return the parameter values. Raise ValueError for an unknown placeholder."""
         return [
             render_value(template, placeholders)
             if PLACEHOLDER_PATTERN.fullmatch(template)
@@ -134,7 +143,7 @@ def check_statements(
 
 
 class SqlClientFactory:
-    """Creates SQL clients. `find` returns the address of the node that `options.node` names."""
+    """Creates SQL clients from statement templates, and runs their operations."""
 
     def __init__(
         self,
@@ -154,17 +163,24 @@ class SqlClientFactory:
         }
 
     async def check_login(self, node: NodeAddress) -> None:
-        """Connect and leave again: a port that is open may belong to a server that still starts.
-        Raises InfrastructureError."""
+        """Connect and disconnect, because a server can open its port before it is ready.
+
+        Raises:
+            InfrastructureError: If the login fails.
+        """
         try:
             (await self._open_session(node)).close()
         except sql.SqlStatementError as error:
             raise InfrastructureError(
-                f"no login: {error}", code=ErrorCode.CLIENT_LOGIN_FAILED, output=str(error)
+                f"cannot log in: {error}", code=ErrorCode.CLIENT_LOGIN_FAILED, output=str(error)
             ) from error
 
     async def run_setup(self, node: NodeAddress) -> None:
-        """Run what is left of `setup`. Raises InfrastructureError."""
+        """Run the `setup` statements that have not succeeded yet.
+
+        Raises:
+            InfrastructureError: If a statement fails. The next call resumes with that statement.
+        """
         while self._setup:
             try:
                 with closing(await self._open_session(node)) as session:
@@ -178,15 +194,18 @@ class SqlClientFactory:
             self._setup = self._setup[1:]
 
     async def open(self, node: NodeAddress) -> ExternalClient:
-        """A client that connects when it first asks."""
+        """Return a client that connects on its first operation."""
         node = self._resolve_node(self.node) or node
         return sql.SqlClient(node.name, self, lambda: self._open_session(node))
 
     async def fetch_rows(
         self, node: NodeAddress, placeholders: Mapping[str, Any]
     ) -> list[list[Any]]:
-        """What the only statement returns with these words, over a new connection. Raises
-        Failed."""
+        """Run the factory's only statement on a new connection, and return its rows.
+
+        Raises:
+            SqlStatementError: If the connection or the statement fails.
+        """
         ((statement,),) = self._statements.values()
         with closing(await self._open_session(node)) as session:
             rows = await session.execute(statement.text, *statement.render_parameters(placeholders))
@@ -196,22 +215,25 @@ class SqlClientFactory:
         return await self._connect(self.url(node), node)
 
     def url(self, node: NodeAddress) -> str:
-        """Where a node is reached. Raises ValueError."""
+        """Return the connection URL of `node`. Raise ValueError for an unknown placeholder."""
         return render_text(self._url, node_placeholders(node))
 
-    # --- sql.Speech
+    # The methods that `sql.SqlClient` calls.
 
     def is_read_only(self, op: Op) -> bool:
-        """Whether an operation changes nothing."""
         return op.f in READ_OPERATIONS
 
     def is_single_read(self, op: Op) -> bool:
-        """Whether it is one statement that reads."""
+        """Return whether `op` is a single read-only statement, which needs no transaction."""
         return op.f in READ_OPERATIONS and len(self._statements[op.f]) == 1
 
     async def execute_op(self, session: sql.SqlSession, op: Op) -> Any:
-        """Run the statements; the answer is what the last one returned. Raises Differs where one
-        found nothing to change."""
+        """Run an operation's statements, and derive its result from the last rows returned.
+
+        Raises:
+            SqlPreconditionError: If a statement found no row to change, or the result means that
+                the operation was rejected.
+        """
         placeholders, rows = op_placeholders(op), None
         for statement in self._statements[op.f]:
             fetched = await session.execute(
@@ -232,14 +254,22 @@ class SqlClientFactory:
 
 
 def _result_from_rows(op: Op, rows: Sequence[Sequence[Any]] | None) -> Any:
-    """What an operation is answered, whose last statement returned these rows; None: it was none
-    that returns any. Raises Refused.
+    """Convert the rows of an operation's last query to its result value.
+
+    `rows` is None if no statement was a query.
+
+    Raises:
+        DefiniteFailureError: If the result means that the operation was rejected.
 
     >>> from weaklink.harness.history.op import invoke
-    >>> _result_from_rows(invoke("read", key=1), [(5,)]), _result_from_rows(invoke("read", key=1), [])
-    (5, None)
-    >>> _result_from_rows(invoke("read"), [("a", 5), ("b", 7)]), _result_from_rows(invoke("elements", key=1), [(5,)])
-    ({'a': 5, 'b': 7}, [5])
+    >>> _result_from_rows(invoke("read", key=1), [(5,)])
+    5
+    >>> _result_from_rows(invoke("read", key=1), []) is None
+    True
+    >>> _result_from_rows(invoke("read"), [("a", 5), ("b", 7)])
+    {'a': 5, 'b': 7}
+    >>> _result_from_rows(invoke("elements", key=1), [(5,)])
+    [5]
     """
     if rows is None:
         return None if op.f in READ_OPERATIONS | TAKE_OPERATIONS else op.value
@@ -253,7 +283,7 @@ def _result_from_rows(op: Op, rows: Sequence[Sequence[Any]] | None) -> Any:
 
 
 def _to_json_value(cell: Any) -> Any:
-    """A value of a row in terms of JSON.
+    """Convert a column value to a JSON-compatible value.
 
     >>> _to_json_value(Decimal("5")), _to_json_value(b"a")
     (5, 'a')

@@ -1,4 +1,4 @@
-"""Texts of a plan with words in braces, and ways into an answer of JSON."""
+"""Render request templates that contain `{placeholders}`, and look up paths in JSON responses."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ _OPERATIONS = (
     "transfer",
 )  # fmt: skip
 ClientOperation = Annotated[str, Meta(examples=list(_OPERATIONS))]
-# operations that change nothing, by their names
+# Read-only operations.
 READ_OPERATIONS = frozenset(("read", "get", "elements"))
-# those that change something and are told what
+# Operations that both change state and return a value.
 TAKE_OPERATIONS = frozenset(("dequeue", "drain", "acquire"))
 BASE64_SUFFIX = ":base64"
 PLACEHOLDER_PATTERN = re.compile(
@@ -36,12 +36,17 @@ PLACEHOLDER_PATTERN = re.compile(
 
 
 def render_value(template: Any, placeholders: Mapping[str, Any], *, in_url: bool = False) -> Any:
-    """A template with its words filled in: a text that is one word alone becomes what that stands
-    for, a number or a list; within a longer text, and in the names of a mapping, it is written out,
-    and so is {value:text}. Double braces stand for single ones. Raises ValueError for a word that
-    is not known.
+    """Fill in the placeholders of a string, or of nested lists and mappings.
 
-    >>> render_value({"v{key}": "{value}", "t": "{{key}}", "k": "{key:text}"}, {"value": [1], "key": 2})
+    A string that consists of one placeholder becomes that placeholder's value, with its type. In
+    longer strings, in mapping keys and as `{value:text}`, the value is formatted as a string.
+    `{{name}}` produces a literal `{name}`.
+
+    Raises:
+        ValueError: If a placeholder is unknown.
+
+    >>> template = {"v{key}": "{value}", "t": "{{key}}", "k": "{key:text}"}
+    >>> render_value(template, {"value": [1], "key": 2})
     {'v2': [1], 't': '{key}', 'k': '2'}
     """
     if isinstance(template, dict):
@@ -60,7 +65,7 @@ def render_value(template: Any, placeholders: Mapping[str, Any], *, in_url: bool
 
 
 def render_text(template: str, placeholders: Mapping[str, Any], *, in_url: bool = False) -> str:
-    """A text with its words written out.
+    """Fill in the placeholders of a string. With `in_url`, percent-encode their values.
 
     >>> render_text("{key}, {key:base64}", {"key": 2})
     '2, Mg=='
@@ -79,8 +84,12 @@ def render_text(template: str, placeholders: Mapping[str, Any], *, in_url: bool 
 
 def _lookup_placeholder(name: str, placeholders: Mapping[str, Any]) -> Any:
     if name not in placeholders:
-        hint = f"there are {', '.join(placeholders)}" if placeholders else "there are no words"
-        raise ValueError(f"{{{name}}} is not known here: {hint}. The text is {{{{{name}}}}}")
+        hint = (
+            f"expected one of {', '.join(placeholders)}"
+            if placeholders
+            else "none are available here"
+        )
+        raise ValueError(f"unknown placeholder {{{name}}} (literal: {{{{{name}}}}}): {hint}")
     return placeholders[name]
 
 
@@ -112,38 +121,42 @@ def check_placeholders(
 
 
 def pair_with_paths(path: OptionPath, items: T | list[T]) -> list[tuple[OptionPath, T]]:
-    """Pair each item of an option that is one item or a list with the path that the plan has."""
+    """Return `(option path, item)` pairs for an option that is either one item or a list."""
     if isinstance(items, list):
         return [((*path, index), item) for index, item in enumerate(items)]
     return [(path, items)]
 
 
 def node_placeholders(node: NodeAddress) -> dict[str, Any]:
-    """What templates may name of where a node is."""
+    """Return the placeholders for a node's name, address and named ports."""
     return {"node": node.name, "address": node.address, **node.ports}
 
 
 def op_placeholders(op: Op) -> dict[str, Any]:
-    """What an operation's templates may name."""
+    """Return the placeholders that are available in the templates of `op`."""
     placeholders = {"key": None if op.key is UNSET else op.key, "value": op.value}
     if op.f == "cas" and isinstance(op.value, (list, tuple)) and len(op.value) == 2:
         placeholders |= {"old": op.value[0], "new": op.value[1]}
     elif isinstance(op.value, dict) and (op.f == "transfer" or op.key is UNSET):
         placeholders = dict(op.value)
-    elif op.f in ("acquire", "release"):  # who may have several locks, and no two of them the same
+    elif op.f in ("acquire", "release"):  # `holder` identifies the client.
         placeholders |= {"holder": f"p{op.process}", "token": op.value}
     return placeholders
 
 
 def example_placeholders(f: str) -> dict[str, Any]:
-    """The words of an operation, to see whether a template fits it."""
+    """Return sample placeholders for the operation `f`, to validate its templates."""
     values = {"cas": [1, 2], "transfer": {"from": 1, "to": 2, "amount": 3}}
     return op_placeholders(invoke(f, values.get(f, 1), process=0, key=1))
 
 
 def get_json_path(value: Any, path: str) -> Any:
-    """What stands at a way such as "data.0.name" in some JSON, or "data.0.name:base64" where it is
-    written so; raises KeyError where there is none.
+    """Return the value at a dotted path, such as "data.0.name", in decoded JSON.
+
+    The suffix ":base64" decodes the value.
+
+    Raises:
+        KeyError: If the path does not exist, or the value is not valid base64.
 
     >>> get_json_path({"data": [{"name": 5}]}, "data.0.name")
     5

@@ -1,5 +1,4 @@
-"""Clients that send lines of text and read lines, as memcached, beanstalkd and many small servers
-want it: an operation is a request, or several."""
+"""Clients for line-based text protocols, such as those of memcached and beanstalkd."""
 
 from __future__ import annotations
 
@@ -59,7 +58,7 @@ class TextRequest(Options):
     fail_on: OneOrMany[str] = ()
 
     def render(self, placeholders: Mapping[str, Any]) -> bytes:
-        """The request with the words of an operation. Raises ValueError."""
+        """Return the request as bytes. Raise ValueError for an unknown placeholder."""
         ends_with_newline = self.send.endswith("\n")
         text = self.send if ends_with_newline else "\r\n".join((*LINE_BREAK.split(self.send), ""))
         lines = re.split("(?<=\n)", text)[:-1]
@@ -91,7 +90,7 @@ def check_text_requests(
 
 
 class TextClientFactory:
-    """Requests by operation."""
+    """Creates clients for a line-based protocol from request templates."""
 
     def __init__(self, requests: Mapping[str, TextRequest | list[TextRequest]]) -> None:
         self.supports = frozenset(requests)
@@ -101,19 +100,23 @@ class TextClientFactory:
         }
 
     async def open(self, node: NodeAddress) -> ExternalClient:
-        """A client that connects when it first asks."""
+        """Return a client that connects on its first operation."""
         return TextProtocolClient(self, node)
 
 
 class TextProtocolClient:
-    """A client at one node, which asks one thing at a time."""
+    """A client that sends templated text requests to one node, one at a time."""
 
     def __init__(self, factory: TextClientFactory, node: NodeAddress) -> None:
         self._factory, self._node = factory, node
         self._writer: asyncio.StreamWriter | None = None
 
     async def invoke(self, op: Op) -> Op:
-        """Ask once. What was taken and could not be acknowledged is told with the outcome."""
+        """Send the operation's requests in order, without retries.
+
+        If a value was dequeued but its acknowledgment failed, the operation completes as `info`
+        with that value.
+        """
         if self._writer is None:
             address = self._node.address, self._node.ports["client"]
             try:
@@ -144,15 +147,22 @@ class TextProtocolClient:
             details = ["connection-lost", format_client_error(error)]
             return info(op, details, value=decode_stored_value(captured["value"].encode()))
         finally:
-            if not fully_read:  # or the next one would get this answer
+            if not fully_read:  # Otherwise the next request would receive this response.
                 await self.close()
         return ok(op, _result_value(op, captured), node=self._node.name)
 
     async def _read_response(
         self, request: TextRequest, placeholders: Mapping[str, Any]
     ) -> dict[str, str] | None:
-        """What the program said in the place of each word that is not known; None where there is no
-        value. Raises Refused and Unsure."""
+        """Read a response, and match it against the request's templates.
+
+        Returns:
+            The captured placeholders, or None if the response matches `not_found_on`.
+
+        Raises:
+            DefiniteFailureError: If the response matches `fail_on`.
+            IndeterminateError: If it matches no template.
+        """
         first, *rest = LINE_BREAK.split(request.response.rstrip("\r\n"))
         line = await self._read_line()
         captured = _match_line(first, line, placeholders)
@@ -181,14 +191,15 @@ class TextProtocolClient:
         return line.decode(errors="replace").rstrip("\r\n")
 
     async def close(self) -> None:
-        """Close the connection."""
         if self._writer is not None:
             self._writer.close()
             self._writer = None
 
 
 def _match_line(template: str, line: str, placeholders: Mapping[str, Any]) -> dict[str, str] | None:
-    """What a line has where a template has words that are not known; None where it does not fit.
+    """Match a line against a template, and capture the placeholders that have no value.
+
+    Returns None if the line does not match.
 
     >>> _match_line("VALUE k{key} 0 {size}", "VALUE k3 0 5", {"key": 3, "value": None})
     {'size': '5'}
@@ -202,6 +213,7 @@ def _match_line(template: str, line: str, placeholders: Mapping[str, Any]) -> di
 def _regex_fragments(
     template: str, placeholders: Mapping[str, Any], names: list[str]
 ) -> Iterator[str]:
+    """Yield the parts of a regex for `template`, and append each group's name to `names`."""
     end = 0
     for match in PLACEHOLDER_PATTERN.finditer(template):
         yield re.escape(restore_braces(template[end : match.start()]))
@@ -215,7 +227,7 @@ def _regex_fragments(
 
 
 def _result_value(op: Op, captured: Mapping[str, str]) -> Any:
-    """What an operation is answered."""
+    """Derive an operation's result from the placeholders that its responses captured."""
     if op.f not in READ_OPERATIONS | TAKE_OPERATIONS:
         return op.value
     value: Any = captured.get("token", captured.get("value"))

@@ -166,7 +166,7 @@ def test_init_creates_plan_from_command_alone(
     shutil.copy(PLAN.with_suffix(".py"), tmp_path)
     start = ["init", "python3", "kvd.py", "--id={node}", "--data={data}"]
     assert main(start) == 254
-    assert "write {client} where it takes its port" in capsys.readouterr().err
+    assert "put {client} where the program takes its port" in capsys.readouterr().err
     assert main([*start, "--listen={address}:{client}", "--peers={peers}"]) == 0
     output = capsys.readouterr().out
     assert "write: {put: '/kv/{key}', json: {value: '{value}'}}" in output
@@ -196,7 +196,7 @@ def test_wrong_port_and_missing_script_are_diagnosed(
         weaklink.run(plan)
     system["command"] = [sys.executable, "dead.py", "{client}"]
     with pytest.raises(
-        InfrastructureError, match=r"there is no dead.py in .*, where weaklink runs"
+        InfrastructureError, match=r"cannot find dead.py in the working directory /"
     ):
         weaklink.run(plan)
 

@@ -108,7 +108,7 @@ def test_redirect_to_unknown_node_is_reported() -> None:
     completion = cluster.run_op(
         {"http": {"write": {"put": "/{key}"}}, "follow_redirects": True}, WRITE
     )
-    assert completion.error == ["not-leader", "it names http://10.1.1.1:99/3, which is no node"]
+    assert completion.error == ["not-leader", "redirected to unknown node http://10.1.1.1:99/3"]
 
 
 def test_request_can_use_value_captured_from_earlier_response() -> None:
@@ -185,5 +185,5 @@ def test_unsent_request_is_distinguished_from_response_timeout(
     with pytest.raises(httpx.UnsupportedProtocol, match="not plain HTTP"):
         asyncio.run(main("https://127.0.0.1/"))
     monkeypatch.setattr(asyncio, "open_connection", hang_forever)
-    with pytest.raises(httpx.ConnectTimeout, match="no answer in time"):
+    with pytest.raises(httpx.ConnectTimeout, match="the request timed out"):
         asyncio.run(main("http://127.0.0.1/"))

@@ -144,7 +144,7 @@ def test_http_response_maps_to_op_outcome() -> None:
     assert run_op(KV_CLIENT, http_response(500, "?")) == ("fail", ["status-500", "?"])
     assert run_op(KV_CLIENT, b"", "write", 7)[0] == "info"
     assert run_op(KV_CLIENT, b"")[0] == "fail"
-    malformed = ["odd-answer", """there is no 'data.0' in the answer to GET /3: '{"date": 1}'"""]
+    malformed = ["odd-answer", """'data.0' is missing from the response to GET /3: '{"date": 1}'"""]
     assert run_op(KV_CLIENT, http_response(200, '{"date": 1}')) == ("fail", malformed)
     # as of a file whose contents were lost
     assert run_op(KV_CLIENT, http_response(200)) == ("ok", None)
@@ -231,7 +231,7 @@ def test_redis_response_maps_to_op_outcome() -> None:
     assert run_op(spec, b"", "write", 7)[0] == "info"
     assert run_op(spec, b"HTTP/1.1 400 Bad\r\n\r\n", "write", 7) == (
         "info",
-        ["odd-answer", r"b'HTTP/1.1 400 Bad\r\n' is no answer of Redis' protocol"],
+        ["odd-answer", r"b'HTTP/1.1 400 Bad\r\n' is not a valid Redis protocol reply"],
     )
     assert run_op(spec, b"$x\r\n")[0] == "fail"
     assert run_op(spec, b"*2\r\n-ERR no\r\n:1\r\n", "write", 7)[0] == "info"  # in part
@@ -239,7 +239,7 @@ def test_redis_response_maps_to_op_outcome() -> None:
     follow = client_options(redis=spec.redis, follow_redirects=True)
     assert run_op(follow, b"-MOVED 1 10.1.1.1:7\r\n", "write", 7) == (
         "fail",
-        ["not-leader", "it names 10.1.1.1:7, which is no node"],
+        ["not-leader", "redirected to unknown node 10.1.1.1:7"],
     )
 
 
@@ -378,10 +378,10 @@ def test_opening_subprocess_client_waits_until_it_reads_stdin(tmp_path: Path) ->
 
 @pytest.mark.parametrize(
     ("code", "message"),
-    [("import sys; sys.exit(3)", "ended with code 3"), ("print(1", "ended with code 1")],
+    [("import sys; sys.exit(3)", "exited with code 3"), ("print(1", "exited with code 1")],
 )
 def test_subprocess_client_startup_failure_reports_exit_code(code: str, message: str) -> None:
-    with pytest.raises(InfrastructureError, match=f"{message} before it read anything"):
+    with pytest.raises(InfrastructureError, match=f"{message} before reading its standard input"):
         asyncio.run(subprocess_client_factory(code).open(NODE_ADDRESS))
 
 

@@ -126,7 +126,7 @@ def test_a_node_is_ready_once_a_login_works(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setitem(DRIVERS_BY_SCHEME, "postgresql", (POSTGRES_DRIVER[0], connect))
     client = {"sql": {**URL_OPTION, "read": "select 1"}}
     program = make_program(2, command=["postgres", "{client}"], client=client)
-    with pytest.raises(InfrastructureError, match="no login"):
+    with pytest.raises(InfrastructureError, match="cannot log in"):
         asyncio.run(program.ready(NODE_ADDRESS))
     assert asyncio.run(program.ready(NODE_ADDRESS))
 
