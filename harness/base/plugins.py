@@ -50,7 +50,7 @@ def import_seeded_bugs(module_name: str) -> Any:
     init_file = SEEDED_BUGS_DIR / "__init__.py"
     if not init_file.is_file():
         raise UserError(
-            "seeded bugs require a checkout of the Weaklink repository (pip install -e CHECKOUT)",
+            "seeded bugs require a source checkout of Weaklink (pip install -e CHECKOUT)",
             code=ErrorCode.IMPORT_FAILED,
         )
     if SEEDED_BUGS_PACKAGE not in sys.modules:

@@ -29,12 +29,31 @@ class SectionedGroup(TyperGroup):
 
 
 class CommandWithExamples(TyperCommand):
-    """Treats each line of the epilog as an example, and prints it without wrapping."""
+    """Treats each line of the epilog as an example, and prints it without wrapping.
+
+    Arguments are shown by their metavar alone, because Typer would add brackets and Python types.
+    """
 
     @property
     def examples(self) -> list[str]:
         """The example command lines."""
         return (self.epilog or "").splitlines()
+
+    @property
+    def arguments(self) -> list[Any]:
+        """The positional parameters."""
+        return [param for param in self.params if param.param_type_name == "argument"]
+
+    def collect_usage_pieces(self, ctx: Any) -> list[str]:
+        return ["[OPTIONS]", *(argument.metavar for argument in self.arguments)]
+
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        if self.arguments:
+            with formatter.section("Arguments"):
+                formatter.write_dl([(param.metavar, param.help) for param in self.arguments])
+        options = [param for param in self.get_params(ctx) if param.param_type_name == "option"]
+        with formatter.section("Options"):
+            formatter.write_dl([row for param in options if (row := param.get_help_record(ctx))])
 
     def format_epilog(self, ctx: Any, formatter: Any) -> None:
         with formatter.section("Examples"):

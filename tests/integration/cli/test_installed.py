@@ -167,4 +167,5 @@ def test_wheel_works_in_project_with_clashing_package_names(tmp_path: Path) -> N
     run_python("judge.py", history)
     run_python(*weaklink, "run", "mine.yaml", "craq.yaml", "--driver", "live")
     run_python("-m", "pytest", "-q", "test_mine.py")
-    assert "source checkout of Weaklink" in run_python(*weaklink, "bugs", "zookeeper", code=254)
+    seeded_bug = ("validate", "demo-craq", "--set", "system.bug=any")
+    assert "source checkout of Weaklink" in run_python(*weaklink, *seeded_bug, code=254)
