@@ -14,7 +14,7 @@ from weaklink.harness.base.errors import UserError
 # Earlier versions were imported under these top-level names.
 LEGACY_PACKAGE_NAMES = {"harness", "checker", "systems", "workloads", "nemesis"}
 SEEDED_BUGS_PACKAGE = "bench.bugs"
-# Wheels do not include this directory. Code archives for remote hosts do, at the same relative path.
+# Wheels omit this directory. Code archives for remote hosts have it at the same relative path.
 SEEDED_BUGS_DIR = Path(__file__).resolve().parents[2] / "bench" / "bugs"
 
 

@@ -65,7 +65,7 @@ PlansArgument = Annotated[
     typer.Argument(metavar="PLAN...", help="Plan files, directories of plans, or plan names."),
 ]
 RunArgument = Annotated[
-    str, typer.Argument(metavar="RUN", help="A run directory, or `latest` for the most recent run.")
+    str, typer.Argument(metavar="RUN", help="A run directory, or `latest` for the newest run.")
 ]
 DriverOption = Annotated[
     str | None,
@@ -142,7 +142,7 @@ JUnitXmlOption = Annotated[
 def register_command(
     *examples: str, parent: typer.Typer = app, **settings: Any
 ) -> Callable[[CommandFunction], CommandFunction]:
-    """Return a decorator that adds a command to `parent`, with `examples` at the end of its help."""
+    """Return a decorator that adds a command to `parent`, with `examples` in its help."""
     return parent.command(cls=CommandWithExamples, epilog="\n".join(examples), **settings)
 
 
@@ -490,7 +490,7 @@ def github(
 ) -> int:
     """Publish the latest results in a GitHub Actions job.
 
-    Write the job summary and annotations for the most recent session of runs.
+    Write the job summary and annotations for the latest session of runs.
     """
     from weaklink.harness.cli.commands import github as commands
 

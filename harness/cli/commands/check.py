@@ -168,7 +168,8 @@ def parse_check_options(
         raise UserError(f"--failed-cas-means-mismatch: cannot be used with --model {model}")
     if max_staleness_versions is not None and max_staleness_versions < 0:
         raise UserError(
-            f"--max-staleness-versions: expected an integer of at least 0, got {max_staleness_versions}"
+            "--max-staleness-versions: expected an integer of at least 0, "
+            f"got {max_staleness_versions}"
         )
     if jobs is not None and jobs < 1:
         raise UserError(f"--jobs: expected an integer of at least 1, got {jobs}")
@@ -216,7 +217,8 @@ def _resolve_model_options(
         return model, options | {"initial": initial_value}
     if model not in MODELS_WITH_INITIAL_VALUE:
         raise UserError(
-            f"--initial-value: requires --model {', '.join(MODELS_WITH_INITIAL_VALUE)} or rw-register"
+            "--initial-value: requires --model "
+            f"{', '.join(MODELS_WITH_INITIAL_VALUE)} or rw-register"
         )
     return f"{model}:{initial_value}", options
 

@@ -425,7 +425,11 @@ def test_internal_error_prints_one_line_and_saves_traceback(
     ("shell_command", "code", "message"),
     [
         ("exec $WEAKLINK list >&-", 254, "standard output is closed: "),
-        ("mkdir gone; cd gone; rmdir ../gone; exec $WEAKLINK list", 254, "no longer exists"),
+        (
+            "mkdir gone; cd gone; rmdir ../gone; exec $WEAKLINK list",
+            254,
+            "the working directory no longer exists",
+        ),
         ("exec $WEAKLINK list >/dev/full", 255, "No space left on device\n"),
         ("ulimit -n 10; exec $WEAKLINK run toy --driver live", 255, "[open-file-limit]"),
     ],

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import subprocess
 import sys
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 from tests.support.paths import ROOT
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.cli.main import main
+from weaklink.harness.drivers.live.hosts.ssh_upload import build_agent_archives
 from weaklink.harness.history.history import History
 from weaklink.harness.runner import build, plan_loader, seeded_bugs
 from weaklink.harness.runner.build import load_plan
@@ -169,3 +171,14 @@ def test_wheel_works_in_project_with_clashing_package_names(tmp_path: Path) -> N
     run_python("-m", "pytest", "-q", "test_mine.py")
     seeded_bug = ("validate", "demo-craq", "--set", "system.bug=any")
     assert "source checkout of Weaklink" in run_python(*weaklink, *seeded_bug, code=254)
+
+
+def test_code_archive_for_remote_hosts_includes_seeded_bugs(tmp_path: Path) -> None:
+    _, project = build_agent_archives("raft")
+    zipfile.ZipFile(io.BytesIO(project.to_zip_bytes())).extractall(tmp_path)
+    script = (
+        "from weaklink.harness.base.plugins import import_seeded_bugs\n"
+        "print(import_seeded_bugs('bench.bugs.raft').__file__)"
+    )
+    printed = subprocess.check_output([sys.executable, "-c", script], cwd=tmp_path, text=True)
+    assert Path(printed.strip()).is_relative_to(tmp_path.resolve())

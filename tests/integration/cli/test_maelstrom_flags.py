@@ -54,7 +54,7 @@ def documented_exercises() -> list[str]:
 def test_each_exercise_is_a_plan(command_line: str, monkeypatch: pytest.MonkeyPatch) -> None:
     parsed_flags: list[MaelstromFlags] = []
     monkeypatch.setattr(
-        maelstrom, "run_maelstrom_test", lambda flags, *, json: parsed_flags.append(flags)
+        maelstrom, "run_maelstrom_test", lambda flags, *, as_json: parsed_flags.append(flags)
     )
     assert main(["maelstrom", "test", "--bin", "./node", *shlex.split(command_line)]) == 0
     plan = plan_from_flags(parsed_flags[0])
