@@ -34,7 +34,7 @@ night: .venv/ready-dev
 	@$(TESTS) --night $(BUDGET) --basetemp results/night -o tmp_path_retention_policy=failed
 
 claims: .venv/ready
-	@$(BIN)/python -m bench.papers --table docs/why/claims.md
+	@$(BIN)/python -m bench.papers --table docs/benchmarks/papers.md
 
 format: .venv/ready-dev
 	$(BIN)/ruff check --fix . ; $(BIN)/ruff format .

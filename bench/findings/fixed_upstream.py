@@ -1,7 +1,7 @@
 """Bugs that people had, found again: the runs of `weaklink fuzz PLAN --driver sim --seed 0`,
 with the last wrong version of a library and with the mended one. bench/findings/fixed_upstream.yaml
 lists the bugs, bench/findings/fixed_upstream.tsv has what came out, and the tables in
-docs/why/mended.md are made of that.
+docs/findings/fixed-upstream.md are made of that.
 
     python -m bench.findings.fixed_upstream [--wrong] [--mended RUNS] [--minutes 10] [BUG...]
 

@@ -1,4 +1,4 @@
-# Bugs that people had, for bench/findings/fixed_upstream.py. Each section is a table of docs/why/mended.md.
+# Bugs that people had, for bench/findings/fixed_upstream.py. Each section is a table of docs/findings/fixed-upstream.md.
 #
 #   what, source    what goes wrong, and where that is told
 #   wrong, mended   requirements for pip; the library's own comes first

@@ -1,4 +1,4 @@
-"""What isolation real databases keep, by the names of their levels: writes docs/why/levels.md.
+"""What isolation real databases keep, by the names of their levels: writes docs/findings/isolation-levels.md.
 
 python -m bench.findings.isolation_levels [--seconds 6] [--runs 1]
 """
@@ -29,11 +29,11 @@ PAGE_HEADER = """# What isolation real databases keep
 
 Nine clients append to lists and read them, in transactions, at all nodes that take writes.
 
-- *Asked for* is what [we ask](../reference/isolation.md) of a database's level. Galera's \
+- *Asked for* is what [we ask](../reference/isolation-levels.md) of a database's level. Galera's \
 `serializable` allows write skew between nodes, so it is asked for snapshot isolation.
 - *Held* is the strongest level that no run broke: without faults, and while nodes are killed. \
 Bold: less than was asked for.
-- *Seen* are the [anomalies](../reference/isolation.md#anomalies) that rule out the levels above it.
+- *Seen* are the [anomalies](../reference/isolation-levels.md#anomalies) that rule out the levels above it.
 
 Written by `python -m bench.findings.isolation_levels --runs {runs} --seconds {seconds}` on {day}.
 

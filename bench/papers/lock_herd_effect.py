@@ -60,7 +60,7 @@ def _measure_lock_messages(runner: ExperimentRunner) -> ClaimMeasurement:
         holds=matches_formula and matches_paper and all(c["verdict"] == "valid" for c in counts),
         note="Requests and watch events, no replies, of the recipes as they are, on three "
         "simulated servers (n = 1,000: on one, which changes nothing of what is counted); every n "
-        "of the plot equals its formula exactly (docs/why/herd.md has each term).",
+        "of the plot equals its formula exactly (docs/benchmarks/herd-effect.md has each term).",
         plots=("lock-counts.png",),
         data=counts,
     )

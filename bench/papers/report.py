@@ -22,7 +22,7 @@ INTRO = f"""\
 # What lectures and papers claim, measured
 
 Every figure in the column *ours* comes from a run of the bundled systems. `python -m bench.papers --table
-docs/why/claims.md` made this page; `python -m bench.papers NAME` measures one row again. A row holds if
+docs/benchmarks/papers.md` made this page; `python -m bench.papers NAME` measures one row again. A row holds if
 the claim came out: often an order, a shape or a share. The milliseconds beside it may differ from
 the paper's. [Details](DETAILS) say for each row what was run, and what must hold.
 

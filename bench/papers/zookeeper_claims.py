@@ -188,7 +188,7 @@ def _measure_herd_effect(runner: ExperimentRunner) -> ClaimMeasurement:
         and torn_count > 0
         and all_have_verdict(torn_runs, "atomicity", Verdict.INVALID)
         and all_have_verdict(repair_runs, "atomicity"),
-        note="The row lock-counts has larger n, docs/why/herd.md each term. Holders die half-way "
+        note="The row lock-counts has larger n, docs/benchmarks/herd-effect.md each term. Holders die half-way "
         "through three writes in one of seven turns.",
     )
 

@@ -4,7 +4,7 @@ every size, a million operations, explanations, compiling and starting.
 python -m bench.performance.checker                         # all of it
 python -m bench.performance.checker --quick                 # what takes a few minutes
 python -m bench.performance.checker --only "cas .* 50"      # rows whose name has that (a regular
-expression) python -m bench.performance.checker --table docs/why/speed.md # written down as well
+expression) python -m bench.performance.checker --table docs/benchmarks/performance.md # written down as well
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ def _format_heading() -> str:
     ).stdout.strip()  # fmt: skip
     return f"""# How fast the checker decides
 
-`python -m bench.performance.checker --table docs/why/speed.md` made this page from a larger
+`python -m bench.performance.checker --table docs/benchmarks/performance.md` made this page from a larger
 table, which it prints. [How histories are judged](algorithms.md) explains the algorithms.
 
 - Measured at {commit}, {datetime.now(UTC):%Y-%m-%d}

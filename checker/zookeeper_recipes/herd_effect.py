@@ -1,4 +1,4 @@
-"""Check the message cost of locks and counters under contention. See docs/why/herd.md."""
+"""Check the message cost of locks and counters under contention. See docs/benchmarks/herd-effect.md."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ class LockMessageCountChecker:
     """Checks the exact number of messages when n clients contend for a lock once each.
 
     Requests and watch events count, but replies do not. If `lock_kind` is "simple", there must be
-    1.5 n^2 + 0.5 n messages, and if it is "scalable", 6 n - 3. docs/why/herd.md derives each term.
+    1.5 n^2 + 0.5 n messages, and if it is "scalable", 6 n - 3. docs/benchmarks/herd-effect.md derives each term.
     The verdict is unknown unless every client acquired and released the lock.
     """
 
@@ -143,7 +143,7 @@ class CounterRetryChecker:
     Each attempt is a getData and a setData. An attempt fails only if another client's setData comes
     between the two, and one setData fails each client at most once. The k-th increment therefore
     costs at most one attempt for each of the n - k unfinished clients. The actual number depends on
-    timing; docs/why/herd.md has measurements. The verdict is unknown unless every increment
+    timing; docs/benchmarks/herd-effect.md has measurements. The verdict is unknown unless every increment
     succeeded.
     """
 

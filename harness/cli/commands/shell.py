@@ -44,7 +44,7 @@ from weaklink.nemesis.target import resolve_nodes
 
 MAX_NODES = 9
 USAGE_BY_SYSTEM = {  # Usage hints for systems that need a program to run.
-    "program": "PLAN.yaml (see docs/your-store.md)",
+    "program": "PLAN.yaml (see docs/tutorials/test-your-store.md)",
     "maelstrom": "maelstrom --set system.bin=./node",
 }
 

@@ -46,7 +46,7 @@ def test_flags_become_a_plan() -> None:
 
 def documented_exercises() -> list[str]:
     """What the page on the Gossip Glomers says to type after the program."""
-    page = ROOT / "docs/how-to/glomers.md"
+    page = ROOT / "docs/how-to/gossip-glomers.md"
     return re.findall(r"^\| \d.* \| `(-w .*)` \|$", page.read_text(), re.MULTILINE)
 
 

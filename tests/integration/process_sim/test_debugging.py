@@ -151,7 +151,7 @@ def test_debug_request_that_cannot_be_served_is_rejected(
 def test_how_to_guide_finds_replays_and_fixes_a_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    page = ROOT / "docs/how-to/simulate.md"
+    page = ROOT / "docs/tutorials/simulate-python-service.md"
     install, run, debug, fuzz = (command.line for command in COMMANDS if command.page == page)
     save_examples(page, tmp_path)
     monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}")

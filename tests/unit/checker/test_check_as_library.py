@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.paths import ROOT
 
-LIBRARY_GUIDE = ROOT / "docs/how-to/library.md"
+LIBRARY_GUIDE = ROOT / "docs/how-to/python-api.md"
 
 USER_MODULE_SOURCE = """
 from weaklink import UNKNOWN, CasRegisterModel, CheckResult, History, Model, Op, check, load

@@ -1,4 +1,4 @@
-"""The models: docs/reference/models.md has each, and the example of docs/how-to/model.md works."""
+"""The models: docs/reference/models.md has each, and the example of docs/how-to/custom-model.md works."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def account_module_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Itera
     """The example as a module that can be imported, as a reader would have it."""
     parts = re.findall(
         r"<!-- example: account.py -->\n```python\n(.*?)```",
-        (DOCS_DIR / "how-to/model.md").read_text(),
+        (DOCS_DIR / "how-to/custom-model.md").read_text(),
         re.S,
     )
     assert len(parts) == 2

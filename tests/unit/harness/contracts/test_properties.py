@@ -95,7 +95,7 @@ def test_query_with_placeholders_runs_once_per_operation() -> None:
     )
 
 
-MUTATION_DOCS = (ROOT / "docs/reference/doubt.md").read_text()
+MUTATION_DOCS = (ROOT / "docs/reference/mutation-testing.md").read_text()
 DOCUMENTED_MUTATIONS = re.findall(
     r"^\| `(expect: .+?)` \| (\w+) \| (\w+) \|$", MUTATION_DOCS, re.MULTILINE
 )

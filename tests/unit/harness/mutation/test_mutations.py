@@ -1,6 +1,6 @@
 """Lies that are told on a system's behalf: each check notices them, or is right to let them pass.
 
-docs/reference/doubt.md says which; here each lie in its table is told.
+docs/reference/mutation-testing.md says which; here each lie in its table is told.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from weaklink.harness.runner.run_options import RunOptions
 from weaklink.workloads import REGISTRY
 from weaklink.workloads.external_program import PROGRAM_WORKLOADS
 
-MUTATION_DOCS = ROOT / "docs/reference/doubt.md"
+MUTATION_DOCS = ROOT / "docs/reference/mutation-testing.md"
 TABLE_ROW = re.compile(
     r"^\| (of programs: )?(`.*?) \| (\S+) \| (\S+) \| (\S+) \| (\S+) \|$", re.MULTILINE
 )
