@@ -107,7 +107,7 @@ def test_cli_accepts_custom_model(
     path = account_module_dir / "history.jsonl"
     dump_jsonl(build_history(*DEPOSIT_AND_WITHDRAW, balance(6, 7, 10)), path)
     assert main.main(["check", str(path), "--model", "account:Account"]) == 1
-    assert "(account:Account, 3 ops," in capsys.readouterr().out
+    assert "(account:Account, 3 operations," in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(

@@ -45,12 +45,12 @@ INITIAL_NINE_ARGS = "starts-at-nine.edn --model rw-register"
         (
             HIDDEN_LOST_UPDATE_ARGS,
             1,
-            ["): internal (", "\n  lost-update (", "pass --allow-anomalies internal"],
+            ["    internal (", "\n  lost-update (", "pass --allow-anomalies internal"],
         ),
         (
             HIDDEN_LOST_UPDATE_ARGS + " --allow-anomalies internal",
             1,
-            ["(allowed: 1 internal)", "): lost-update ("],
+            ["(allowed: 1 internal)", "    lost-update ("],
         ),
         (
             HIDDEN_LOST_UPDATE_ARGS + " --allow-anomalies lost-update",

@@ -66,7 +66,9 @@ def write_campaign(
                 run_dir = write_run(results, hours + len(tally.folders) / 1e4, failure, plan)
                 tally.folders.append(directory := f"{plan}/{run_dir.name}")
             command = f"weaklink run {plan}.yaml{flags}"
-            record = SavedRunSummary(plan, driver="sim", exit=int(bool(failure)), command=command)
+            record = SavedRunSummary(
+                plan, driver="sim", exit=int(bool(failure)), command=command, headline=failure
+            )
             for _ in range(count):
                 tally.add_run(record, hours_after_start(hours), directory, failure)
     (results / TALLIES_DIRECTORY).mkdir(parents=True, exist_ok=True)
