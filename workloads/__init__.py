@@ -1,4 +1,7 @@
-"""What clients do, and how to judge it. `REGISTRY[name](options, nodes=..., rng=...)`."""
+"""Workloads: the operations that clients run, and the checkers for their histories.
+
+Build one with `REGISTRY[name](options, nodes=..., rng=...)`.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ from weaklink.workloads.zookeeper_recipes.list_append import list_append
 from weaklink.workloads.zookeeper_recipes.lock import herd, lock
 from weaklink.workloads.zookeeper_recipes.queue import queue
 
-if __name__ != "weaklink.workloads":  # found at a checkout's root: it would be a second copy
+if __name__ != "weaklink.workloads":  # Importing from a checkout's root would load a second copy.
     raise ModuleNotFoundError("workloads is imported as weaklink.workloads", name="workloads")
 
 REGISTRY: dict[str, Callable[..., Workload]] = {
@@ -66,16 +69,16 @@ REGISTRY: dict[str, Callable[..., Workload]] = {
     "barrier": barrier,
 }
 
-# Systems that have workloads of their own, and no others. A program that a plan describes has no
-# znodes: `queue`, `counter` and `lock` are what people call so.
+# Systems with a separate set of workloads, which replaces `REGISTRY`. User-defined programs have no
+# znodes, so for them `queue`, `counter` and `lock` are generic workloads, not ZooKeeper recipes.
 WORKLOADS_BY_SYSTEM: dict[str, Mapping[str, Callable[..., Workload]]] = {
     "maelstrom": MAELSTROM_WORKLOADS,
     "program": {**REGISTRY, **PROGRAM_WORKLOADS},
     "services": {**REGISTRY, **PROGRAM_WORKLOADS, "operations": build_custom_workload},
 }
 
-# The module with a workload's planted variants (harness.contracts.workload), for `bug` in a plan:
-# those of recipes.
+# The module that defines each workload's seeded bugs, which a plan selects with `bug`. Only the
+# ZooKeeper recipes have any.
 SEEDED_BUG_MODULES: dict[str, str] = {
     name: "bench.bugs.zookeeper_recipes"
     for name, make in REGISTRY.items()

@@ -1,6 +1,7 @@
-"""Jepsen's workloads that add things, and read all that was added: a counter, a set, comments.
+"""Jepsen's counter, set-full, comments and causal-reverse workloads.
 
-What is added goes into lists of the system, so that it needs nothing but transactions over lists.
+Each one adds entries under a key and reads all of them back. The entries are stored in lists, so
+the system only needs to support list-append transactions.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
     propagate_failure,
 )
 
-MAX_INCREMENT = 5  # that a counter is raised by at once
+MAX_INCREMENT = 5
 
 
 class LedgerOptions(WorkloadOptions):
@@ -52,8 +53,13 @@ class LedgerOptions(WorkloadOptions):
 
 
 class LedgerSettings(Struct, frozen=True):
-    """The operation that `add_f`, the number of `lists_per_key` that a key's entries are spread over, and
-    what a read makes of all entries."""
+    """How a workload stores and reads the entries of a key.
+
+    Attributes:
+        add_f: The name of the operation that adds an entry.
+        lists_per_key: The number of lists over which a key's entries are spread.
+        aggregate: Computes the result of a read from all entries.
+    """
 
     add_f: str
     lists_per_key: int
@@ -61,10 +67,10 @@ class LedgerSettings(Struct, frozen=True):
 
 
 class LedgerClient(OpAdapter):
-    """A client that makes entries, and reads all entries of a key at once."""
+    """A client that adds entries to a key's lists, and reads all of them atomically."""
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """One entry, or a read, as one transaction."""
+        """Add one entry, or read all entries of a key, in a single transaction."""
         lists = [f"{i}-{op.key}" for i in range(self.settings.lists_per_key)]
         if op.f == self.settings.add_f:
             micro_ops = [["append", lists[op.value % len(lists)], op.value]]
@@ -82,7 +88,7 @@ class LedgerClient(OpAdapter):
 def _make_ledger_factory(
     name: str, checker: Checker, settings: LedgerSettings
 ) -> Callable[..., Workload]:
-    """Makes the workload `name`, whose keys have nothing to do with one another."""
+    """Return a factory for the workload `name`, which adds and reads entries by key."""
 
     def build_workload(options: LedgerOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
         keys, read_ratio = numbered_keys(options.keys), options.read_ratio
@@ -114,7 +120,6 @@ def _make_ledger_factory(
     return build_workload
 
 
-# The final reads go through every node.
 LEDGER_WORKLOADS: Mapping[str, Callable[..., Workload]] = {
     "jepsen:counter": _make_ledger_factory(
         "jepsen:counter", CounterBoundsChecker(), LedgerSettings("add", 1, sum)

@@ -1,5 +1,8 @@
-"""What clients do in a plan's own words: requests with drawn values
-(harness/contracts/op_templates.py). What is right is said by the plan's promises."""
+"""The `operations` workload: user-defined requests with generated values.
+
+The plan defines the request templates (see `harness/contracts/op_templates.py`), and its properties
+define which results are correct.
+"""
 
 from __future__ import annotations
 
@@ -14,21 +17,21 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
 from weaklink.workloads.register import FeedbackGenerator
 
-DEFAULT_OPS_PER_SECOND = 20.0  # operations a second: those who work on them have to keep up
+DEFAULT_OPS_PER_SECOND = 20.0  # Low enough for background workers to keep up.
 
 
 class CustomOpGenerator:
-    """Makes the operations, whose values may be those of earlier ones."""
+    """Generates user-defined operations, which may reuse values from earlier ones."""
 
     def __init__(self, sampler: op_templates.OperationSampler) -> None:
         self._sampler = sampler
 
     def __call__(self, ctx: gen.Context) -> Op:
-        """The next operation; its value are all that was drawn, by name."""
+        """Return the next operation. Its value maps placeholder names to generated values."""
         return invoke(*self._sampler.sample())
 
     def on_event(self, event: Op) -> None:
-        """Remember what was answered."""
+        """Record the values of a successful operation, so that later ones can reuse them."""
         if event.type == OK:
             self._sampler.record_ok(event.f, event.value)
 
@@ -36,7 +39,11 @@ class CustomOpGenerator:
 def build_custom_workload(
     options: OperationsOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """Build the workload of a plan's custom operations. Raises OptionErrors."""
+    """Build the workload of a plan's custom operations.
+
+    Raises:
+        OptionErrors: If an operation template is invalid.
+    """
     templates = parse_operations(options)
     source = CustomOpGenerator(op_templates.OperationSampler(templates, rng))
     return Workload(

@@ -1,8 +1,8 @@
-"""The workload `etcd-robustness`: all that etcd's own robustness tests ask of etcd.
+"""The `etcd-robustness` workload, which sends the requests of etcd's own robustness tests.
 
-Clients read ranges, now and at older revisions, run transactions, tie keys to leases, compact and
-watch. Values are requests and answers as etcd's reports have them
-(harness/history/formats/etcd_report.py).
+Clients read ranges at current and past revisions, run transactions, attach keys to leases, compact,
+and watch. Operation values are requests and responses in etcd's report format (see
+`harness/history/formats/etcd_report.py`).
 """
 
 from __future__ import annotations
@@ -46,30 +46,30 @@ OP_WEIGHTS = {
     etcd_report.WATCH_F: 8,
 }
 FULL_RANGE = RangeRequest("key", "kez")
-RECENT_REVISIONS = 20  # revisions, among which older ones are drawn
+RECENT_REVISIONS = 20  # Past revisions are chosen from this many most recent ones.
 
 
 class EtcdOpGenerator:
-    """Makes the clients' operations, from what the answers so far have shown.
+    """Generates etcd requests, based on the state seen in earlier responses.
 
-    Watches of all keys go on where the last one stopped, so that they see every revision.
-    Other watches never begin at a revision that is compacted, unless `watch_compacted`: older
-    versions of etcd lose a delete there (its issue 18089)."""
+    Each watch on all keys resumes where the previous one stopped, so together they see every
+    revision. Other watches start at a compacted revision only if `watch_compacted` is set, because
+    older etcd versions lose a delete event in that case (etcd issue 18089).
+    """
 
     def __init__(
         self, keys: Sequence[int], rng: Random, progress_notify: bool, watch_compacted: bool
     ):
         self._keys, self._rng = [f"key{key}" for key in keys], rng
         self._progress_notify, self._watch_compacted = progress_notify, watch_compacted
-        self._ids = count(1)  # for values and leases
+        self._ids = count(1)  # Unique values and lease IDs.
         self._last_seen: dict[str, etcd_report.EtcdKeyValue] = {}
         self._leases: list[int] = []
         self._revision = self._first_unwatched = 1
-        self._compacted_revision = 0  # the highest compaction that was asked for
-        self._watch_starts: dict[Any, int] = {}  # where the open ones begin, by process
+        self._compacted_revision = 0  # The highest revision in any compaction request.
+        self._watch_starts: dict[Any, int] = {}  # The start revision of each process's open watch.
 
     def __call__(self, ctx: gen.Context) -> Op:
-        """The next operation."""
         (f,) = self._rng.choices([*OP_WEIGHTS], [*OP_WEIGHTS.values()])
         if f == etcd_report.WATCH_F:
             return self.watch_remaining(ctx) if self._rng.random() < 0.5 else self._random_watch()
@@ -98,7 +98,7 @@ class EtcdOpGenerator:
         return _make_invocation("range", EtcdRequest("range", self._random_range()))
 
     def on_event(self, event: Op) -> None:
-        """Remember revisions, keys and leases, and how far watches have got."""
+        """Track revisions, keys, leases and the progress of watches."""
         if event.f not in OP_WEIGHTS or not event.is_client:
             return
         if event.type == INVOKE and event.f == etcd_report.WATCH_F:
@@ -127,7 +127,7 @@ class EtcdOpGenerator:
             self._last_seen |= {kv.key: kv for kv in (output.range and output.range.kvs) or ()}
 
     def watch_remaining(self, ctx: gen.Context) -> Op:
-        """A watch of all that no watch of all keys has seen yet."""
+        """Return a watch on all keys, from the first revision that no such watch has seen."""
         request = etcd_report.WatchRequest(
             "", self._first_unwatched, True, self._progress_notify, with_prev_kv=True
         )
@@ -170,7 +170,7 @@ class EtcdOpGenerator:
         )
 
     def _random_steps(self) -> tuple[TxnOperation, ...]:
-        """Each for another key: etcd refuses a transaction that changes one twice."""
+        """Return operations on distinct keys, since etcd rejects two changes to one key."""
         keys = self._rng.sample(self._keys, min(self._rng.choice((1, 1, 3)), len(self._keys)))
         return tuple(map(self._random_step, keys))
 
@@ -208,7 +208,7 @@ def build_etcd_robustness_workload(
         numbered_keys(options.keys), rng, options.progress, options.watch_compacted
     )
     read_all = to_builtins(EtcdRequest("range", FULL_RANGE))
-    # shows that it is empty
+    # Establishes that the store starts empty.
     initial_read = gen.retry(
         [invoke("range", read_all)], FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
     )

@@ -1,6 +1,8 @@
-"""Workloads on programs that a plan describes: what the program has itself is asked for in one
-operation each, under the name that people give it. A client that can do `txn` gets the same from
-lists, as our own systems do."""
+"""Workloads for user-defined programs and services.
+
+If the plan's client defines an operation such as `enqueue` or `add`, it is sent directly. A client
+that defines `txn` can instead emulate it on lists, as the bundled systems do.
+"""
 
 from __future__ import annotations
 
@@ -41,13 +43,18 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
     propagate_failure,
 )
 
-RELEASE_RETRY_TIMEOUT = 5 * SECOND  # for a release that never reached the store
+RELEASE_RETRY_TIMEOUT = 5 * SECOND  # How long to retry a release that was never delivered.
 
 
 class DrainQueuesGenerator(Struct, frozen=True):
-    """Dequeues from one queue after the other until nothing is left there. `pending` is the dequeue
-    that is under way; a queue that gives the same values again and again is left after `repeats_left`
-    of them."""
+    """A generator that dequeues from each queue in turn until it is empty.
+
+    Attributes:
+        keys: The queues that remain. The first is being drained.
+        pending: The generator that retries the current dequeue.
+        repeats_left: How many more duplicate values to accept before giving up on this queue.
+        seen_values: The values dequeued from this queue so far, as strings.
+    """
 
     keys: tuple[Any, ...]
     pending: gen.Generator | None = None
@@ -57,19 +64,19 @@ class DrainQueuesGenerator(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: gen.Context) -> gen.GeneratorStep:
-        """The next dequeue, tried again until it is answered."""
+        """Emit the next dequeue, retrying it until it gets a response."""
         if not self.keys:
             return None
         dequeue = self.pending or gen.retry(
             [invoke("dequeue", key=self.keys[0])], FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
         )
         step = dequeue.op(ctx)
-        if step is None:  # nobody answers
+        if step is None:  # All attempts failed, so skip this queue.
             return DrainQueuesGenerator(self.keys[1:]).op(ctx)
         return step[0], replace(self, pending=step[1])
 
     def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
-        """Go on with the next queue once this one is empty."""
+        """Move on to the next queue once the current one is empty."""
         assert self.pending is not None
         if event.type == OK and event.value is not None:
             value = str(event.value)
@@ -131,8 +138,10 @@ def build_counter_workload(
 
 
 def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-    """As `build_bank_workload` on our own systems, where the accounts may have something on them at first: the
-    total is that of the first read."""
+    """Build a bank workload whose accounts may have initial balances.
+
+    The first read determines the expected total.
+    """
     base = snapshot_isolation.build_bank_workload(options, nodes=nodes, rng=rng)
     return replace(
         base,
@@ -144,8 +153,10 @@ def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: R
 def build_cas_register_workload(
     options: RegisterOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """As `cas-register` elsewhere. What there is no value of is written: hardly any program has a
-    compare-and-set for that, and some would take a null for no condition at all."""
+    """Build a `cas-register` workload that writes instead of comparing with a missing value.
+
+    Few programs support compare-and-set on a missing value, and some treat null as no condition.
+    """
     base = register.build_cas_register_workload(options, nodes=nodes, rng=rng)
     return replace(base, generator=gen.map(_replace_null_cas_with_write, base.generator))
 
@@ -157,25 +168,25 @@ def _replace_null_cas_with_write(op: Op) -> Op:
 
 
 class ProgramLockSettings(Struct, frozen=True):
-    """How long (ns) a holder works before it releases the lock."""
+    """How long a client holds the lock, in nanoseconds."""
 
     hold_time: Nanos
 
 
 class ProgramLockClient(OpAdapter):
-    """A client that holds one lock at a time, and gives back the token that it got with it."""
+    """A client that holds one lock at a time, and releases it with the token from its acquire."""
 
     _token: Any = None
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Acquire, work or release."""
+        """Run an `acquire`, `work` or `release` operation."""
         if op.f == "work":
             yield RecipeSleep(self.settings.hold_time)
             return ok(op)
         if op.f == "acquire":
             acquired: Op = yield SubOp("acquire", key=op.key)
             if acquired.type == FAIL:
-                # somebody has it, and is to have a turn to release it
+                # Back off, so that the current holder gets a chance to release the lock.
                 yield RecipeSleep(2 * RETRY_DELAY)
             self._token = acquired.value
             return (

@@ -1,4 +1,4 @@
-"""Jepsen's Kafka workload. Each log is a list of the system, and an offset is an index into it."""
+"""Jepsen's Kafka workload, emulated on lists: each log is a list, and an offset is an index."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
     propagate_failure,
 )
 
-ASSIGN_PROBABILITY = 0.03  # the share of operations of `kafka` that assign other logs
+ASSIGN_PROBABILITY = 0.03  # The fraction of operations that reassign a client's logs.
 
 
 class ListBackedKafkaClient(OpAdapter):
@@ -33,11 +33,13 @@ class ListBackedKafkaClient(OpAdapter):
         self, inner: ClientStateMachine, client_id: NodeId, rng: Random, settings: Any = None
     ) -> None:
         super().__init__(inner, client_id, rng, settings)
-        self._next_offsets: dict[Any, int] = {}  # by log: the offset from which it polls
+        self._next_offsets: dict[Any, int] = {}  # The next offset to poll, by log.
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Take over some logs, or send and poll in one transaction. It polls before it sends, so
-        that it does not get what is not committed yet."""
+        """Assign logs to this client, or poll and send in one transaction.
+
+        Polls precede sends, so that a poll never returns the transaction's uncommitted messages.
+        """
         if op.f == "assign":
             self._next_offsets = {key: self._next_offsets.get(key, 0) for key in op.value}
             return ok(op, op.value)
@@ -64,19 +66,19 @@ class ListBackedKafkaClient(OpAdapter):
 
 
 class KafkaOpGenerator:
-    """Makes the operations of `build_kafka_workload`."""
+    """Generates the `assign`, `poll`, `send` and `txn` operations of the Kafka workload."""
 
     def __init__(self, keys: Sequence[int], poll_ratio: float, rng: Random) -> None:
         self._keys, self._poll_ratio, self._rng = keys, poll_ratio, rng
         self._values = count(1)
 
     def assign(self, ctx: gen.Context) -> Op:
-        """Give a process some of the logs."""
+        """Return an operation that assigns a random, non-empty subset of the logs."""
         keys = self._rng.sample(self._keys, self._rng.randint(1, len(self._keys)))
         return invoke("assign", sorted(keys))
 
     def __call__(self, ctx: gen.Context) -> Op:
-        """Poll, send, or both; now and then other logs are assigned."""
+        """Return a poll, a send, a transaction with both, or occasionally a new assignment."""
         rng = self._rng
         if rng.random() < ASSIGN_PROBABILITY:
             return self.assign(ctx)

@@ -1,8 +1,8 @@
-"""A key-value store's operations over many keys: registers, lists and counters side by side.
+"""The `kv` workload: registers, lists and counters in one key-value store.
 
-Each key is of one kind, so that its history is decided fast: a register is read, written and
-compared with unique values, unique elements are appended to a list, a counter counts by one and
-each increment is answered with the new number.
+Each key has one type, which keeps its history fast to check. Registers are read, written and
+compared-and-set with unique values. Lists receive unique elements. Counters are incremented by one,
+and each increment returns the new value.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ FORWARDED_OPTIONS = ("read_mode", "bound", "bound_versions")
 
 
 class KvOptions(ReadRoutingOptions):
-    """Operate on registers, lists and counters side by side.
+    """Operate on a mix of registers, lists and counters.
 
     Attributes:
         keys: The number of keys.
@@ -92,8 +92,15 @@ class KvOptions(ReadRoutingOptions):
 
 
 class KvOpMix(Struct, frozen=True):
-    """Shares of all operations: reads, compare-and-sets among a register's other operations, and
-    operations on the first `hot_keys` keys (besides those that get there by chance)."""
+    """The proportions of the generated operations.
+
+    Attributes:
+        read_ratio: The fraction of operations that are reads.
+        cas_ratio: The fraction of register updates that are compare-and-sets.
+        hot_ratio: The fraction of operations that are confined to the hot keys. The other
+            operations choose from all keys, including the hot ones.
+        hot_keys: The number of hot keys, starting from the first key.
+    """
 
     read_ratio: float
     cas_ratio: float
@@ -102,7 +109,7 @@ class KvOpMix(Struct, frozen=True):
 
 
 class KvOpGenerator:
-    """Makes the clients' operations: a random key, and what its kind allows."""
+    """Generates operations on random keys, according to each key's type."""
 
     def __init__(
         self, keys: Sequence[int], key_types: Sequence[str], mix: KvOpMix, rng: Random
@@ -120,7 +127,6 @@ class KvOpGenerator:
         }
 
     def __call__(self, ctx: gen.Context) -> Op:
-        """The next operation."""
         rng, mix = self._rng, self._mix
         keys = self._keys[: mix.hot_keys] if rng.random() < mix.hot_ratio else self._keys
         key = keys[int(rng.random() * len(keys))]
@@ -133,7 +139,7 @@ class KvOpGenerator:
         return self._registers[key](ctx)
 
     def on_event(self, event: Op) -> None:
-        """Remember what a register was known to have."""
+        """Record the value that an operation observed in a register."""
         register = self._registers.get(event.key) if isinstance(event.key, int) else None
         if register is not None:
             register.on_event(event)

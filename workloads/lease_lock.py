@@ -1,10 +1,10 @@
-"""The workload `lease-lock`: a lock that the system itself has, which lasts as long as a lease.
+"""The `lease-lock` workload, which tests a system's built-in, lease-based lock.
 
-Clients ask the system for the lock (`lock`), write to the register that it protects while they hold
-it, and give it back (`unlock`). A holder that stands still, or whose server does, may lose the lock
-and not know: the lease runs out, another gets the lock, and then the first one's write arrives.
-Without a fence nothing keeps it out. With `fenced` a write is one transaction with the question
-whether the lock's own key is there still.
+Clients acquire the lock (`lock`), write to the register that it protects, and release it
+(`unlock`). If a holder or its server is paused, the holder can lose the lock without noticing: the
+lease expires, another client acquires the lock, and then the first holder's write arrives. Only
+fencing prevents this. With `fenced`, each write is a transaction that also checks that the holder's
+lock key still exists.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
 
 
 class LeaseLockSettings(Struct, frozen=True):
-    """The behaviour of lock holders: whether writes are fenced, and how long (ns) each takes."""
+    """Whether writes are fenced, and how long a holder waits before each, in nanoseconds."""
 
     fenced: bool
     hold_time: Nanos
@@ -43,10 +43,10 @@ class LeaseLockSettings(Struct, frozen=True):
 class LeaseLockClient(OpAdapter):
     """A client that holds one lock at a time."""
 
-    _token: int | None = None  # None: it holds nothing
+    _token: int | None = None  # None if the client does not hold the lock.
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Acquire, write or release."""
+        """Run an `acquire`, `write` or `release` operation."""
         if op.f == "acquire":
             acquired: Op = yield SubOp("lock", key=op.key)
             if acquired.type != OK:
@@ -54,7 +54,7 @@ class LeaseLockClient(OpAdapter):
             self._token = acquired.value["token"]
             return complete_ok(op, {"token": self._token, "requests": 1, "events": 0}, acquired)
         if self._token is None:
-            return fail(op, ["not-asked", "it does not hold the lock"])
+            return fail(op, ["not-asked", "the client does not hold the lock"])
         if op.f == "release":
             self._token = None
             released: Op = yield SubOp("unlock", key=op.key)

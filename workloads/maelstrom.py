@@ -1,7 +1,8 @@
-"""Maelstrom's ten workloads, for programs that speak its protocol (doc/workloads.md there).
+"""Maelstrom's ten workloads, for programs that implement its protocol.
 
-Operations and answers are Maelstrom's, in the words of Jepsen's histories. `RPCS_BY_WORKLOAD` says for most
-of them what a client asks a node, and which field of the answer has the value.
+See doc/workloads.md in Maelstrom. Operations are recorded as in Jepsen's histories. For each
+workload except `kafka`, `RPCS_BY_WORKLOAD` maps an operation to the fields of its request and to
+the response field that holds the result.
 """
 
 from __future__ import annotations
@@ -45,21 +46,24 @@ from weaklink.workloads.register import (
 from weaklink.workloads.transactions import AllowedAnomalies, IsolationLevels
 from weaklink.workloads.zookeeper_recipes.critical_section import RecipeClientWrapper
 
-FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY = 5, 250 * MS  # of a last read
+FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY = 5, 250 * MS
 RECOVERY_TIME = 10 * SECOND
 KEY_DOES_NOT_EXIST = 20
-MAX_FINAL_POLLS = 1_000  # after the end, until there is nothing more
+MAX_FINAL_POLLS = 1_000  # Limits the polls that drain the logs at the end of a run.
 
 
 class ResponseField(Struct, frozen=True):
-    """What an answer must have: its name, and a type as msgspec knows them. Lists may be null, as
-    Go writes empty ones."""
+    """The name and msgspec type of a required response field.
+
+    List types also accept null, which is how Go encodes a nil slice.
+    """
 
     name: str
     type: Any = Any
 
 
-RpcSpec = tuple[Callable[[Op], Mapping[str, Any]], ResponseField | None]  # its fields; the answer's
+# A function that returns the request's fields, and the response field that holds the result.
+RpcSpec = tuple[Callable[[Op], Mapping[str, Any]], ResponseField | None]
 RpcSpecs = Mapping[str, RpcSpec]
 
 
@@ -99,11 +103,11 @@ RPCS_BY_WORKLOAD: Mapping[str, RpcSpecs] = {
     "txn-list-append": TXN_RPCS,
     "txn-rw-register": TXN_RPCS,
 }
-READ_ONLY_OPS = frozenset({"read", "poll", "assign"})  # which change nothing
+READ_ONLY_OPS = frozenset({"read", "poll", "assign"})
 
 
 class MaelstromWorkloadClient(RecipeClient):
-    """A client that asks in Maelstrom's words: one request an operation, by `requests`."""
+    """A client that translates each operation into one Maelstrom RPC, as specified by `rpcs`."""
 
     def __init__(
         self,
@@ -112,11 +116,11 @@ class MaelstromWorkloadClient(RecipeClient):
         rng: Random,
         rpcs: RpcSpecs | None = None,
     ) -> None:
-        super().__init__(inner, 600 * SECOND)  # the system's client gives up sooner
+        super().__init__(inner, 600 * SECOND)  # The inner client times out first.
         self._rpcs = rpcs or {}
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """The operation, with the answer's value."""
+        """Send the RPC for `op`, and complete `op` with the result from the response."""
         make_fields, response_field = self._rpcs[op.f]
         response = yield from self.call_rpc(op, op.f, make_fields(op), response_field)
         if response.type == OK:
@@ -132,7 +136,12 @@ class MaelstromWorkloadClient(RecipeClient):
     def call_rpc(
         self, op: Op, rpc_type: str, fields: Mapping[str, Any], response_field: ResponseField | None
     ) -> Generator[RecipeStep, Any, Op]:
-        """Ask this: ok with the whole answer, which has `response_field`, or the failed operation."""
+        """Send one RPC on behalf of `op`, and validate the response.
+
+        Returns:
+            On success, an ok completion whose value is the whole response body, which contains
+                `response_field`. Otherwise, the fail or info completion of `op`.
+        """
         response: Op = yield SubOp("rpc", {"type": rpc_type, **fields}, op.node or None)
         error, is_indeterminate = response.error, response.type == INFO
         if response.type == OK:
@@ -152,7 +161,7 @@ class MaelstromWorkloadClient(RecipeClient):
 def _find_response_error(
     response: Mapping[str, Any], expected_type: str, field: ResponseField | None
 ) -> str:
-    """Why an answer is not of this type, or lacks this field; "" where it is right."""
+    """Describe the problem with a response's type or required field, or return "" if valid."""
     if response.get("type") != expected_type:
         return f"its type should be {expected_type!r}"
     if field is None:
@@ -232,7 +241,7 @@ def _build_workload(
     op_names: Collection[str],
     **overrides: Any,
 ) -> Workload:
-    """Build a Maelstrom workload. `overrides` override the defaults of the `Workload`."""
+    """Build a Maelstrom workload. `overrides` replace the default fields of the `Workload`."""
     checkers: dict[str, Checker] = {checker.name: checker, "answers": WellFormedResponseChecker()}
     if options.availability:
         min_ok_fraction = 1.0 if options.availability == "total" else options.availability
@@ -254,7 +263,7 @@ def _build_workload(
 def build_echo_workload(
     options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """Say something, and hear it again."""
+    """Build a workload in which nodes must echo each request's payload."""
     numbers = count(1)
     generator = gen.to_generator(lambda ctx: invoke("echo", f"Please echo {next(numbers)}"))
     return _build_workload("echo", options, generator, EchoChecker(), {"echo"})
@@ -263,7 +272,7 @@ def build_echo_workload(
 def build_unique_ids_workload(
     options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """Ask for ids, which must all differ."""
+    """Build a workload in which nodes must generate globally unique IDs."""
     generator = gen.repeat(invoke("generate"))
     return _build_workload(
         "unique-ids", options, generator, LinearizabilityChecker(UniqueIdsModel()), {"generate"}
@@ -273,12 +282,12 @@ def build_unique_ids_workload(
 def build_lin_kv_workload(
     options: LinKvOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """Read, write, and compare and set `keys` registers."""
+    """Build a workload of reads, writes and compare-and-sets on linearizable registers."""
     registers = Registers(numbered_keys(options.keys), RegisterOpMix(0.5, 0.25), rng)
 
     def next_op(ctx: gen.Context) -> Op:
         op = registers(ctx)
-        if op.f == "cas" and op.value[0] is None:  # programs need not know null
+        if op.f == "cas" and op.value[0] is None:  # Programs need not support comparing with null.
             return invoke("write", op.value[1], key=op.key)
         return op
 
@@ -293,7 +302,7 @@ def build_lin_kv_workload(
 
 
 def _delay_until_recovered(generator: Any) -> Any:
-    """After a time that programs may count on, since Maelstrom gives it to them."""
+    """Delay `generator` by the recovery time that Maelstrom guarantees to programs."""
     return gen.phases(gen.sleep(RECOVERY_TIME), generator)
 
 
@@ -307,7 +316,10 @@ def _build_add_read_workload(
     rng: Random,
     **overrides: Any,
 ) -> Workload:
-    """Add what is drawn, and read all; at the end from every node."""
+    """Build a workload that adds values from `next_value` and reads the accumulated state.
+
+    At the end of the run, it reads from every node.
+    """
     return _build_workload(
         name,
         options,
@@ -345,7 +357,7 @@ def build_broadcast_workload(
 def build_g_set_workload(
     options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """A set that grows."""
+    """Build a grow-only set workload."""
     return _build_add_read_workload(
         "g-set", options, SetFullChecker(), "add", count().__next__, nodes, rng
     )
@@ -354,7 +366,7 @@ def build_g_set_workload(
 def build_g_counter_workload(
     options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """A counter that grows."""
+    """Build a grow-only counter workload."""
     return _build_add_read_workload(
         "g-counter", options, FinalSumChecker(), "add", lambda: rng.randint(0, 4), nodes, rng
     )
@@ -363,14 +375,14 @@ def build_g_counter_workload(
 def build_pn_counter_workload(
     options: MaelstromWorkloadOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """A counter that also shrinks."""
+    """Build a counter workload with both increments and decrements."""
     return _build_add_read_workload(
         "pn-counter", options, FinalSumChecker(), "add", lambda: rng.randint(-5, 4), nodes, rng
     )
 
 
 class MaelstromTxnGenerator:
-    """Generates transactions whose micro-operations are reads or `change` (append or w)."""
+    """Generates transactions of reads and `write_f` micro-operations (`append` or `w`)."""
 
     def __init__(self, options: MaelstromTransactionsOptions, rng: Random, write_f: str) -> None:
         self._rng, self._write_f = rng, write_f
@@ -380,7 +392,6 @@ class MaelstromTxnGenerator:
         self._write_counts = {next(self._fresh_keys): 0 for _ in range(options.keys)}
 
     def __call__(self, ctx: gen.Context) -> Op:
-        """The next transaction."""
         return invoke(
             "txn",
             [self._next_micro_op() for _ in range(self._rng.randint(1, self._max_txn_length))],
@@ -415,14 +426,17 @@ def _make_txn_factory(name: str, write_f: str) -> Callable[..., Workload]:
 
 
 class MaelstromKafkaClient(MaelstromWorkloadClient):
-    """A client of `build_kafka_workload`: it sends messages to logs, and polls those that are assigned to it."""
+    """A client that sends messages to logs, and polls the logs that are assigned to it."""
 
     def __init__(self, inner: ClientStateMachine, client_id: NodeId, rng: Random) -> None:
         super().__init__(inner, client_id, rng)
-        self._next_offsets: dict[str, int] = {}  # by log: the offset from which it polls
+        self._next_offsets: dict[str, int] = {}  # The next offset to poll, by log.
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Take over logs, from where others have committed; send a message; or poll and commit."""
+        """Run an `assign`, `send` or `poll` operation.
+
+        A newly assigned log starts at its committed offset. Each poll commits the offsets it read.
+        """
         if op.f == "assign":
             response = yield from self.call_rpc(
                 op,
@@ -465,17 +479,17 @@ class MaelstromKafkaClient(MaelstromWorkloadClient):
 
 
 class FinalPollGenerator:
-    """Polls until there is nothing more."""
+    """Generates polls until one returns no messages."""
 
     def __init__(self) -> None:
         self._is_drained = False
 
     def __call__(self, ctx: gen.Context) -> Op | None:
-        """The next poll."""
+        """Return another poll, or None once the logs are drained."""
         return None if self._is_drained else invoke("poll", [["poll"]])
 
     def on_event(self, event: Op) -> None:
-        """Look whether a poll found nothing."""
+        """Mark the logs as drained when a poll returns no messages."""
         if event.f == "poll" and event.type == OK and not event.value[0][1]:
             self._is_drained = True
 
@@ -483,7 +497,7 @@ class FinalPollGenerator:
 def build_kafka_workload(
     options: MaelstromKafkaOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """Send messages to `keys` logs, and poll them; now and then take over others."""
+    """Build a workload that sends to logs, polls them, and occasionally reassigns them."""
     logs = [str(key) for key in numbered_keys(options.keys)]
     messages = count(1)
 

@@ -1,4 +1,4 @@
-"""Jepsen's queue workloads. Each queue is a list of the system, used as a log of puts and takes."""
+"""Jepsen's queue workloads. Each queue is emulated as a list that logs its puts and takes."""
 
 from __future__ import annotations
 
@@ -28,14 +28,17 @@ PUT, TAKE, ACK = "put", "take", "got"
 
 
 class LogBackedQueueClient(OpAdapter):
-    """A client of queues. To take something it adds an entry with a name of its own to the log, and
-    reads there what was first in the queue then. Another entry says that it has got it: what is
-    taken without one, since the answer was lost, is among what is left at the end."""
+    """A client that emulates a queue on an append-only list.
+
+    To dequeue, it appends a take entry with a unique ID, and replays the log to find the value that
+    was then at the head of the queue. A second entry acknowledges the value. If a response is lost,
+    the take stays unacknowledged, and the final drain returns its value.
+    """
 
     _take_count = 0
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Put a value in, take one out, or read all that is left."""
+        """Run an `enqueue`, `dequeue` or `drain` operation."""
         if op.f == "dequeue":
             return (yield from self._dequeue(op))
         is_enqueue = op.f == "enqueue"
@@ -49,7 +52,7 @@ class LogBackedQueueClient(OpAdapter):
         return complete_ok(op, [*unacked.values(), *queued], response)
 
     def _dequeue(self, op: Op) -> RecipeCoroutine:
-        """Ok with the value, or with null where the queue was empty."""
+        """Dequeue one value. Complete with None if the queue was empty."""
         self._take_count += 1
         take_id = f"{self.client_id}-{self._take_count}"
         response: Op = yield SubOp(
@@ -64,9 +67,10 @@ class LogBackedQueueClient(OpAdapter):
 
 
 def replay_queue_log(log: Iterable[Sequence[Any]]) -> tuple[deque[Any], dict[str, Any]]:
-    """What is in the queue that has this log; and what was taken and has not arrived, by take.
+    """Replay a queue's log, and return the queued values and the unacknowledged ones by take ID.
 
-    >>> replay_queue_log([["put", 5], ["take", "a"], ["take", "b"], ["put", 6], ["put", 7], ["take", "c"]])
+    >>> log = [["put", 5], ["take", "a"], ["take", "b"], ["put", 6], ["put", 7], ["take", "c"]]
+    >>> replay_queue_log(log)
     (deque([7]), {'a': 5, 'c': 6})
     >>> replay_queue_log([["put", 5], ["take", "a"], ["got", "a"]])
     (deque([]), {})
@@ -98,7 +102,10 @@ class QueueOptions(WorkloadOptions):
 def _make_queue_factory(
     name: str, checker: Checker, *, drain_at_end: bool
 ) -> Callable[..., Workload]:
-    """Makes the workload `name`; `drain_at_end`: all that is left is read at the end."""
+    """Return a factory for the queue workload `name`.
+
+    With `drain_at_end`, the workload reads all remaining values at the end of the run.
+    """
 
     def build_workload(options: QueueOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
         keys, put_ratio = numbered_keys(options.keys), options.put_ratio

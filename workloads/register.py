@@ -1,8 +1,8 @@
-"""Registers over independent keys: every value is written once, so a stale read gives itself away.
+"""Register workloads over independent keys. Unique values make stale reads easy to identify.
 
-How a compare-and-set maps to each system is that system's to say; the rule for all is
-conventions.md's: `precondition-failed` only where the value was compared at one point of the order
-(with what it saw in `observed`), any other refusal says nothing about the value.
+Each system implements compare-and-set in its own way, but all follow one rule. The error
+`precondition-failed` means that the value was compared atomically and did not match; the value
+found is then in `observed`. Any other failure implies nothing about the value.
 """
 
 from __future__ import annotations
@@ -29,25 +29,25 @@ from weaklink.harness.contracts.workload import (
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
 
-FINAL_READ_ATTEMPTS = 20  # of a final read, before it is given up
+FINAL_READ_ATTEMPTS = 20
 FINAL_READ_RETRY_DELAY = 250 * MS
-# share of compare-and-sets that take one of the RECENT values seen, not the last
+# The fraction of compare-and-sets that expect a random recent value instead of the latest.
 STALE_CAS_PROBABILITY = 0.15
 MAX_RECENT_VALUES = 4
 
 
 class RegisterOpMix(Struct, frozen=True):
-    """Shares of reads, writes and (the rest) compare-and-sets."""
+    """The fractions of reads and writes. The remaining operations are compare-and-sets."""
 
     read_ratio: float
     write_ratio: float
 
 
 class RegisterOpGenerator:
-    """Makes the clients' operations: random keys, values counted up, so that none is written twice.
+    """Generates register operations on random keys, with unique, increasing values.
 
-    A compare-and-set takes as old value what was last seen on its key (told by `on_event`), and
-    now and then something older, which is to be refused.
+    A compare-and-set usually expects the last value that `on_event` saw for its key. Occasionally
+    it expects an older value, and should then fail.
     """
 
     def __init__(
@@ -62,7 +62,6 @@ class RegisterOpGenerator:
         self._recent_values: dict[int, list[Any]] = {key: [None] for key in keys}  # newest last
 
     def __call__(self, ctx: gen.Context) -> Op:
-        """The next operation."""
         key = self._keys[int(self._rng.random() * len(self._keys))]
         roll = self._rng.random()
         if roll < self._mix.read_ratio:
@@ -80,7 +79,7 @@ class RegisterOpGenerator:
         return recent_values[-1]
 
     def on_event(self, event: Op) -> None:
-        """Remember the last few values that a key was known to have."""
+        """Record the most recent values observed for the event's key."""
         if event.type == OK and event.key in self._recent_values:
             value = event.value[1] if event.f == "cas" else event.value
             self._recent_values[event.key] = [
@@ -90,15 +89,15 @@ class RegisterOpGenerator:
 
 
 class OpEventListener(Protocol):
-    """Makes operations that depend on the outcomes of earlier ones."""
+    """An operation source that depends on the outcomes of earlier operations."""
 
     def on_event(self, event: Op) -> None:
-        """A line of the history: an invocation or a completion, of anybody."""
+        """Handle an invocation or completion from any process."""
         ...
 
 
 class FeedbackGenerator(Struct, frozen=True):
-    """Emits the clients' operations, and reports to `listener` when each begins and completes."""
+    """A generator that wraps `inner`, and forwards history events to `listener`."""
 
     listener: OpEventListener
     inner: gen.Generator
@@ -106,12 +105,10 @@ class FeedbackGenerator(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: gen.Context) -> gen.GeneratorStep:
-        """The next operation."""
         step = self.inner.op(ctx)
         return (step[0], FeedbackGenerator(self.listener, step[1])) if step else None
 
     def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
-        """Report the event to the client."""
         self.listener.on_event(event)
         return self
 
@@ -208,23 +205,24 @@ class RoundRobinReadRouter:
         self._counter = count()
 
     def __call__(self, op: Op) -> Op:
-        """The operation, sent through the next node if it is a read."""
+        """Return `op` addressed to the next node if it is a read, and unchanged otherwise."""
         if op.f != "read":
             return op
         return replace(op, node=self._nodes[next(self._counter) % len(self._nodes)])
 
 
 class PinnedReadGenerator:
-    """Reads keys through one node, or through any that has said last that it has a role: of a
-    leader that was cut off and of the new one each gets its share. Where nobody has it, any node
-    is asked."""
+    """Generates reads through one node, or through any node that currently claims a role.
+
+    If several nodes claim the role, such as an isolated leader and its successor, reads are spread
+    over all of them. If none does, reads go to any node.
+    """
 
     def __init__(self, keys: Sequence[int], target: str, nodes: Sequence[NodeId], rng: Random):
         self._keys, self._target, self._nodes, self._rng = keys, target, nodes, rng
         self._roles: dict[NodeId, str] = {}
 
     def __call__(self, ctx: gen.Context) -> Op:
-        """The next read."""
         key, node = self._keys[int(self._rng.random() * len(self._keys))], self._target
         if node not in self._nodes:
             candidates = [
@@ -234,7 +232,7 @@ class PinnedReadGenerator:
         return invoke("read", key=key, node=node)
 
     def on_event(self, event: Op) -> None:
-        """Remember what a node says that it is."""
+        """Record the role that a node reports."""
         if event.f == "role" and isinstance(event.node, str):
             self._roles[event.node] = event.value[0]
 
@@ -242,7 +240,11 @@ class PinnedReadGenerator:
 def route_reads(
     ops: Any, options: ReadRoutingOptions, keys: Sequence[int], nodes: Sequence[NodeId], rng: Random
 ) -> tuple[Any, frozenset[str]]:
-    """Apply `options` to the generator `ops`, and return it with the roles that it reads from."""
+    """Apply the read routing options to the generator `ops`.
+
+    Returns:
+        The new generator, and the roles that its dedicated readers target.
+    """
     if options.round_robin_reads:
         ops = gen.map(RoundRobinReadRouter(nodes), ops)
     if options.readers is UNSET:

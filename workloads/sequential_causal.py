@@ -1,4 +1,4 @@
-"""Jepsen's `build_sequential_workload` and `build_causal_workload`: what one client wrote is seen in the order of its writes."""
+"""Jepsen's `sequential` and `causal` workloads, which check that writes are seen in order."""
 
 from __future__ import annotations
 
@@ -26,15 +26,17 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
     propagate_failure,
 )
 
-RECENT_KEYS = 3  # keys that are read while others write there
+RECENT_KEYS = 3  # Reads choose from this many most recently written keys.
 
 
 class SequentialWorkloadClient(OpAdapter):
-    """A client of `build_sequential_workload`: it writes the parts of a key (`rules`: how many) one after the
-    other, and reads them the other way round."""
+    """A client that writes the subkeys of a key in order, and reads them in reverse order.
+
+    `settings` is the number of subkeys.
+    """
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Write or read all parts. Where one cannot be written the others are left out."""
+        """Write or read all subkeys of a key, stopping at the first failure."""
         subkeys = [f"{op.value}-{i}" for i in range(self.settings)]
         is_write = op.f == "write"
         responses: list[Op] = []
@@ -45,8 +47,9 @@ class SequentialWorkloadClient(OpAdapter):
             responses.append(response)
         if is_write:
             return complete_ok(op, op.value, response)
-        if len({response.session for response in responses}) > 1:  # ZooKeeper has an order for each
-            return fail(op, ["unavailable", "the session ended while it read"])
+        # ZooKeeper guarantees ordering only within a session.
+        if len({response.session for response in responses}) > 1:
+            return fail(op, ["unavailable", "the session ended during the read"])
         return complete_ok(op, [op.value, [response.value for response in responses]], response)
 
 
@@ -65,7 +68,10 @@ class SequentialOptions(WorkloadOptions):
 def build_sequential_workload(
     options: SequentialOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """Build the workload. Its first reads visit every node, since clients may all avoid one."""
+    """Build the `sequential` workload.
+
+    The first reads go to each node in turn, since the clients might otherwise never use one.
+    """
     subkey_count, read_ratio = options.parts, options.read_ratio
     last_key, unvisited_nodes = 0, iter(nodes)
 
@@ -92,16 +98,16 @@ def build_sequential_workload(
 
 
 class CausalWorkloadClient(OpAdapter):
-    """A client of `build_causal_workload`, which says with each answer what it was told of the key before."""
+    """A client that links each completion to the position of its previous response for the key."""
 
     def __init__(
         self, inner: ClientStateMachine, client_id: NodeId, rng: Random, settings: Any = None
     ) -> None:
         super().__init__(inner, client_id, rng, settings)
-        self._last_positions: dict[Any, Any] = {}  # by key: the position of the last answer
+        self._last_positions: dict[Any, Any] = {}  # The position of the last response, by key.
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Read or write a register."""
+        """Read or write a register, and record the previous position in `observed`."""
         response: Op = yield SubOp("write" if op.f == "write" else "read", op.value, key=op.key)
         if response.type != OK:
             return propagate_failure(op, response)
@@ -117,7 +123,10 @@ class CausalOptions(WorkloadOptions):
 def build_causal_workload(
     options: CausalOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """Build the workload. Its first keys visit every node, since clients may all avoid one."""
+    """Build the `causal` workload.
+
+    The first keys go to each node in turn, since the clients might otherwise never use one.
+    """
     steps = ("read-init", None), ("write", 1), ("read", None), ("write", 2), ("read", None)
 
     def ops_for_key(key: int) -> list[Op]:

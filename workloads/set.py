@@ -1,4 +1,4 @@
-"""The workload `set`: unique elements are added to sets, which are read when all is over."""
+"""The `set` workload, which adds unique elements to sets and finally reads them from each node."""
 
 from __future__ import annotations
 
@@ -19,12 +19,14 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, Op, invoke
 from weaklink.workloads.register import FINAL_READ_ATTEMPTS, FINAL_READ_RETRY_DELAY
 
-MAX_FINAL_READ_ROUNDS = 60  # of final reads, a second apart: so long may a replica take to catch up
+MAX_FINAL_READ_ROUNDS = 60  # Rounds are one second apart, so replicas get a minute to catch up.
 
 
 class ReadUntilConverged(Struct, frozen=True):
-    """Reads of sets at every node, again and again until all nodes show the same. `last_reads` is what
-    each has shown last, by key and node."""
+    """A generator that repeats the final reads until all nodes return the same sets.
+
+    `last_reads` maps each `(key, node)` to the elements that the node last returned.
+    """
 
     reads: tuple[Op, ...]
     current_round: gen.Generator
@@ -34,7 +36,7 @@ class ReadUntilConverged(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: gen.Context) -> gen.GeneratorStep:
-        """The next read."""
+        """Emit the next read, starting another round if the nodes still disagree."""
         step = self.current_round.op(ctx)
         if step is not None:
             return step[0], replace(self, current_round=step[1])
@@ -50,7 +52,7 @@ class ReadUntilConverged(Struct, frozen=True):
         return len(distinct) > len({key for key, _ in distinct})
 
     def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
-        """Remember what a node has shown."""
+        """Record the elements that a node returned."""
         last_reads = self.last_reads
         if event.type == OK and event.f == "elements":
             last_reads = {**last_reads, (event.key, event.node): frozenset(event.value or ())}
@@ -77,7 +79,7 @@ class SetOptions(WorkloadOptions):
 
 
 def build_set_workload(options: SetOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-    """Build the workload. Its final reads are repeated until all nodes agree."""
+    """Build the `set` workload. Its final reads are repeated until all nodes agree."""
     keys, read_ratio = numbered_keys(options.keys), options.read_ratio
     elements = count(1)
 

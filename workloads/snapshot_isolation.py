@@ -1,4 +1,4 @@
-"""Jepsen's `build_bank_workload`, `long-fork` and `build_adya_workload`: transactions must see many keys at one moment."""
+"""Jepsen's `bank`, `long-fork` and `adya` workloads, which look for isolation anomalies."""
 
 from __future__ import annotations
 
@@ -26,15 +26,19 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
     propagate_failure,
 )
 
-EXCLUSIVE_ROWS = ([1, None], [None, 2])  # that exclude one another: each is for another table
-RECENT_GROUPS = 3  # groups of keys that are read while others write there
+# At most one may be inserted. Each targets a different table.
+EXCLUSIVE_ROWS = ([1, None], [None, 2])
+RECENT_GROUPS = 3  # Reads choose from this many most recently written groups of keys.
 
 
 class BankWorkloadClient(OpAdapter):
-    """A client of a bank whose accounts (`rules`) are lists of what came in and went out."""
+    """A bank client that stores each account as a list of credits and debits.
+
+    `settings` is the list of accounts.
+    """
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """A transfer, or a read of all accounts, as one transaction."""
+        """Transfer money, or read all balances, in a single transaction."""
         if op.f == "transfer":
             amount = op.value["amount"]
             micro_ops = [
@@ -68,7 +72,7 @@ class BankOptions(WorkloadOptions):
 
 
 def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-    """Build the workload. Accounts start empty, and may be overdrawn."""
+    """Build the `bank` workload. Accounts start empty, and may be overdrawn."""
     accounts = list(range(options.accounts))
     read_ratio, max_transfer = options.read_ratio, options.max_transfer
 
@@ -109,7 +113,7 @@ class LongForkOptions(WorkloadOptions):
 
 
 class LongForkOpGenerator:
-    """Makes the operations of `long-fork`: writes of ever new keys, and reads of whole groups."""
+    """Generates one write for each new key, and reads of whole groups of keys."""
 
     def __init__(self, options: LongForkOptions, rng: Random) -> None:
         self._group_size = options.group
@@ -118,7 +122,7 @@ class LongForkOpGenerator:
         self._next_key = 0
 
     def __call__(self, ctx: gen.Context) -> Op:
-        """Write the next key, or read one of the groups that were written last."""
+        """Return a write of the next key, or a read of a recently written group."""
         if self._next_key and self._rng.random() < self._read_ratio:
             last_group = (self._next_key - 1) // self._group_size
             group = max(0, last_group - self._rng.randrange(RECENT_GROUPS))
@@ -142,12 +146,18 @@ def build_long_fork_workload(
 
 
 class AdyaInsertClient(OpAdapter):
-    """A client of `build_adya_workload`. It adds its row and looks whether there was any, all at once: a row is in
-    a table only if it came before all others of its key."""
+    """A client that emulates a conditional insert into one of two tables.
+
+    One transaction reads both tables and appends the row. The row counts as inserted only if
+    neither table had a row for its key.
+    """
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """One insert. The other table comes first: where a system begins with a transaction's first
-        key, the two inserts of a key meet half way."""
+        """Insert a row unless either table already has one for the key.
+
+        The other table is read first. In a system that processes keys in order, two competing
+        inserts then start on opposite tables, which makes them more likely to overlap.
+        """
         key, rows = op.value
         table, other_table = (
             (f"a-{key}", f"b-{key}") if rows[1] is None else (f"b-{key}", f"a-{key}")
@@ -157,7 +167,7 @@ class AdyaInsertClient(OpAdapter):
         if response.type != OK:
             return propagate_failure(op, response)
         if any(entries for f, _, entries in response.value if f == "r"):
-            return fail(op, ["present", "the key has a row"], node=response.node)
+            return fail(op, ["present", "a row already exists for the key"], node=response.node)
         return complete_ok(op, op.value, response)
 
 

@@ -1,4 +1,4 @@
-"""Load: threads that only write beside threads that only read, to see how much a system can do."""
+"""The `load` workload, which measures throughput and latency with readers and writers."""
 
 from __future__ import annotations
 
@@ -20,22 +20,22 @@ from weaklink.harness.history.op import Op, invoke
 
 
 class _LoadOpGenerator:
-    """Makes operations on keys from 1 on, with values counted up."""
+    """Generates operations on keys 1 to `key_count`, with unique, increasing values."""
 
     def __init__(self, key_count: int, rng: Random) -> None:
         self._key_count, self._rng = key_count, rng
         self._values = count(1)
 
     def read(self, ctx: gen.Context) -> Op:
-        """Read any key."""
+        """Return a read of a random key."""
         return invoke("read", key=self._random_key())
 
     def write(self, ctx: gen.Context) -> Op:
-        """Write any key."""
+        """Return a write to a random key."""
         return invoke("write", next(self._values), key=self._random_key())
 
     def mix_ops(self, read_ratio: float) -> Callable[[gen.Context], Op]:
-        """A function that reads with probability `read_ratio`, and writes otherwise."""
+        """Return a function that generates a read with probability `read_ratio`, else a write."""
         return lambda ctx: self.read(ctx) if self._rng.random() < read_ratio else self.write(ctx)
 
     def _random_key(self) -> int:

@@ -1,6 +1,8 @@
-"""Transactions over lists (`build_append_workload`) or registers (`rw-register`), for systems that take `txn`
-themselves: reads and writes of several keys at once, each value written once, so that a read tells
-whose write it saw."""
+"""The `append` and `rw-register` workloads, for systems that support `txn` natively.
+
+Transactions read and write several lists or registers. Written values are unique, so each read
+identifies the write that it observed.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +59,7 @@ class TransactionsOptions(WorkloadOptions):
 
 
 class TxnOpGenerator:
-    """Generates transactions whose micro-operations are reads or `change` (append or w)."""
+    """Generates transactions of reads and `write_f` micro-operations (`append` or `w`)."""
 
     def __init__(
         self,
@@ -75,7 +77,6 @@ class TxnOpGenerator:
         self._values = count(1)
 
     def __call__(self, ctx: gen.Context) -> Op:
-        """The next transaction."""
         length = 1 + int(self._rng.random() * self._max_length)
         return invoke("txn", [self._next_micro_op() for _ in range(length)])
 
@@ -86,7 +87,7 @@ class TxnOpGenerator:
         return ["r", key, None] if is_read else [self._write_f, key, next(self._values)]
 
     def make_final_reads(self) -> gen.Generator:
-        """Reads of every key, tried again until they are answered."""
+        """Return a generator that reads every key, retrying failed reads."""
         return gen.retry(
             [invoke("txn", [["r", key, None]]) for key in self.keys],
             FINAL_READ_ATTEMPTS,

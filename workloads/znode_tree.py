@@ -1,10 +1,10 @@
-"""A small tree of znodes on which everything that ZooKeeper can do is done at random.
+"""The `tree` workload, which applies random ZooKeeper operations to a small tree of znodes.
 
-Few paths, so that clients meet on them: `/a/x1` and the like, now and then a znode below one of
-those (refused where that is ephemeral), and sequential ones `/a/q-0000000004`. All data is
-different, so that an answer says which write it saw. Most operations are meant to succeed, by what
-was last heard of each path; some are meant to be refused, by path, version or in the middle of a
-multi.
+There are few paths, so that clients contend for them: leaves such as `/a/x1`, occasional children
+of leaves (rejected if the leaf is ephemeral), and sequential znodes such as `/a/q-0000000004`. All
+data values are unique, so each response identifies the write that it observed. Most operations are
+chosen to succeed, given the last known state of each path. Some are chosen to fail because of their
+path or version, including in the middle of a multi.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ from weaklink.workloads.register import (
 
 PARENTS = ("/a", "/b", "/c")
 READ_OPS = ("exists", "getData", "getChildren")
-MAX_EXTRA_ZNODES = 9  # sequential znodes and such: where there are more, one is deleted
-MAX_FINAL_READ_PATHS = 60  # paths, through every node
+MAX_EXTRA_ZNODES = 9  # With more sequential or nested znodes than this, deletes are favored.
+MAX_FINAL_READ_PATHS = 60  # Each path is read through every node.
 
-MultiSubOp = list[Any]  # one operation within a multi
+MultiSubOp = list[Any]  # One operation within a multi.
 
 
 class TreeOptions(WorkloadOptions):
@@ -65,7 +65,7 @@ class TreeOptions(WorkloadOptions):
 
 
 class ZnodeOpGenerator:
-    """Makes the clients' operations; `on_event` takes how each ended."""
+    """Generates random znode operations, guided by the outcomes that `on_event` receives."""
 
     def __init__(
         self, leaf_names: Sequence[str], nodes: Sequence[NodeId], options: TreeOptions, rng: Random
@@ -73,11 +73,11 @@ class ZnodeOpGenerator:
         self.tree = ZnodeTreeEstimate(PARENTS, leaf_names)
         self._nodes, self._options, self._rng = nodes, options, rng
         self._values = count(1)
-        self._pending: dict[Any, Op] = {}  # by process: its open operation
-        self._synced_nodes: dict[Any, Any] = {}  # by process: the node that its sync was asked of
+        self._pending: dict[Any, Op] = {}  # The open operation of each process.
+        self._synced_nodes: dict[Any, Any] = {}  # The target node of each process's last sync.
 
     def __call__(self, ctx: gen.Context) -> Op:
-        """The next operation."""
+        """Return the next operation. A process that has just synced reads from the same node."""
         for process, node in self._synced_nodes.items():
             bit = ctx.thread_bit(process)
             if ctx.free >> bit & 1 and ctx.processes[bit] == process:
@@ -93,7 +93,7 @@ class ZnodeOpGenerator:
         return self._random_read(-1, node)
 
     def on_event(self, event: Op) -> None:
-        """Remember the outcome of an operation."""
+        """Update the estimated tree and the pending syncs from a history event."""
         if not isinstance(event.process, int):
             return
         if event.type == "invoke":
@@ -121,7 +121,7 @@ class ZnodeOpGenerator:
         return invoke(f, [path, True] if watch else path, process=process, node=node)
 
     def _random_path(self, prefer_existing: bool) -> str:
-        """A path, rather one that is there (or is not)."""
+        """Return a random path that probably exists if `prefer_existing`, else a missing one."""
         tree, rng = self.tree, self._rng
         roll = rng.random()
         if roll < 0.1:
@@ -172,12 +172,12 @@ class ZnodeOpGenerator:
         return "create", [path, self._next_data(), flags] if flags else [path, self._next_data()]
 
     def _next_data(self) -> Any:
-        """A value that nobody has written: a number, or a text that has more bytes than letters."""
+        """Return a unique value: an integer, or sometimes a string with a multi-byte character."""
         value = next(self._values)
         return f"\u00fc{value}" if value % 5 == 0 else value
 
     def _random_version(self, path: str) -> int:
-        """Any version, the one last heard of, or now and then another."""
+        """Return `ANY_VERSION`, the last known version of `path`, or occasionally a wrong one."""
         rng, version = self._rng, self.tree.versions.get(path, 0)
         roll = rng.random()
         return (
@@ -185,7 +185,7 @@ class ZnodeOpGenerator:
         )
 
     def _random_multi(self) -> list[MultiSubOp]:
-        """Two to four operations; every third multi holds one that should be refused."""
+        """Return two to four sub-operations. A third of multis include one meant to fail."""
         rng = self._rng
         sub_ops: list[MultiSubOp] = []
         for _ in range(rng.choice((2, 2, 3, 4))):
@@ -200,7 +200,7 @@ class ZnodeOpGenerator:
         if roll < 0.2:
             path = self._random_path(prefer_existing=True)
             return [["check", path, tree.versions.get(path, ANY_VERSION)]]
-        if roll < 0.35:  # a znode that is made and changed, or gone and made again, at one zxid
+        if roll < 0.35:  # Create and update a znode, or delete and recreate it, at one zxid.
             path = self._random_path(prefer_existing=False)
             if tree.exists(path):
                 return [["delete", path, ANY_VERSION], ["create", path, self._next_data(), "e"]]
@@ -244,8 +244,11 @@ def build_tree_workload(options: TreeOptions, *, nodes: Sequence[NodeId], rng: R
 
 
 class _FinalTreeReads:
-    """The final reads, made when they are first asked for: every path through every node, whether
-    it is there until that is answered, and then what it holds."""
+    """Generates the final reads lazily, from the state of the tree at the end of the run.
+
+    It calls `exists` on every path through every node, with retries. It then reads the data and
+    children of the paths that are expected to exist.
+    """
 
     def __init__(self, tree: ZnodeTreeEstimate, nodes: Sequence[NodeId]) -> None:
         self._tree, self._nodes = tree, nodes
@@ -270,15 +273,15 @@ class _FinalTreeReads:
         )
 
 
-ANY_VERSION = -1  # the version that is not compared
+ANY_VERSION = -1  # Disables the version check.
 
 
 class ZnodeTreeEstimate:
-    """Which znodes there are and at which version, by the answers so far.
+    """An estimate of which znodes exist and their versions, based on the responses so far.
 
-    It is a guess: answers are old, sessions end, others work on the same paths. It serves to make
-    most operations succeed and some not. `parents` are the znodes at the top, `names` those below
-    each of them.
+    It can be wrong, because responses are stale, sessions expire and clients race. It is only used
+    to choose operations that are likely to succeed or to fail. `parents` are the top-level znodes,
+    and `leaf_names` are the names of the children of each.
     """
 
     def __init__(self, parents: Sequence[str], leaf_names: Sequence[str]) -> None:
@@ -287,23 +290,25 @@ class ZnodeTreeEstimate:
         self.versions: dict[str, int] = {}
 
     def exists(self, path: str) -> bool:
-        """Whether a znode existed when last heard of."""
+        """Return whether the znode existed when it was last observed."""
         return path in self.versions
 
     def choose_path(self, paths: Sequence[str], prefer_existing: bool, rng: Random) -> str:
-        """One of `paths` that exists (or does not, by `prefer_existing`); any of them where there is none
-        such."""
+        """Choose one of `paths` that exists, or one that does not if `prefer_existing` is false.
+
+        If no path qualifies, choose any of them.
+        """
         matching = [path for path in paths if (path in self.versions) == prefer_existing]
         return rng.choice(matching or paths)
 
     @property
     def extra_paths(self) -> list[str]:
-        """The znodes with a number or below a leaf that were there when last heard of."""
+        """The sequential znodes and children of leaves that existed when last observed."""
         fixed = {"/", *self.parents, *self.leaves}
         return [path for path in self.versions if path not in fixed]
 
     def record_completion(self, completion: Op, request: Any) -> None:
-        """Take in the completion of an operation that was invoked with `request`."""
+        """Update the estimate from the completion of an operation invoked with `request`."""
         if completion.type == OK:
             if completion.f == "multi":
                 for sub_op, result in zip(request, completion.value, strict=True):

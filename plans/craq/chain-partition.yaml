@@ -1,8 +1,7 @@
-title: A chain whose tail is cut off does not answer from it
+title: Chain replication serves no stale reads from an isolated tail
 description: >
-  Plain chain replication, which resists no partition by itself: the manager starts an epoch without
-  the node that is cut off, and the clients that still ask that node are answered nothing once its
-  lease is over.
+  Chain replication cannot tolerate a partition without its manager. The manager starts a new epoch
+  without the isolated node, which stops responding to its clients when its lease expires.
 system: {name: craq, apportioned: false}
 workload: {name: register, keys: 3, round_robin_reads: true}
 nemesis:

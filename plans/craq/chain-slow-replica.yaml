@@ -1,7 +1,7 @@
 title: One slow replica stalls plain chain replication
 description: >
-  The same as craq-slow-replica with reads at the tail only, as in the original chain replication:
-  the slow replica in the middle delays every write, and no read asked of the tail.
+  Like craq-slow-replica, but only the tail serves reads, as in the original chain replication. The
+  slow middle replica delays every write, but no read that is sent to the tail.
 system: {name: craq, apportioned: false}
 workload: {name: register, keys: 20}
 nemesis:

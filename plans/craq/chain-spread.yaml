@@ -1,7 +1,7 @@
-title: A chain whose reads are asked of every node answers them at its tail
+title: Chain replication forwards reads from every node to the tail
 description: >
-  Plain chain replication. Reads come to every node, and each sends them on to the tail; links are
-  slow and nodes are killed, so that the head and the middle know of updates that the tail does not.
+  Clients send reads to every node, which forwards them to the tail. Links are slow and nodes are
+  killed, so the head and the middle hold updates that the tail has not yet received.
 system: {name: craq, apportioned: false}
 workload: {name: cas-register, keys: 5, round_robin_reads: true}
 nemesis:

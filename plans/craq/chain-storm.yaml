@@ -1,7 +1,7 @@
-title: A chain under everything at once
+title: Chain replication stays linearizable under overlapping faults
 description: >
-  Plain chain replication under partitions, kills, pauses and slow, lossy links, overlapping, of
-  replicas, managers and servers of the ensemble alike. Reads are asked of every node.
+  Partitions, kills, pauses and slow, lossy links overlap. They affect replicas, managers and
+  ensemble servers. Clients send reads to every node.
 system: {name: craq, apportioned: false, timeout: 2s}
 workload: {name: cas-register, keys: 4, round_robin_reads: true}
 nemesis:

@@ -1,7 +1,8 @@
-title: Bounded reads hold their bound at nodes that join
+title: CRAQ's bounded reads respect their bound on joining nodes
 description: >
-  Nodes are killed, missed, and take their place in the middle of the chain again. What such a node
-  lacked was committed before it came, so that it knows nothing of how old the value before it is.
+  Nodes are killed, are detected as failed, and rejoin in the middle of the chain. The updates that
+  such a node missed were committed before it joined, so it cannot tell how stale its previous value
+  is.
 system: {name: craq, join: middle}
 nodes: 4
 workload: {name: kv, keys: 3, round_robin_reads: true, read_mode: bounded, bound: 100ms}

@@ -1,7 +1,7 @@
-title: CRAQ's reads are behind by no more than two versions
+title: CRAQ's bounded reads are at most two versions behind
 description: >
-  A replica answers with a clean version as long as no more than two newer ones have come by (CRAQ,
-  section 2.3); otherwise it asks the tail. Slow links keep several versions of a key under way.
+  A replica returns its clean version if it has seen at most two newer ones (CRAQ, section 2.3).
+  Otherwise it queries the tail. Slow links keep several versions of a key in flight.
 system: craq
 workload: {name: kv, keys: 3, round_robin_reads: true, read_mode: bounded, bound_versions: 2}
 nemesis:

@@ -1,9 +1,8 @@
-title: CRAQ's bounded reads are old, but never by more than the bound
+title: CRAQ's bounded reads are stale, but never exceed the bound
 description: >
-  A replica answers from its own store while it can tell that it is behind by no more than half a
-  second (CRAQ, section 2.3): for so long after its lease has ended, or after a version came by of
-  which it does not know whether it is committed. Slow links and lost nodes make reads old, and
-  never older than that.
+  A replica serves reads locally while it knows that it is at most 500 ms behind (CRAQ, section
+  2.3). That time counts from the expiry of its lease, or from the arrival of a version that is not
+  known to be committed. Slow links and node failures make reads stale, but only within the bound.
 system: craq
 workload: {name: kv, keys: 3, round_robin_reads: true, read_mode: bounded, bound: 500ms}
 nemesis:

@@ -1,7 +1,7 @@
-title: Who writes to CRAQ reads its own writes, at any replica
+title: CRAQ clients read their own writes at any replica
 description: >
-  One client at a time writes a register, reads it, writes it and reads it again (Jepsen's causal),
-  while nodes are killed and cut off: each read has what was written last.
+  One client at a time alternately writes and reads a register (Jepsen's causal workload), while
+  nodes are killed and partitioned. Each read returns the latest write.
 system: {name: craq, timeout: 2s}
 workload: causal
 nemesis:

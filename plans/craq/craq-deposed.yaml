@@ -1,8 +1,8 @@
-title: A manager of CRAQ that is cut off together with a replica keeps it in the chain no longer than it may
+title: A deposed CRAQ manager cannot extend an isolated replica's lease
 description: >
-  One manager and one replica are cut off from all others, and not from each other. If that manager
-  was the one that leads, another is elected and goes on without the replica, whose clients still
-  ask it: the leases that it is granted end with its manager's own.
+  One manager and one replica are partitioned from all other nodes, but not from each other. If that
+  manager was the leader, another is elected and continues without the replica. Clients still send
+  reads to the replica, but its leases expire no later than the old manager's own lease.
 system: craq
 workload: {name: register, keys: 2, readers: {node: n3, threads: 4}}
 nemesis:

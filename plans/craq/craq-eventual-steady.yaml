@@ -1,8 +1,9 @@
-title: Eventual reads of one replica never go back
+title: CRAQ's eventual reads are monotonic on each replica
 description: >
-  Every replica answers from its own store, however old that is, but none ever answers an older version
-  than before: not when it is started again, before or after it was missed, nor when it joins in the
-  middle with an empty disk, and has yet to hear that what it lacked was committed long ago.
+  Every replica serves reads locally, however stale, but never returns an older version than it did
+  before. This holds after a restart, whether or not the failure was detected. It also holds when a
+  replica joins in the middle with an empty disk, before it learns that the updates it missed are
+  committed.
 system: {name: craq, join: middle}
 nodes: 4
 workload: {name: kv, keys: 3, round_robin_reads: true, read_mode: eventual, cas_ratio: 0}

@@ -1,9 +1,8 @@
-title: CRAQ's eventual reads are old while their replica is cut off
+title: CRAQ's eventual reads are stale on an isolated replica
 description: >
-  Every replica answers reads from its own store, whether it has a lease or not (CRAQ, section
-  2.3). One that is cut off goes on answering, with what was committed when it last heard of it. So
-  reads are not linearizable, which is what this plan is to show; when all is healed every replica
-  holds the same.
+  Every replica serves reads locally, with or without a lease (CRAQ, section 2.3). An isolated
+  replica keeps returning the last committed value that it knows, so reads are expected not to be
+  linearizable. All replicas converge after the partition heals.
 system: {name: craq, read_mode: eventual}
 workload: {name: register, keys: 3, round_robin_reads: true}
 nemesis:

@@ -1,7 +1,8 @@
-title: CRAQ has several versions of a key under way at once
+title: CRAQ handles several in-flight versions of a key
 description: >
-  Two keys that all write and read, and slow links: a replica holds several dirty versions of a key
-  while older ones are acknowledged, and each acknowledgement makes exactly its own version clean.
+  All clients read and write two keys over slow links. A replica holds several dirty versions of a
+  key while older ones are acknowledged. Each acknowledgement must mark exactly its own version as
+  clean.
 system: craq
 workload: {name: register, keys: 2, round_robin_reads: true}
 nemesis:

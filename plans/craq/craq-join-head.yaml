@@ -1,8 +1,8 @@
-title: Nodes of CRAQ join at the head
+title: CRAQ nodes rejoin at the head
 description: >
-  Nodes are killed and come back, and take their place at the head. Before such a node orders anything
-  its successor carries to it all that it lacks, the latest clean versions and all dirty ones, of which
-  slow links leave several a key (back-propagation). It answers no read before.
+  Nodes are killed and rejoin at the head. Before such a node orders updates or serves reads, its
+  successor sends it the latest clean versions and all dirty ones (back-propagation). Slow links
+  leave several dirty versions per key.
 system: {name: craq, join: head, timeout: 2s}
 workload: {name: cas-register, keys: 2, read_ratio: 0.4}
 nemesis:

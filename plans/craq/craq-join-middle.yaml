@@ -1,8 +1,8 @@
-title: Nodes of CRAQ join in the middle
+title: CRAQ nodes rejoin in the middle of the chain
 description: >
-  Nodes are killed, and paused for so long that they are missed, and take their place in the middle of
-  the chain again. Such a node passes on and answers nothing before it has all that its predecessor
-  had, so that its successor lacks nothing that it can give it.
+  Nodes are killed, or paused until they are detected as failed, and then rejoin in the middle. Such
+  a node forwards and serves nothing until it has its predecessor's full state, so that it can
+  supply every update that its successor needs.
 system: {name: craq, join: middle, timeout: 2s}
 nodes: 4
 workload: {name: cas-register, keys: 2, read_ratio: 0.4}

@@ -1,8 +1,7 @@
-title: CRAQ comes back from its disks
+title: CRAQ recovers from disk after all nodes are killed
 description: >
-  All nodes of the chain are killed at once, or most of them, and start again from what they had
-  persisted. A chain that answers before it has written anything down loses acknowledged writes
-  here, and nowhere else.
+  All or most nodes are killed at once, and restart from their persisted state. Only this kind of
+  fault exposes a chain that acknowledges writes before it persists them.
 system: craq
 workload: {name: cas-register, keys: 5}
 nemesis:
@@ -10,4 +9,4 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # while all are dead nobody answers
+thresholds: {min_ok_ops_during_faults: 0}    # no operation succeeds while all nodes are down

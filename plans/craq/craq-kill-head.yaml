@@ -1,6 +1,7 @@
-title: CRAQ loses its head and goes on
+title: CRAQ survives the loss of its head
 description: >
-  The head of the chain is killed and comes back: its successor leads; what had not reached it is sent again by the clients.
+  The head is killed and restarted. Its successor becomes the head, and clients resend the requests
+  that had not reached it.
 system: craq
 workload: {name: cas-register, keys: 5}
 nemesis:

@@ -1,6 +1,7 @@
-title: CRAQ loses its middle and goes on
+title: CRAQ survives the loss of a middle node
 description: >
-  The middle of the chain is killed and comes back: its neighbours join hands, and the predecessor sends what was missed before anything new.
+  The middle node is killed and restarted. Its neighbors connect to each other, and the predecessor
+  resends the missed updates before any new ones.
 system: craq
 workload: {name: cas-register, keys: 5}
 nemesis:

@@ -1,7 +1,7 @@
-title: CRAQ loses nodes while its links are slow and lossy
+title: CRAQ survives node failures on slow, lossy links
 description: >
-  What a dead node had passed on is still under way when its neighbours join hands, and clients ask
-  again for what they have not heard of: each request is done once, whoever is the head.
+  A killed node's messages are still in flight when its neighbors connect to each other, and clients
+  retry requests that got no response. Each request is applied once, whichever node is the head.
 system: {name: craq, timeout: 3s}
 workload: {name: cas-register, keys: 2}
 nemesis:

@@ -1,6 +1,7 @@
-title: CRAQ loses its tail and goes on
+title: CRAQ survives the loss of its tail
 description: >
-  The tail of the chain is killed and comes back: its predecessor takes all it has as committed and answers the clients that wait.
+  The tail is killed and restarted. Its predecessor commits all updates that it holds, and responds
+  to the waiting clients.
 system: craq
 workload: {name: cas-register, keys: 5}
 nemesis:

@@ -1,8 +1,8 @@
-title: CRAQ's leases count from when they were asked for
+title: CRAQ's leases start when they are requested, not when they arrive
 description: >
-  The pings of one replica, and the leases it is granted, take nearly half a lease; then nobody hears
-  it, while it still hears everybody. The manager counts from its last grant; the replica must have
-  stopped answering before that is over, though the lease has only just come.
+  One replica's heartbeats and lease grants are delayed by nearly half a lease. Then its outgoing
+  messages are dropped, while it still receives. The manager counts from its last grant, so the
+  replica must stop serving by then, even though the lease has only just arrived.
 system: {name: craq, failure_timeout: 700ms}
 workload: {name: register, keys: 2, readers: {node: n3, threads: 4}}
 nemesis:

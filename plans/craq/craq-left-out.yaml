@@ -1,8 +1,8 @@
-title: Whom CRAQ's manager leaves out gets no lease while the ensemble writes that down
+title: CRAQ's manager grants no lease to a replica that it is removing
 description: >
-  A replica is cut off from the others, but not from the managers, which wait long for their ensemble.
-  When the layout without it is being written it is cut off from them, too, and not from its clients.
-  Its lease has not been renewed meanwhile, or it would answer with what was before.
+  A replica is partitioned from the other replicas, but not from the managers, whose links to the
+  ensemble are slow. While the new layout is being written, the replica also loses the managers, but
+  keeps its clients. If its lease had been renewed in the meantime, it would serve stale reads.
 system: {name: craq, session_timeout: 3s}
 workload: {name: register, keys: 2, round_robin_reads: true}
 nemesis:

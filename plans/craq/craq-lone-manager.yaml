@@ -1,8 +1,8 @@
-title: A manager of CRAQ that is started again waits for the leases that it may have granted
+title: A restarted CRAQ manager waits for earlier leases to expire
 description: >
-  One manager, which keeps the layout on its own disk, is killed and started again while a replica is
-  cut off from all others. It does not know what it granted, so it begins no chain without that
-  replica, whose clients still ask it, before a whole lease is over.
+  A single manager stores the layout on its own disk. It is killed and restarted while a replica is
+  isolated but still has clients. The manager does not remember its grants, so it waits for a full
+  lease period before it forms a chain without that replica.
 system: {name: craq, managers: 1, ensemble: 0, lease: 1500ms}
 workload: {name: register, keys: 2, round_robin_reads: true}
 nemesis:

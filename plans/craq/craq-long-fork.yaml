@@ -1,7 +1,7 @@
-title: All clients of CRAQ see its writes in one order
+title: All CRAQ clients see writes in the same order
 description: >
-  Keys are written one by one, and read in groups (Jepsen's long fork), while nodes are killed and
-  cut off: of two reads one has all that the other has.
+  Keys are written individually and read in groups (Jepsen's long-fork workload), while nodes are
+  killed and partitioned. Of any two reads of a group, one sees every write that the other sees.
 system: {name: craq, timeout: 2s}
 nodes: 3
 workload: {name: long-fork, group: 3}

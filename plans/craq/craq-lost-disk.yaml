@@ -1,7 +1,8 @@
-title: A CRAQ node loses its disk, and comes in again
+title: A CRAQ node rejoins after losing its disk
 description: >
-  Nodes are killed; each is taken out of its chain before it loses its disk, and added again, with
-  nothing, when it is back. It copies the whole log while updates go on, and serves nothing before.
+  Each killed node is removed from its chain, has its disk wiped, and is added again after it
+  restarts. It copies the whole log while updates continue, and serves nothing until it has caught
+  up.
 system: {name: craq, timeout: 500ms}
 nodes: 4
 workload: {name: cas-register, keys: 5}

@@ -1,7 +1,8 @@
-title: CRAQ's managers see different things, and only one of them decides
+title: CRAQ's managers agree on one chain despite different views
 description: >
-  Each manager loses sight of other nodes; the one that leads is paused, killed or cut off. There is
-  one chain an epoch all the same, since a configuration is written only at the version that was read.
+  Each manager is partitioned from a different node, and the leading manager is paused or isolated.
+  There is still only one chain per epoch, because a configuration is written only if its version is
+  unchanged.
 system: craq
 workload: {name: cas-register, keys: 5}
 nemesis:

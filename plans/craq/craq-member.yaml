@@ -1,9 +1,9 @@
 title: CRAQ's chains shrink and grow under load
 description: >
-  Nodes are taken out of their chain and in again, while others are killed and the managers cut off. A
-  node leaves only when its lease is over, comes in at the tail when it has copied the log, and no
-  chain is ever left without a node.
-system: {name: craq, chains: 2, timeout: 500ms}    # a change that nobody can make is soon given up
+  Nodes are removed from their chains and added again, while other nodes are killed and managers are
+  partitioned. A node leaves only after its lease expires, and joins at the tail after it has copied
+  the log. No chain ever becomes empty.
+system: {name: craq, chains: 2, timeout: 500ms}    # give up early on an impossible change
 nodes: 6
 workload: {name: cas-register, keys: 6}
 nemesis:

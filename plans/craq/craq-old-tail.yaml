@@ -1,9 +1,8 @@
-title: A partitioned old tail of CRAQ serves nothing stale
+title: A partitioned CRAQ tail serves no stale reads
 description: >
-  The tail and the clients that are attached to it are cut off from the other nodes, the managers and
-  their ensemble, again and again. The others go on without it; it answers reads until its lease is
-  over and none after that, so none of its answers is stale. Once it is back it copies what it missed
-  and joins again.
+  The tail and its clients are repeatedly partitioned from the other nodes, the managers and the
+  ensemble. The chain continues without it. The old tail serves reads only until its lease expires,
+  so none is stale. After the partition heals, it catches up and rejoins.
 system: craq
 workload: {name: register, keys: 3, read_ratio: 0.3, readers: {node: n3, threads: 4}}
 nemesis:

@@ -1,8 +1,8 @@
-title: CRAQ appends, adds and compares each exactly once
+title: CRAQ applies each append, increment and compare-and-set exactly once
 description: >
-  Registers, lists and counters side by side. Links lose and double messages, so that requests come
-  again, and heads are killed, so that another one has to know what was done: no element is appended
-  twice, and nothing added twice.
+  The workload mixes registers, lists and counters. Links lose and duplicate messages, so requests
+  are repeated. Heads are killed, so their successors must know which requests were applied. No
+  append or increment takes effect twice.
 system: {name: craq, timeout: 2s}
 workload: {name: kv, keys: 6, hot_ratio: 0.3, hot_keys: 3, round_robin_reads: true}
 nemesis:

@@ -1,7 +1,7 @@
-title: CRAQ over links that lose, double and reorder messages
+title: CRAQ tolerates lost, duplicated and reordered messages
 description: >
-  Requests arrive twice, late or not at all. Each has a number, and the chain carries what it
-  answered: nothing is done twice.
+  Requests arrive twice, late or not at all. Each has a sequence number, and the chain replicates
+  its responses, so no request is applied twice.
 system: craq
 workload: {name: cas-register, keys: 5}
 nemesis:

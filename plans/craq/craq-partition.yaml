@@ -1,7 +1,7 @@
 title: CRAQ stays linearizable under partitions
 description: >
-  Nodes are cut off from one another and from the manager, one way and both ways. A node whose
-  lease runs out answers nothing; the manager goes on with the others under a new epoch.
+  Nodes are partitioned from each other and from the manager, in one or both directions. A node
+  stops serving when its lease expires, and the manager starts a new epoch with the others.
 system: craq
 workload: {name: cas-register, keys: 5}
 nemesis:

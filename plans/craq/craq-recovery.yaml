@@ -1,8 +1,9 @@
-title: CRAQ recovers from the loss of any of its nodes
+title: CRAQ recovers from the loss of any node
 description: >
-  Head, middle and tail are killed, each once a round, in random order. Reads go on at the nodes that are left, but for keys with
-  an update under way when the tail is lost; updates wait until the managers have taken the node for
-  lost and its lease is over, and return. The report says how long each kind of operation waited.
+  The head, middle and tail are each killed once per round, in random order. The surviving nodes
+  keep serving reads, except for keys that are dirty when the tail fails. Updates resume once the
+  managers have detected the failure and the node's lease has expired. The report shows how long
+  each kind of operation waited.
 system: craq
 workload: {name: register, keys: 200, read_ratio: 0.9}
 nemesis:

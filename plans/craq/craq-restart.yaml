@@ -1,7 +1,7 @@
-title: CRAQ's nodes start again before anybody misses them
+title: CRAQ nodes restart before their failure is detected
 description: >
-  Nodes are killed and back within the time that it takes to miss them, on slow disks: they go on as
-  members of the same epoch, and must still have all that they said they had.
+  Nodes with slow disks are killed and restart within the failure timeout. They remain members of
+  the same epoch, so they must still have every update that they acknowledged.
 system: craq
 workload: {name: cas-register, keys: 5}
 nemesis:

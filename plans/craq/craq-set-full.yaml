@@ -1,7 +1,7 @@
-title: What was added to a set on CRAQ is in every read from then on
+title: An element added to a set on CRAQ appears in every later read
 description: >
-  Elements are added to sets, and all of each set is read through every replica (Jepsen's set-full),
-  while nodes are killed and cut off: no element is lost, and no read misses one that was there.
+  Clients add elements to sets and read whole sets through every replica (Jepsen's set-full
+  workload), while nodes are killed and partitioned. No element is lost, and no read is stale.
 system: {name: craq, timeout: 2s}
 workload: set-full
 nemesis:

@@ -1,7 +1,7 @@
-title: One slow replica stalls every write of a chain, and only its own reads
+title: One slow CRAQ replica delays every write, but only its own reads
 description: >
-  Every message to and from the middle of the chain takes 50 ms longer for a while. All writes wait
-  for it; reads at the other replicas do not. See the latency picture.
+  For a while, every message to and from the middle node takes 50 ms longer. All writes wait for it,
+  but reads at the other replicas do not. See the latency plot.
 system: craq
 workload: {name: register, keys: 20}
 nemesis:

@@ -1,8 +1,8 @@
-title: CRAQ calls in a spare for a node that it has lost
+title: CRAQ replaces a failed node with a spare
 description: >
-  Two chains of three and two spares. Whoever is killed stays away so long that a spare takes its
-  place: it copies the log while updates go on, and is let in at the tail. Who comes back is a spare
-  itself, and may be called by the other chain: then it drops the log that it has.
+  There are two chains of three nodes, and two spares. A killed node stays down until a spare has
+  replaced it. The spare copies the log while updates continue, and joins at the tail. The restarted
+  node becomes a spare, and discards its log if it later joins the other chain.
 system: {name: craq, chains: 2, spares: 2}
 nodes: 8
 workload: {name: cas-register, keys: 6}

@@ -1,7 +1,7 @@
-title: CRAQ under everything at once
+title: CRAQ stays linearizable under overlapping faults
 description: >
-  Partitions, kills, pauses and slow, lossy links, overlapping, of replicas, managers and servers of
-  the ensemble alike.
+  Partitions, kills, pauses and slow, lossy links overlap. They affect replicas, managers and
+  ensemble servers.
 system: {name: craq, timeout: 2s}
 workload: {name: cas-register, keys: 4}
 nemesis:

@@ -1,7 +1,7 @@
-title: A node that is taken out of its chain while it is cut off serves nothing stale
+title: A CRAQ node that is removed while isolated serves no stale reads
 description: >
-  The tail is cut off from all other nodes, but not from clients that read there, and an administrator
-  takes it out of the chain at that moment. The chain goes on without it only when its lease is over.
+  The tail is partitioned from all other nodes, but not from its readers, and an administrator then
+  removes it. The chain continues without it only after its lease has expired.
 system: {name: craq, timeout: 500ms}
 workload: {name: register, keys: 3, readers: {node: n3, threads: 4}}
 nemesis:

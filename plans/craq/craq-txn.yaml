@@ -1,8 +1,7 @@
-title: CRAQ carries out transactions of one chain whole, and in one order
+title: CRAQ's single-chain transactions are strict serializable
 description: >
-  Reads and appends over several keys, each transaction one entry of the log (CRAQ, section 2.4.1),
-  and reads of single keys at any replica between them. Nodes are killed, paused and cut off: strict
-  serializable.
+  Transactions read and append to several keys, each as one log entry (CRAQ, section 2.4.1). Any
+  replica serves single-key reads in between. Nodes are killed, paused and partitioned.
 system: {name: craq, timeout: 2s}
 nodes: 3
 workload: {name: append, keys: 8}

@@ -1,8 +1,8 @@
-title: Nothing comes out of a queue on CRAQ twice
+title: A queue on CRAQ delivers no value twice
 description: >
-  Clients put values into queues and take them out (Jepsen's unordered-queue), while nodes are killed
-  and cut off and messages are doubled: each value comes out once at most, and only after somebody
-  began to put it in.
+  Clients enqueue and dequeue values (Jepsen's unordered-queue workload), while nodes are killed and
+  partitioned and messages are duplicated. Each value is dequeued at most once, and only after its
+  enqueue was invoked.
 system: {name: craq, timeout: 2s}
 workload: unordered-queue
 nemesis:

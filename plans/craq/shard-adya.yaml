@@ -1,7 +1,7 @@
-title: Of two inserts that exclude one another CRAQ carries out one
+title: Sharded CRAQ prevents write skew
 description: >
-  Two clients each insert a row if neither of two tables, in two chains, has one of the same key
-  (Adya's G2), while nodes are killed and cut off: never do both succeed.
+  Two clients each insert a row only if neither of two tables, stored in two chains, has a row with
+  that key (Adya's G2). Nodes are killed and partitioned. The two inserts never both succeed.
 system: {name: craq, chains: 2, timeout: 2s}
 nodes: 6
 workload: adya

@@ -1,8 +1,8 @@
-title: Bounded reads hold their bound while keys move and everything breaks
+title: CRAQ's bounded reads respect their bound during shard moves and faults
 description: >
-  Two chains and a spare. Replicas answer from their own store while they are behind by no more than
-  half a second, and none goes back; meanwhile ranges of keys move from chain to chain, and replicas,
-  managers and servers of the ensemble are cut off, killed and paused.
+  There are two chains and a spare. Replicas serve reads locally while they are at most 500 ms
+  behind, and never go back in time. Meanwhile key ranges move between chains, and replicas,
+  managers and ensemble servers are partitioned, killed and paused.
 system: {name: craq, chains: 2, spares: 1, join: middle}
 nodes: 7
 workload: {name: kv, keys: 6, round_robin_reads: true, read_mode: bounded, bound: 500ms}

@@ -1,7 +1,8 @@
-title: A comment on CRAQ is never seen without those before it
+title: A comment on sharded CRAQ is never visible without earlier comments
 description: >
-  Comments are spread over lists in two chains, and read all at once (Jepsen's comments), while
-  nodes are killed and cut off: who sees a comment sees all that were there before it was written.
+  Comments are spread over lists in two chains and read atomically (Jepsen's comments workload),
+  while nodes are killed and partitioned. A read that sees a comment also sees every comment that
+  completed before it was written.
 system: {name: craq, chains: 2, timeout: 2s}
 nodes: 6
 workload: {name: comments, keys: 2}
@@ -12,4 +13,4 @@ time_limit: 24s
 concurrency: 20
 rate: 150
 driver_options: {latency: 10ms, jitter: 10ms}                  # slow enough for writes to fall between two reads
-thresholds: {reads_per_node: 0, min_ok_ops_during_faults: 0}          # heads answer transactions
+thresholds: {reads_per_node: 0, min_ok_ops_during_faults: 0}          # only heads serve transactions

@@ -1,7 +1,7 @@
-title: Chains shrink, grow and call spares while keys move between them
+title: CRAQ's chains change membership while shards move
 description: >
-  Three chains and two spares. Nodes are taken out and in, ranges of keys move, transactions over
-  several chains go on, and whoever takes part in it is killed, paused or cut off meanwhile.
+  There are three chains and two spares. Nodes are removed and added, key ranges move, and
+  transactions span several chains. Meanwhile the participants are killed, paused and partitioned.
 system: {name: craq, chains: 3, spares: 2, timeout: 700ms}
 nodes: 9
 workload: {name: append, keys: 15}

@@ -1,8 +1,7 @@
-title: Ranges of keys move between chains under load
+title: Key ranges move between CRAQ chains under load
 description: >
-  Two chains share the keys. Ranges of them are moved from one to the other and back while clients
-  read, write and compare-and-set: no update is lost, none is done twice, and nobody reads at the old
-  place what is newer at the new one.
+  Key ranges move back and forth between two chains while clients read, write and compare-and-set.
+  No update is lost or applied twice, and the previous owner of a key serves no stale reads.
 system: {name: craq, chains: 2}
 nodes: 6
 workload: {name: cas-register, keys: 12}

@@ -1,7 +1,7 @@
-title: Reads go round all nodes of the chains while keys move
+title: CRAQ serves no stale reads from any node while shards move
 description: >
-  Every node of three chains is asked for every key in turn, and keys move from chain to chain: a replica
-  that still holds a key from when it was its chain's does not answer for it.
+  Clients read each key from every node of three chains in turn, while keys move between the chains.
+  A replica does not serve a key that it still stores but its chain no longer owns.
 system: {name: craq, chains: 3}
 nodes: 9
 workload: {name: register, keys: 8, round_robin_reads: true, read_ratio: 0.7}

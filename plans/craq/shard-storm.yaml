@@ -1,7 +1,7 @@
-title: Sharded chains under everything at once
+title: Sharded CRAQ stays linearizable under overlapping faults
 description: >
-  Two chains and a spare; ranges of keys move between them while replicas, managers and servers of the
-  ensemble are cut off, killed, paused and slow.
+  There are two chains and a spare. Key ranges move between them while replicas, managers and
+  ensemble servers are partitioned, killed, paused and slowed.
 system: {name: craq, chains: 2, spares: 1, timeout: 1s}
 nodes: 7
 workload: {name: cas-register, keys: 10}

@@ -1,7 +1,8 @@
-title: Heads die between the phases of a transaction, with what their own chain has not heard
+title: CRAQ transactions survive heads that die with unreplicated state
 description: >
-  A head is cut off from its own chain, not from other heads, and dies a moment later: what it has
-  written down in that moment is lost. So it must not have told anybody else of it.
+  A head is partitioned from its own chain, but not from the other heads, and is killed shortly
+  afterwards. The transaction state that it logged in between is lost, so it must not have revealed
+  that state to any other node.
 system: {name: craq, chains: 3, timeout: 3s}
 nodes: 6
 workload: {name: append, keys: 9, max_txn_length: 3}

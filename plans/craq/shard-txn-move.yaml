@@ -1,7 +1,8 @@
-title: Transactions over several chains while their keys move
+title: CRAQ's cross-chain transactions stay correct while shards move
 description: >
-  Reads and appends of several keys, in two chains, by two-phase commit between their heads; ranges of
-  keys move while they are decided. A key that a transaction has taken moves only when that is decided.
+  Transactions read and append to keys in two chains, with two-phase commit between the heads. Key
+  ranges move at the same time. A key that a transaction has locked moves only after the transaction
+  is decided.
 system: {name: craq, chains: 2}
 nodes: 6
 workload: {name: append, keys: 12}

@@ -1,7 +1,7 @@
-title: Transactions over several chains take their time, and nobody sees a half of one
+title: CRAQ's cross-chain transactions stay atomic over slow links
 description: >
-  Slow links between the nodes: many transactions are between their two phases at any time, and
-  others read and write the same keys meanwhile, at every replica. Heads are killed in between.
+  Slow links keep many transactions between their two phases, while other clients read and write the
+  same keys at every replica. Heads are killed between the phases.
 system: {name: craq, chains: 3, timeout: 3s}
 nodes: 6
 workload: {name: append, keys: 6, max_txn_length: 2}

@@ -1,7 +1,7 @@
-title: Transactions over several chains under everything at once
+title: CRAQ's cross-chain transactions stay correct under overlapping faults
 description: >
-  Two chains and a spare; partitions, kills, pauses and lossy links, overlapping, of replicas,
-  managers and servers of the ensemble alike.
+  There are two chains and a spare. Partitions, kills, pauses and lossy links overlap. They affect
+  replicas, managers and ensemble servers.
 system: {name: craq, chains: 2, spares: 1, timeout: 3s}
 nodes: 7
 workload: {name: append, keys: 8, max_txn_length: 3}

@@ -1,8 +1,8 @@
-title: Transactions over several chains are strict serializable
+title: CRAQ's cross-chain transactions are strict serializable
 description: >
-  Three chains of two. A transaction whose keys are in several of them is carried out by two-phase
-  commit between their heads. Heads are killed between the phases, nodes cut off and paused; what
-  was begun is ended by whoever comes after.
+  There are three chains of two nodes. A transaction that spans several chains uses two-phase commit
+  between their heads. Heads are killed between the phases, and nodes are partitioned and paused. A
+  new head completes the transactions that its predecessor began.
 system: {name: craq, chains: 3, timeout: 3s}
 nodes: 6
 workload: {name: append, keys: 8}

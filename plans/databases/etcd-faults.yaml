@@ -1,8 +1,8 @@
-title: etcd's default reads are linearizable under partition, kill and pause
+title: etcd's default reads are linearizable under partitions, kills and pauses
 description: >
-  Reads, writes and compare-and-sets with etcd's defaults, while members are cut off, killed and
-  stopped, the leader among them. Jepsen found the same of etcd 3.4.3: "key-value operations appear
-  to be strict serializable": https://jepsen.io/analyses/etcd-3.4.3
+  Clients read, write and compare-and-set with etcd's defaults, while members, including the leader,
+  are partitioned, killed and paused. Jepsen found the same for etcd 3.4.3: "key-value operations
+  appear to be strict serializable". See https://jepsen.io/analyses/etcd-3.4.3
 system: etcd
 driver: live
 workload: {name: cas-register, keys: 5}

@@ -1,7 +1,8 @@
-title: An etcd member with a full disk ends, and comes back with all that it had promised
+title: etcd exits on a full disk, and recovers all acknowledged writes
 description: >
-  The disk of the leader or of another member fills up, or those of all. Who cannot write its log ends
-  at once, and starts again when there is room: what was acknowledged is on the disks of a majority.
+  The disk of the leader, of another member or of all members fills up. A member that cannot write
+  its log exits immediately, and is restarted when space is free. Every acknowledged write is on the
+  disks of a majority.
 system: etcd
 driver: live
 workload: {name: cas-register, keys: 5}

@@ -1,8 +1,8 @@
-title: "etcd's lock with a fence: no write of a holder that has lost it is accepted"
+title: etcd's lock with fencing rejects writes from a former holder
 description: >
-  The same clients and the same members that stand still as in etcd-lock, but each write is one
-  transaction with the question whether the lock's own key is there still. So a late write is
-  refused. https://etcd.io/docs/v3.5/learning/why/#notes-on-the-usage-of-lock-and-lease
+  Like etcd-lock, but each write is a transaction that also checks that the holder's lock key still
+  exists, so a late write is rejected. See
+  https://etcd.io/docs/v3.5/learning/why/#notes-on-the-usage-of-lock-and-lease
 system: {name: etcd, timeout: 10s, lock_timeout: 15s, lease: 2}
 driver: live
 workload: {name: lease-lock, keys: 8, hold_time: 300ms, fenced: true}

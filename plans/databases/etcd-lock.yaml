@@ -1,10 +1,10 @@
-title: etcd's lock, used without a fence, lets two in
+title: etcd's lock without fencing violates mutual exclusion
 description: >
-  Clients take etcd's own lock, write under it and give it back, while members stand still for longer
-  than a lease lasts. A holder whose member is stopped cannot keep its lease alive; the lock goes to
-  another, and when the member goes on, the first one's write is accepted. "etcd locks ... do not
-  actually provide mutual exclusion": https://jepsen.io/analyses/etcd-3.4.3. The members that stand
-  still are no leaders: a new leader gives every lease its whole time again.
+  Clients acquire etcd's lock, write, and release it, while members are paused for longer than a
+  lease. A holder whose member is paused cannot renew its lease, so another client acquires the
+  lock. When the member resumes, the first holder's write is accepted. Only followers are paused,
+  because a new leader renews all leases. "etcd locks ... do not actually provide mutual exclusion":
+  https://jepsen.io/analyses/etcd-3.4.3
 system: {name: etcd, timeout: 10s, lock_timeout: 15s, lease: 2}
 driver: live
 workload: {name: lease-lock, keys: 8, hold_time: 300ms}

@@ -1,8 +1,8 @@
-title: etcd comes back from power cuts with all that it acknowledged
+title: etcd loses no acknowledged writes in a power failure
 description: >
-  All members, or most of them, are killed while their disks are slow and they wait for a sync. They
-  lose what they had not synced; of some of it a part stays, up to the end of a sector. etcd syncs
-  before it acknowledges, and finds by its checksums where its log ends.
+  All or most members are killed while they wait for a slow disk to sync. Unsynced data is lost, or
+  torn at a sector boundary. etcd syncs before it acknowledges, and uses checksums to find the end
+  of its log.
 system: etcd
 driver: live
 workload: {name: register, keys: 5, read_ratio: 0.2}
@@ -12,4 +12,4 @@ nemesis:
 time_limit: 22s
 concurrency: 10
 rate: 200
-thresholds: {min_ok_ops_during_faults: 0}    # while most are down nobody answers
+thresholds: {min_ok_ops_during_faults: 0}    # no operation succeeds while a majority is down

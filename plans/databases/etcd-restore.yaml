@@ -1,10 +1,10 @@
-title: A restored etcd snapshot gives out revisions a second time
+title: etcd reuses revisions after a snapshot is restored
 description: >
-  A snapshot is taken, clients go on for four seconds, and the cluster begins anew from the snapshot.
-  What was written meanwhile is lost, as it has to be; but the revisions of it are given out again, to
-  other values. Who caches or watches by revision does not notice. "Existing clients may perceive the
-  revision going back": https://etcd.io/docs/v3.6/op-guide/recovery/#revision-difference. Newer
-  versions than those here have --bump-revision against it.
+  A snapshot is taken, clients continue for four seconds, and the cluster is then restored from the
+  snapshot. The writes in between are necessarily lost, but their revisions are also reused for
+  other values. Clients that cache or watch by revision do not notice. Newer etcd versions have
+  --bump-revision to prevent this. "Existing clients may perceive the revision going back":
+  https://etcd.io/docs/v3.6/op-guide/recovery/#revision-difference
 system: etcd
 driver: live
 workload: {name: register, keys: 5}

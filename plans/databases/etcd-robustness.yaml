@@ -1,8 +1,8 @@
-title: etcd keeps the promises of its ranges, transactions, leases, compactions and watches
+title: etcd meets its guarantees for ranges, transactions, leases, compactions and watches
 description: >
-  What etcd's own robustness tests ask, while members are cut off, killed and paused. The run's
-  folder has the history as such a report, in etcd-report/. What etcd promises:
-  https://etcd.io/docs/v3.6/learning/api_guarantees/
+  Clients send the requests of etcd's own robustness tests, while members are partitioned, killed
+  and paused. The history is also saved in etcd's report format, under etcd-report/ in the run
+  directory. The guarantees are at https://etcd.io/docs/v3.6/learning/api_guarantees/
 system: etcd
 driver: live
 workload: etcd-robustness

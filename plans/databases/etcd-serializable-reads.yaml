@@ -1,9 +1,9 @@
-title: etcd's serializable reads are old at a member that is cut off
+title: etcd's serializable reads are stale on an isolated member
 description: >
-  A third of the clients read through n3 only, with `serializable`, which n3 answers from its own
-  state. While it is cut off from the others its reads stay where they were: not linearizable, which
-  etcd does not promise of them. "To get serializable read ... may get stale data with respect to the
-  quorum": https://etcd.io/docs/v3.4/learning/api_guarantees/
+  A third of the clients send `serializable` reads to n3, which serves them from its local state.
+  While n3 is isolated, these reads are stale. etcd does not claim that they are linearizable. "To
+  get serializable read ... may get stale data with respect to the quorum":
+  https://etcd.io/docs/v3.4/learning/api_guarantees/
 system: {name: etcd, read_mode: serializable}
 driver: live
 workload: {name: register, keys: 3, readers: {node: n3, threads: 3}}

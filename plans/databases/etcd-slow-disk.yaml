@@ -1,9 +1,9 @@
 title: etcd stays linearizable while syncs are slow
 description: >
-  Each sync of the leader's disk, or of all disks, takes 100 ms longer; then one of the leader's takes
-  a second, for which it may lose its place. An entry counts when a majority has synced it, so that
-  writes take longer, and nothing else changes. "Each request and response may be impacted by slow
-  disks on both the leader and follower": https://etcd.io/docs/v3.5/tuning
+  Each sync takes 100 ms longer, on the leader or on all members. Later the leader's syncs take a
+  second, which may cost it the leadership. An entry commits when a majority has synced it, so
+  writes are slower but still correct. "Each request and response may be impacted by slow disks on
+  both the leader and follower": https://etcd.io/docs/v3.5/tuning
 system: etcd
 driver: live
 workload: {name: cas-register, keys: 5}

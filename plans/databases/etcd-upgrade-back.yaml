@@ -1,9 +1,10 @@
-title: Debian's etcd 3.4 does not take back a cluster that was upgraded to 3.5
+title: Debian's etcd 3.4 cannot roll back a cluster that was upgraded to 3.5
 description: >
-  All members are upgraded, and five seconds later the first one is to run 3.4 again. It refuses to:
-  "cluster cannot be downgraded". So it gets 3.5 again, and the others keep it. "The 3.4 version to
-  downgrade to must be >= 3.4.32": https://etcd.io/docs/v3.5/downgrades/downgrade_3_5/. While one
-  member still runs 3.4 there is a way back: the cluster is upgraded only with the last.
+  All members are upgraded, and five seconds later the first is restarted with 3.4. It exits with
+  "cluster cannot be downgraded", so it is returned to 3.5, and the others stay on 3.5. A rollback
+  is possible while one member still runs 3.4, because the cluster version changes only with the
+  last member. "The 3.4 version to downgrade to must be >= 3.4.32":
+  https://etcd.io/docs/v3.5/downgrades/downgrade_3_5/
 system: {name: etcd, binary: /usr/bin/etcd}
 driver: live
 workload: {name: cas-register, keys: 5}

@@ -1,8 +1,8 @@
 title: etcd stays linearizable through a rolling upgrade from 3.4 to 3.5
 description: >
-  One member after another is stopped and started again with 3.5, while clients go on and members are
-  killed and cut off, the upgraded ones and the others. Two versions in one cluster are what "a
-  rolling upgrade" promises to allow: https://etcd.io/docs/v3.5/upgrades/upgrade_3_5/
+  Members are restarted with 3.5 one at a time, while clients continue and members of both versions
+  are killed and partitioned. etcd supports mixed versions during a rolling upgrade:
+  https://etcd.io/docs/v3.5/upgrades/upgrade_3_5/
 system: {name: etcd, binary: /usr/bin/etcd}
 driver: live
 workload: {name: cas-register, keys: 5}

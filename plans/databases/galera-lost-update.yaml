@@ -1,8 +1,9 @@
-title: "MariaDB's repeatable read loses updates, with default settings"
+title: MariaDB's repeatable read loses updates with default settings
 description: >
-  No fault. Of two transactions that read the same version of a list and then append to it, both
-  commit. MariaDB's default before 11.6.2 lets a transaction change rows that are newer than its
-  snapshot: https://mariadb.com/docs/server/server-usage/storage-engines/innodb/innodb-system-variables#innodb_snapshot_isolation
+  No faults are injected. Two transactions read the same version of a list and append to it, and
+  both commit. Before 11.6.2, MariaDB by default lets a transaction change rows that are newer than
+  its snapshot:
+  https://mariadb.com/docs/server/server-usage/storage-engines/innodb/innodb-system-variables#innodb_snapshot_isolation
   Jepsen found the same: https://jepsen.io/blog/2026-03-16-mariadb-galera-cluster-12.1.2
 system: galera
 driver: live

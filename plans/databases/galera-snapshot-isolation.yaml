@@ -1,7 +1,7 @@
-title: MariaDB with innodb_snapshot_isolation keeps snapshot isolation
+title: MariaDB with innodb_snapshot_isolation provides snapshot isolation
 description: >
-  The clients of galera-lost-update, with the setting that is the default since MariaDB 11.6.2: who
-  changes a row that is newer than its snapshot fails.
+  Like galera-lost-update, but with the setting that is the default since MariaDB 11.6.2. A
+  transaction fails if it changes a row that is newer than its snapshot. See
   https://mariadb.com/docs/server/server-usage/storage-engines/innodb/innodb-system-variables#innodb_snapshot_isolation
 system: {name: galera, settings: {innodb_snapshot_isolation: on}}
 driver: live

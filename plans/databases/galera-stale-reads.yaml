@@ -1,8 +1,8 @@
-title: A Galera node answers with old values, in a healthy cluster
+title: Galera serves stale reads in a healthy cluster
 description: >
-  A node acknowledges a commit once all others have received it, and they apply it later. Until then
-  they answer with the old value. Each client reads at one node after the other what it writes at its
-  own. https://mariadb.com/docs/server/ref/mdb/system-variables/wsrep_sync_wait
+  A node acknowledges a commit once all other nodes have received it. They apply it later, and
+  return the old value until then. Each client writes to its own node and reads from every node in
+  turn. See https://mariadb.com/docs/server/ref/mdb/system-variables/wsrep_sync_wait
 system: galera
 driver: live
 nodes: 3

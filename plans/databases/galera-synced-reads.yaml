@@ -1,8 +1,7 @@
 title: Galera with wsrep_sync_wait=15 is linearizable
 description: >
-  The clients of galera-stale-reads, but each statement first waits until its node has applied all
-  that was committed before:
-  https://mariadb.com/docs/server/ref/mdb/system-variables/wsrep_sync_wait
+  Like galera-stale-reads, but each statement first waits until its node has applied all earlier
+  commits. See https://mariadb.com/docs/server/ref/mdb/system-variables/wsrep_sync_wait
 system: {name: galera, settings: {wsrep_sync_wait: 15}}
 driver: live
 nodes: 3

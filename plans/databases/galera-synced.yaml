@@ -1,7 +1,7 @@
-title: Galera that syncs its log loses nothing when all nodes are killed
+title: Galera with a synced log loses nothing when all nodes are killed
 description: >
-  The clients and kills of galera-unsynced with innodb_flush_log_at_trx_commit=1, MariaDB's default:
-  each commit is on disk before it is acknowledged.
+  Like galera-unsynced, but with MariaDB's default of innodb_flush_log_at_trx_commit=1, so each
+  commit is on disk before it is acknowledged. See
   https://mariadb.com/docs/server/server-usage/storage-engines/innodb/innodb-system-variables#innodb_flush_log_at_trx_commit
 system: {name: galera, settings: {innodb_flush_log_at_trx_commit: 1}}
 driver: live

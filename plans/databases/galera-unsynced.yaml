@@ -1,9 +1,10 @@
-title: Galera that does not sync its log loses commits when all nodes are killed
+title: Galera with an unsynced log loses commits when all nodes are killed
 description: >
-  All nodes are killed at once. With innodb_flush_log_at_trx_commit=0 a node writes its log now and
-  then: once a second by default, every ten seconds here, so that it shows on slow machines, too.
-  What it had not written is gone. One node alone would get it from the others. "using these values
-  introduces a risk of losing acknowledged transactions": https://mariadb.com/docs/galera-cluster/galera-management/configuration/configuring-mariadb-galera-cluster
+  With innodb_flush_log_at_trx_commit=0, a node writes its log only periodically. The default
+  interval is one second; this plan uses ten, so that the loss also shows on slow machines. A single
+  node would recover unwritten commits from the others, but here all nodes are killed at once.
+  "using these values introduces a risk of losing acknowledged transactions":
+  https://mariadb.com/docs/galera-cluster/galera-management/configuration/configuring-mariadb-galera-cluster
 system: {name: galera, settings: {innodb_flush_log_at_trx_commit: 0, innodb_flush_log_at_timeout: 10}}
 driver: live
 nodes: 3

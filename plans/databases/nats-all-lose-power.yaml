@@ -1,8 +1,8 @@
-title: NATS JetStream loses acknowledged messages when all its servers lose power
+title: NATS JetStream loses acknowledged messages when all servers lose power
 description: >
-  Three servers keep a stream, and all lose power at once. JetStream acknowledges a message once a
-  majority has it, but by default syncs only every two minutes (`sync_interval: 2m`), so nobody has it
-  when they are back. https://jepsen.io/analyses/nats-2.12.1 and
+  Three servers replicate a stream, and all lose power at once. JetStream acknowledges a message
+  once a majority has it, but by default syncs only every two minutes (`sync_interval: 2m`). No
+  server has the message after the restart. See https://jepsen.io/analyses/nats-2.12.1 and
   https://github.com/nats-io/nats-server/issues/7564
 system: nats
 driver: live
@@ -13,5 +13,5 @@ time_limit: 5s
 concurrency: 6
 rate: 100
 recovery_time: 5s
-expect: {lost-writes: invalid, availability: invalid}  # the stream itself is gone, too
-thresholds: {min_ok_ops_during_faults: 0}    # while all are down nobody answers
+expect: {lost-writes: invalid, availability: invalid}  # the stream itself is also lost
+thresholds: {min_ok_ops_during_faults: 0}    # no operation succeeds while all nodes are down

@@ -1,7 +1,7 @@
-title: NATS JetStream that syncs before it answers loses nothing in a power cut
+title: NATS JetStream with synced writes loses nothing in a power failure
 description: >
-  The same as nats-all-lose-power with `sync_interval: always`: a server syncs each message before it
-  acknowledges it.
+  Like nats-all-lose-power, but with `sync_interval: always`, so a server syncs each message before
+  it acknowledges it.
 system: {name: nats, sync_interval: always}
 driver: live
 workload: {name: set, keys: 1}
@@ -11,4 +11,4 @@ time_limit: 8s
 concurrency: 6
 rate: 100
 recovery_time: 5s
-thresholds: {min_ok_ops_during_faults: 0}    # while all are down nobody answers
+thresholds: {min_ok_ops_during_faults: 0}    # no operation succeeds while all nodes are down

@@ -1,10 +1,10 @@
-title: PostgreSQL under Patroni loses what it had acknowledged when its primary is cut off
+title: PostgreSQL with Patroni loses acknowledged writes when the primary is isolated
 description: >
-  The primary is cut off from the other nodes, with clients still attached. It goes on acknowledging
-  elements until it gives up its lease; another one is elected, which never had them. "In
-  asynchronous mode the cluster is allowed to lose some committed transactions to ensure
-  availability": https://patroni.readthedocs.io/en/latest/replication_modes.html
-  About a quarter of all elements is lost.
+  The primary is partitioned from the other nodes, but not from its clients. It acknowledges writes
+  until it gives up its lease, and the newly elected primary does not have them. About a quarter of
+  all elements are lost. "In asynchronous mode the cluster is allowed to lose some committed
+  transactions to ensure availability":
+  https://patroni.readthedocs.io/en/latest/replication_modes.html
 system: patroni
 driver: live
 workload: {name: set, keys: 1}

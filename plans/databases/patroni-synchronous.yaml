@@ -1,8 +1,8 @@
-title: PostgreSQL under Patroni with synchronous_mode loses nothing when its primary is cut off
+title: PostgreSQL with Patroni's synchronous_mode loses nothing when the primary is isolated
 description: >
-  The clients and the partition of patroni-cut-off. Here a commit is acknowledged once a standby has
-  it, and only such a standby is elected. `synchronous_mode_strict` keeps Patroni from going on
-  without one. https://patroni.readthedocs.io/en/latest/replication_modes.html#synchronous-mode
+  Like patroni-cut-off, but a commit is acknowledged only once a standby has it, and only such a
+  standby can be elected. `synchronous_mode_strict` prevents Patroni from continuing without one.
+  See https://patroni.readthedocs.io/en/latest/replication_modes.html#synchronous-mode
 system: {name: patroni, dynamic: {synchronous_mode: true, synchronous_mode_strict: true}}
 driver: live
 workload: {name: set, keys: 1}
@@ -12,4 +12,4 @@ time_limit: 34s
 concurrency: 6
 rate: 50
 recovery_time: 12s
-thresholds: {min_ok_ops_during_faults: 0}     # a slow machine elects another primary only when the partition is over
+thresholds: {min_ok_ops_during_faults: 0}     # on a slow machine, the election can outlast the partition

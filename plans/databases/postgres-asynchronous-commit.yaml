@@ -1,8 +1,8 @@
 title: PostgreSQL with synchronous_commit off loses commits when it is killed
 description: >
-  The only node is killed four times. With this setting it acknowledges a commit before the log is
-  written, and what was not is gone: "there is a short time window between the report of transaction completion
-  to the client and the time that the transaction is truly committed".
+  The only node is killed four times. With this setting it acknowledges a commit before it writes
+  the log, so recent commits are lost: "there is a short time window between the report of
+  transaction completion to the client and the time that the transaction is truly committed". See
   https://www.postgresql.org/docs/current/wal-async-commit.html
 system: {name: postgres, settings: {synchronous_commit: off}}
 driver: live
@@ -15,4 +15,4 @@ concurrency: 6
 rate: 200
 recovery_time: 1s
 expect: {lost-writes: invalid}
-thresholds: {min_ok_ops_during_faults: 0}     # its only node is down
+thresholds: {min_ok_ops_during_faults: 0}     # the only node is down

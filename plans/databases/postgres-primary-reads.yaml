@@ -1,6 +1,6 @@
-title: PostgreSQL is linearizable where all read at the primary
+title: PostgreSQL is linearizable if all reads go to the primary
 description: >
-  The clients of postgres-standby-reads, but the three that only read do so at n1, the primary.
+  Like postgres-standby-reads, but the three read-only clients use the primary, n1.
 system: postgres
 driver: live
 nodes: 2

@@ -1,7 +1,8 @@
-title: "PostgreSQL's serializable keeps its word"
+title: PostgreSQL's serializable isolation prevents write skew
 description: >
-  The clients of postgres-write-skew with `isolation: serializable`: one of two transactions that
-  would make a skew fails. https://www.postgresql.org/docs/current/transaction-iso.html
+  Like postgres-write-skew, but with `isolation: serializable`. If two transactions would cause
+  write skew, one of them is aborted. See
+  https://www.postgresql.org/docs/current/transaction-iso.html
 system: {name: postgres, isolation: serializable}
 driver: live
 nodes: 1

@@ -1,8 +1,9 @@
-title: A PostgreSQL standby answers with old values
+title: A PostgreSQL standby serves stale reads
 description: >
-  Three clients read at the standby n2, the others at the primary. The primary acknowledges a write
-  before the standby has it, so a read there may miss it: "there will be a measurable delay between
-  primary and standby", https://www.postgresql.org/docs/current/hot-standby.html
+  Three clients read from the standby n2, and the others use the primary. The primary acknowledges a
+  write before the standby has it, so a read from the standby can miss it: "there will be a
+  measurable delay between primary and standby". See
+  https://www.postgresql.org/docs/current/hot-standby.html
 system: postgres
 driver: live
 nodes: 2

@@ -1,7 +1,7 @@
-title: PostgreSQL loses no commit when it is killed
+title: PostgreSQL loses no commits when it is killed
 description: >
-  The clients and kills of postgres-asynchronous-commit, with PostgreSQL's default: a commit is
-  acknowledged once the log is on disk. https://www.postgresql.org/docs/current/wal-async-commit.html
+  Like postgres-asynchronous-commit, but with PostgreSQL's default setting: a commit is acknowledged
+  once its log record is on disk. See https://www.postgresql.org/docs/current/wal-async-commit.html
 system: {name: postgres, settings: {synchronous_commit: on}}
 driver: live
 nodes: 1
@@ -12,4 +12,4 @@ time_limit: 14s
 concurrency: 6
 rate: 200
 recovery_time: 1s
-thresholds: {min_ok_ops_during_faults: 0}     # its only node is down
+thresholds: {min_ok_ops_during_faults: 0}     # the only node is down

@@ -1,8 +1,8 @@
 title: "PostgreSQL's repeatable read allows write skew"
 description: >
-  Two transactions each read what the other one then changes, and both commit. PostgreSQL's repeatable
-  read is snapshot isolation, which allows that. What a transaction sees there "will not necessarily
-  always be consistent with some serial (one at a time) execution":
+  Two transactions each read a row that the other then changes, and both commit. PostgreSQL's
+  repeatable read is snapshot isolation, which allows this. A transaction's view "will not
+  necessarily always be consistent with some serial (one at a time) execution":
   https://www.postgresql.org/docs/current/transaction-iso.html
 system: {name: postgres, isolation: repeatable read}
 driver: live

@@ -1,12 +1,12 @@
-title: RabbitMQ's mirrored queues lose messages that they had confirmed
+title: RabbitMQ's mirrored queues lose confirmed messages
 description: >
-  One of three nodes is cut off, with clients still attached. Soon both sides take the other for dead,
-  and confirm messages for the same queue. When the link is mended, `autoheal` restarts the node that
-  was cut off, and what it had confirmed is gone. The docs recommend `autoheal` to those who are "more
-  concerned with continuity of service than with data consistency":
-  https://www.rabbitmq.com/docs/3.13/partitions. RabbitMQ 4.0 has no mirrored queues any more:
-  https://www.rabbitmq.com/docs/3.13/ha. About a third of the messages
-  is lost (3.10.8).
+  One of three nodes is partitioned from the others, but not from its clients. Each side soon
+  considers the other dead, and both confirm messages for the same queue. When the partition heals,
+  `autoheal` restarts the isolated node, which discards the messages that it confirmed. With 3.10.8,
+  about a third of the messages are lost. The documentation recommends `autoheal` to users who are
+  "more concerned with continuity of service than with data consistency":
+  https://www.rabbitmq.com/docs/3.13/partitions. RabbitMQ 4.0 removed mirrored queues:
+  https://www.rabbitmq.com/docs/3.13/ha
 system: {name: rabbitmq, queue: mirrored, partitions: autoheal}
 driver: live
 workload: {name: total-queue, keys: 1, put_ratio: 0.8}

@@ -1,9 +1,9 @@
-title: RabbitMQ's quorum queues keep every message that they confirmed
+title: RabbitMQ's quorum queues lose no confirmed messages
 description: >
-  The same clients and the same partition as in rabbitmq-autoheal. A quorum queue confirms a message
-  once a majority of its replicas has it, and with `pause_minority` the node that is cut off serves
-  nobody until it is back: https://www.rabbitmq.com/docs/quorum-queues. None was lost
-  with 3.10.8, nor with 4.0.5.
+  The clients and the partition are those of rabbitmq-autoheal. A quorum queue confirms a message
+  once a majority of its replicas have it, and with `pause_minority` the isolated node serves no
+  clients until it reconnects. No messages were lost with 3.10.8 or 4.0.5. See
+  https://www.rabbitmq.com/docs/quorum-queues
 system: {name: rabbitmq, queue: quorum, partitions: pause_minority}
 driver: live
 workload: {name: total-queue, keys: 1, put_ratio: 0.8}

@@ -1,8 +1,8 @@
-title: Redis with Sentinel loses what it had acknowledged
+title: Redis with Sentinel loses acknowledged writes in a failover
 description: >
-  The primary is cut off from its replicas and the sentinels, with clients still attached. They go on
-  adding elements, all acknowledged; another primary is elected meanwhile, and when the link is mended
-  the first one becomes its replica, and forgets. How many were lost is counted. "Redis Sentinel ...
+  The primary is partitioned from its replicas and the sentinels, but not from its clients. It keeps
+  acknowledging writes while another primary is elected. When the partition heals, it becomes a
+  replica and discards those writes. The checker counts the lost elements. "Redis Sentinel ...
   acknowledged writes are not guaranteed to be retained":
   https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/ and
   https://aphyr.com/posts/283-call-me-maybe-redis

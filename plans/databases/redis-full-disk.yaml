@@ -1,9 +1,9 @@
-title: Redis with a full disk refuses writes, and loses none that it acknowledged
+title: Redis with a full disk rejects writes, and loses no acknowledged ones
 description: >
-  The disk of the only server fills up. It answers reads from its memory and refuses to write
-  ("MISCONF Errors writing to the AOF file: No space left on device") until there is room. With
-  replicas it would not stay at that: it answers PING so, too, for which Sentinel takes it for down
-  and elects another, and the two part as in redis-failover.
+  The disk of the only server fills up. It serves reads from memory and rejects writes ("MISCONF
+  Errors writing to the AOF file: No space left on device") until space is free. With replicas the
+  outcome would be worse: PING returns the same error, so Sentinel elects another primary, and the
+  two diverge as in redis-failover.
 system: {name: redis, sentinels: 1}
 driver: live
 nodes: 1

@@ -1,9 +1,9 @@
-title: Redis loses acknowledged elements also where it waits for a replica that it takes to be there
+title: Redis loses acknowledged writes even with min-replicas-to-write
 description: >
-  As redis-failover, with min-replicas-to-write 1: the primary refuses to write once it has heard of
-  no replica for ten seconds (min-replicas-max-lag). Until then it acknowledges what it will lose:
-  "it is possible to lose acknowledged writes ... only for that time window",
-  https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/
+  Like redis-failover, but with min-replicas-to-write 1. The primary rejects writes once it has had
+  no contact with a replica for ten seconds (min-replicas-max-lag). Until then it acknowledges
+  writes that will be lost: "it is possible to lose acknowledged writes ... only for that time
+  window". See https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/
 system: {name: redis, min_replicas: 1, lag: 10}
 driver: live
 workload: {name: set, keys: 1}

@@ -1,10 +1,10 @@
-title: Redis with Sentinel loses what it had acknowledged when its primary is restarted
+title: Redis with Sentinel loses acknowledged writes when the primary is restarted
 description: >
-  The primary is asked to end, as `systemctl restart` does, and started again at once, every three
-  seconds. It takes a second to end, which is as long as Sentinel waits here. So a replica is promoted
-  while the old primary is back, and acknowledges writes until it is told; these are lost. "Redis +
-  Sentinel as a whole are an eventually consistent system where the merge function is last failover
-  wins": https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/
+  Every three seconds the primary is restarted gracefully, as by `systemctl restart`. Its shutdown
+  takes a second, which is Sentinel's failure timeout here. A replica is therefore promoted just as
+  the old primary returns. The old primary acknowledges writes until it is demoted, and these are
+  lost. "Redis + Sentinel as a whole are an eventually consistent system where the merge function is
+  last failover wins": https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/
 system: redis
 driver: live
 workload: {name: set, keys: 1}

@@ -1,7 +1,7 @@
-title: Redis that syncs before it answers loses nothing in a power cut
+title: Redis with appendfsync always loses nothing in a power failure
 description: >
-  The same as redis-unsynced with `appendfsync always`: each write is synced before it is answered,
-  so that nothing is lost that was acknowledged.
+  Like redis-unsynced, but with `appendfsync always`, so each write is synced before it is
+  acknowledged.
 system: {name: redis, sentinels: 1, fsync: always}
 driver: live
 nodes: 1

@@ -1,9 +1,10 @@
-title: Redis that leaves syncing to the machine loses acknowledged writes in a power cut
+title: Redis with appendfsync no loses acknowledged writes in a power failure
 description: >
-  Redis with its append-only file and `appendfsync no`, on a file system that forgets at a kill
-  what was not synced. What it acknowledged since is gone when it is back. A plain kill loses
-  nothing, since the machine still has it. So say Redis's own docs, "Redis persistence": "no: never
-  fsync": https://redis.io/docs/latest/operate/oss_and_stack/management/persistence/
+  Redis uses its append-only file with `appendfsync no`, on a file system that discards unsynced
+  data when the node is killed. Writes acknowledged since the last sync are lost. A plain kill would
+  lose nothing, because the data is still in the page cache. The Redis documentation describes the
+  setting as "no: never fsync":
+  https://redis.io/docs/latest/operate/oss_and_stack/management/persistence/
 system: {name: redis, sentinels: 1, fsync: "no"}
 driver: live
 nodes: 1

@@ -1,8 +1,8 @@
-title: Valkey with Sentinel loses what it had acknowledged
+title: Valkey with Sentinel loses acknowledged writes in a failover
 description: >
-  As redis-failover: the primary is cut off with clients attached, acknowledges what they add, and
-  forgets it when it becomes the replica of another:
-  https://valkey.io/topics/sentinel/. The other plans of Redis run with `--set system.name=valkey`, too.
+  As in redis-failover, the isolated primary acknowledges its clients' writes, and discards them
+  when it becomes a replica. The other Redis plans also run on Valkey with `--set
+  system.name=valkey`. See https://valkey.io/topics/sentinel/
 system: valkey
 driver: live
 workload: {name: set, keys: 1}

@@ -1,7 +1,7 @@
-title: ZooKeeper with slow and full disks stays linearizable
+title: ZooKeeper stays linearizable with slow and full disks
 description: >
-  Syncs of all disks take 100 ms longer, and the disk of the leader or of another server fills up. A
-  server that cannot write its log leaves the ensemble, and comes back when there is room.
+  Syncs take 100 ms longer on all disks, and the disk of the leader or of another server fills up. A
+  server that cannot write its log leaves the ensemble, and rejoins when space is free.
 system: {name: zookeeper-server, read_mode: sync}
 driver: live
 workload: {name: cas-register, keys: 5}

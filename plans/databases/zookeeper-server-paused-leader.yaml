@@ -1,11 +1,11 @@
-title: A ZooKeeper leader that stood still answers syncs from its old state
+title: A paused ZooKeeper leader serves stale reads even after a sync
 description: >
-  A sync asks the leader, and no majority. So a leader that stood still, and was replaced meanwhile, answers the
-  syncs that wait for it with what it had, until it hears of the new one. The manual says so: a sync "does not
-  strictly guarantee up-to-date data because sync is not currently a quorum operation".
-  https://zookeeper.apache.org/doc/r3.8.0/zookeeperInternals.html#sc_consistency
+  A sync contacts the leader, not a quorum. A leader that was replaced while it was paused therefore
+  completes the pending syncs from its old state, until it learns of the new leader. The manual says
+  that a sync "does not strictly guarantee up-to-date data because sync is not currently a quorum
+  operation". See https://zookeeper.apache.org/doc/r3.8.0/zookeeperInternals.html#sc_consistency and
   https://issues.apache.org/jira/browse/ZOOKEEPER-1675
-system: {name: zookeeper-server, session_timeout: 10s}  # clients stay until the leader goes on
+system: {name: zookeeper-server, session_timeout: 10s}  # sessions outlast the pause
 driver: live
 workload: {name: register, keys: 3, read_mode: sync, readers: {node: leader, threads: 3}}
 checkers: [zookeeper]

@@ -1,9 +1,9 @@
-title: ZooKeeper's reads at a follower that is cut off are old
+title: ZooKeeper serves stale reads on an isolated follower
 description: >
-  A third of the clients read through n3 only, in sessions that stay there. A server that has lost
-  its leader goes on answering until it notices, for syncLimit * tickTime, and what it answers is old:
-  not linearizable. It is what ZooKeeper promises: the order of its writes, of each session, and reads
-  that may be behind. https://zookeeper.apache.org/doc/r3.8.0/zookeeperProgrammers.html#ch_zkGuarantees
+  A third of the clients read only through n3, in sessions that stay on that server. A server that
+  has lost its leader keeps serving reads for syncLimit * tickTime, so they are not linearizable.
+  ZooKeeper allows this: it orders writes and each session's requests, but reads may be stale. See
+  https://zookeeper.apache.org/doc/r3.8.0/zookeeperProgrammers.html#ch_zkGuarantees
 system: zookeeper-server
 driver: live
 workload: {name: register, keys: 3, readers: {node: n3, threads: 3}}

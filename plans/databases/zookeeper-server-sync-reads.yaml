@@ -1,7 +1,7 @@
-title: After a sync ZooKeeper's reads are never old
+title: ZooKeeper's reads after a sync are linearizable under partitions
 description: >
-  The same clients and the same partitions as zookeeper-server-stale-reads, but every read is a sync and then
-  a read in one session: linearizable. A follower that is cut off cannot answer.
+  Like zookeeper-server-stale-reads, but every read follows a sync in the same session. An isolated
+  follower cannot complete the sync. See
   https://zookeeper.apache.org/doc/r3.8.0/zookeeperInternals.html#sc_consistency
 system: zookeeper-server
 driver: live

@@ -1,8 +1,8 @@
 title: CRAQ's reads do not go stale
 description: >
-  CRAQ also answers reads at any replica, but one with a dirty version asks the tail, and one whose
-  lease has run out answers nothing: those who read through n3 wait while it is cut off, and the
-  history is linearizable. The same workload under the same faults as demo-zookeeper.
+  CRAQ also serves reads from any replica. However, a replica with a dirty version queries the tail,
+  and a replica whose lease has expired serves nothing. Reads through n3 wait while it is isolated,
+  so the history is linearizable. The workload and faults are the same as in demo-zookeeper.
 system: craq
 workload: {name: register, keys: 5, readers: {node: n3, threads: 3}}
 

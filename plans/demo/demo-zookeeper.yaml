@@ -1,9 +1,9 @@
 title: ZooKeeper's reads go stale
 description: >
-  The ZooKeeper-like service answers reads at any replica from its own state. A third of the clients
-  read through n3 only. While n3 is cut off from the others it goes on answering, and what it
-  answers is old: the history is not linearizable, and the service never promised that it would be.
-  The same workload under the same faults as demo-craq.
+  The ZooKeeper-like service serves reads from the local state of any replica. A third of the
+  clients read only through n3, which keeps serving stale values while it is isolated. The history
+  is not linearizable, and the service does not claim that it is. The workload and faults are the
+  same as in demo-craq.
 system: zookeeper
 workload: {name: register, keys: 5, readers: {node: n3, threads: 3}}
 expect: {linearizable: invalid}

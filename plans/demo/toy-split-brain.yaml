@@ -1,7 +1,7 @@
-title: Without a configuration manager a partition splits the brain
+title: Without a configuration manager, a partition causes split brain
 description: >
-  A primary and its backup, and nobody to say which is which. Cut off from one another each takes
-  itself for the only one left and serves alone: writes are lost and reads are old.
+  A primary and a backup have no manager to assign their roles. When they are partitioned, each
+  assumes that the other has failed and serves clients alone. Writes are lost, and reads are stale.
 system: toy
 nodes: 2
 workload: {name: register, keys: 3, round_robin_reads: true}

@@ -1,8 +1,8 @@
-title: "A replica's lease trusts its clock: set back, it serves what is old"
+title: A CRAQ replica serves stale reads when its clock jumps back
 description: >
-  The clock of one replica of a CRAQ chain is set back under its lease, and then nobody hears it
-  any more. When by true time its lease is over, the manager takes it out of the chain, which goes
-  on; by its own clock the lease runs for seconds more, and it answers reads from what it has.
+  The clock of one replica is set back during its lease, and the replica is then isolated. When the
+  lease expires in real time, the manager removes the replica and the chain continues. By the
+  replica's clock the lease lasts several more seconds, so it keeps serving reads.
 system: craq
 workload: {name: register, keys: 2, readers: {node: n3, threads: 4}}
 nemesis:

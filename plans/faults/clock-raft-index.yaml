@@ -1,8 +1,8 @@
-title: Reads that ask a majority do not trust clocks
+title: Raft's read-index reads do not depend on clocks
 description: >
-  Leaders are cut off and set back as in clock-raft-lease; clocks of others jump by up to minutes,
-  forward and back, and strobe. But each read waits for a round of messages that shows that the
-  leader still leads, and votes and entries have terms: nothing that is promised hangs on a time.
+  Leaders are isolated and their clocks set back, as in clock-raft-lease. Other clocks strobe, and
+  jump forward and back by up to minutes. Each read waits for a round of messages that confirms the
+  leadership, and votes and entries carry terms, so no guarantee depends on time.
 system: {name: raft, read_mode: index}
 workload: {name: kv, keys: 2, kinds: [register], round_robin_reads: true}
 nemesis:

@@ -1,8 +1,8 @@
-title: "A leader's lease trusts its clock: set back, it answers for too long"
+title: A Raft leader with a lease serves stale reads when its clock jumps back
 description: >
-  A leader answers reads at once under its lease. It is cut off from its followers, and while the
-  lease still runs its clock is set back: by that clock the lease goes on, while the others elect a
-  leader that takes writes. A lease allows for clocks of other speeds, not for clocks that jump.
+  A leader serves reads locally while it holds a lease. It is partitioned from its followers, and
+  its clock is set back before the lease expires. The lease then appears valid while the others
+  elect a new leader, which accepts writes. Leases tolerate clock drift, but not clock jumps.
 system: {name: raft, read_mode: lease}
 workload: {name: kv, keys: 2, kinds: [register], round_robin_reads: true}
 nemesis:

@@ -1,9 +1,9 @@
-title: "Sessions under clocks that jump: they end early or late, and nothing else"
+title: Clock jumps only make ZooKeeper sessions expire early or late
 description: >
-  The leader counts by its own clock how long a session was not heard. Clocks jump by up to minutes,
-  forward and back, and strobe, while clients are cut off and leaders killed. Sessions end at once
-  that should have lived on, or live for longer; but a session ends in the log, for all at one
-  place, so that every promise about order, sessions and watches holds.
+  The leader measures session timeouts with its own clock. Clocks strobe, and jump forward and back
+  by up to minutes, while clients are partitioned and leaders are killed. Sessions expire too early
+  or too late. However, an expiry is a log entry that all servers apply in the same order, so every
+  guarantee about ordering, sessions and watches holds.
 system: {name: zookeeper, session_timeout: 1200ms, keep_log: true}
 workload: {name: tree, closes: 0.15, random_node_ratio: 0.05}
 nemesis:

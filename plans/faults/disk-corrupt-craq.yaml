@@ -1,7 +1,7 @@
-title: A replica with a damaged record leaves its chain, and joins it with an empty disk
+title: A CRAQ replica with a corrupt record rejoins with an empty disk
 description: >
-  The same as disk-corrupt, for a chain: the replica is taken out, its disk is wiped, and it copies
-  the whole log before it serves anything.
+  Like disk-corrupt, but for CRAQ. The replica is removed from its chain and its disk is wiped. It
+  copies the whole log before it serves anything.
 system: craq
 nodes: 4
 workload: {name: cas-register, keys: 5}

@@ -1,8 +1,8 @@
-title: "A damaged record: a node that finds one does not start, and comes in again as a new one"
+title: A Raft node with a corrupt record refuses to start, and rejoins as a new member
 description: >
-  A node is killed, and a record that it had made durable is changed on its disk. It finds out by
-  the checksum and refuses to start: what the record held may have been promised. It is removed from
-  the cluster, its disk is wiped, and it joins as a new member. Meanwhile others are cut off.
+  A node is killed, and one of its durable records is corrupted. The node detects this by the
+  checksum and refuses to start, because it may have acknowledged the record. It is removed from the
+  cluster, its disk is wiped, and it joins as a new member. Meanwhile other nodes are partitioned.
 system: raft
 nodes: 5
 workload: {name: cas-register, keys: 5}

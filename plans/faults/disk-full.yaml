@@ -1,8 +1,8 @@
-title: "Full disks: a node that cannot write ends, and comes back when there is room"
+title: A Raft node exits on a full disk, and recovers when space is free
 description: >
-  The disks of a leader or of two of five nodes fill up. A node that cannot write what it has to
-  promise must not go on as if it had: it ends. The others go on, and when there is room it starts
-  again with all that it had. Meanwhile others are cut off.
+  The disks of the leader, or of two of the five nodes, fill up. A node that cannot persist its
+  state must exit. The others continue, and the node restarts with its state intact when space is
+  free. Meanwhile other nodes are partitioned.
 system: raft
 nodes: 5
 workload: {name: cas-register, keys: 5}
@@ -12,4 +12,4 @@ nemesis:
 time_limit: 20s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # with two ended and one cut off there is no majority at times
+thresholds: {min_ok_ops_during_faults: 0}    # two full disks and a partition can leave no majority

@@ -1,8 +1,8 @@
-title: "A slow disk in a chain: every write waits for it, reads do not"
+title: A slow disk in a CRAQ chain delays every write, but not reads
 description: >
-  The disk of the head, of the middle or of the tail takes 50 ms longer for every sync, and now and
-  then a node is killed. A write is acknowledged when all replicas have it, so each waits for the
-  slowest disk; reads are answered from what is committed. Nothing is lost or seen too early.
+  Each sync takes 50 ms longer on the head, the middle or the tail, and nodes are occasionally
+  killed. A write is acknowledged when all replicas have it, so it waits for the slowest disk. Reads
+  return committed values. No write is lost or becomes visible too early.
 system: craq
 workload: {name: register, keys: 5, round_robin_reads: true}
 nemesis:

@@ -1,8 +1,8 @@
-title: "Torn writes: a record that is half there is none"
+title: ZooKeeper discards a torn record on recovery
 description: >
-  Nodes are killed while their slow disks sync; of what was not synced a part stays that ends
-  within a record. Its length or its checksum is wrong: a node that starts drops it, since nobody
-  was told of it, and writes on from there.
+  Nodes are killed while their slow disks sync, so the surviving data ends in the middle of a
+  record. On restart a node detects the wrong length or checksum. It discards the record, which was
+  never acknowledged, and continues the log from there.
 system: zookeeper
 workload: {name: tree, closes: 0.08}
 nemesis:

@@ -1,6 +1,6 @@
-title: A chain comes back from power cuts with all that it acknowledged
+title: CRAQ loses no acknowledged writes in a power failure
 description: >
-  The same as disk-unsynced, for a chain, its managers' service and its log.
+  Like disk-unsynced, but for a CRAQ chain, its log and its managers' coordination service.
 system: craq
 workload: {name: cas-register, keys: 5}
 nemesis:

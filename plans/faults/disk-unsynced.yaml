@@ -1,9 +1,9 @@
-title: "Power cuts: what was not synced is lost, and nobody had been told of it"
+title: Raft loses no acknowledged writes in a power failure
 description: >
-  Syncs are slow, so that one is always under way when nodes are killed, all or most of them at
-  once, and lose what they had written and not synced: a model of a power cut. A node that
-  acknowledges what it has only written loses acknowledged writes here (live a kill alone would
-  leave to the machine what was written); one that waits for its disk never does.
+  All or most nodes are killed at once and lose their unsynced data, which models a power failure.
+  Syncs are slow, so one is always in progress. A node that acknowledged writes before syncing them
+  would lose them here. In a live run, a plain kill would not expose this, because the data stays in
+  the page cache.
 system: raft
 workload: {name: cas-register, keys: 5}
 nemesis:
@@ -12,4 +12,4 @@ nemesis:
 time_limit: 20s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # while all are down nobody answers
+thresholds: {min_ok_ops_during_faults: 0}    # no operation succeeds while all nodes are down

@@ -1,6 +1,6 @@
-title: beanstalkd that syncs each job loses none in a power cut
+title: beanstalkd with synced writes loses no jobs in a power failure
 description: >
-  The same as beanstalkd-unsynced with `-f0`: each job is synced before it is acknowledged.
+  Like beanstalkd-unsynced, but with `-f0`, so each job is synced before it is acknowledged.
 system:
   command: [beanstalkd, -l, "{address}", -p, "{client}", -b, "{data}", -f0]
   client:

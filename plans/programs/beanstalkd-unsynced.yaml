@@ -1,7 +1,7 @@
-title: beanstalkd that syncs now and then loses jobs in a power cut
+title: beanstalkd with periodic syncs loses jobs in a power failure
 description: >
-  beanstalkd with its log on disk, which it syncs every two seconds (`-f2000`; every 50 ms unless told
-  otherwise). The jobs that it took since are gone after a power cut. From Debian: beanstalkd.
+  beanstalkd syncs its log every two seconds here (`-f2000`; the default is 50 ms). A power failure
+  loses the jobs accepted since the last sync. From Debian: beanstalkd.
 system:
   command: [beanstalkd, -l, "{address}", -p, "{client}", -b, "{data}", -f2000]
   client:

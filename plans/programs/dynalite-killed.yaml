@@ -1,6 +1,6 @@
-title: dynalite keeps what it has acknowledged when it is killed
+title: dynalite loses no acknowledged writes when it is killed
 description: >
-  The same as dynalite-unsynced, where only the program ends and the machine goes on.
+  Like dynalite-unsynced, but only the process is killed, so unsynced data survives.
 system:
   command: [dynalite, --host, "{address}", --port, "{client}", --path, "{data}"]
   timeout: 3s

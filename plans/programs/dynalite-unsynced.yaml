@@ -1,7 +1,7 @@
-title: dynalite loses its tables in a power cut
+title: dynalite loses its tables in a power failure
 description: >
-  dynalite, a DynamoDB for tests, keeps its tables in LevelDB and never syncs them; no option changes that.
-  After a power cut there is no table any more, and each request is refused. From npm: dynalite.
+  dynalite, a DynamoDB emulator for tests, stores its tables in LevelDB and has no option to sync
+  them. After a power failure the table is gone, and every request is rejected. From npm: dynalite.
 system:
   command: [dynalite, --host, "{address}", --port, "{client}", --path, "{data}"]
   timeout: 3s

@@ -1,7 +1,7 @@
-title: etcd by its plain HTTP interface keeps registers linearizable
+title: etcd's registers are linearizable through its HTTP API
 description: >
-  No adapter: how etcd 3.4 is started, and what clients ask it (its keys API, version 2), stand in
-  this file. Nodes are killed and cut off, as any user. From Debian: etcd-server.
+  This plan needs no adapter: it defines how to start etcd 3.4 and how to call its v2 keys API.
+  Nodes are killed and partitioned, which does not require root. From Debian: etcd-server.
 system:
   command: [etcd, --name, "{node}", --data-dir, "{data}", --enable-v2, --initial-cluster, "{members}",
     --listen-client-urls, "http://{address}:{client}", --advertise-client-urls, "http://{address}:{public_client}",

@@ -1,6 +1,6 @@
-title: json-server is linearizable as long as it runs
+title: json-server is linearizable under pauses
 description: >
-  The same as json-server-unsynced, where it is only paused.
+  Like json-server-unsynced, but the server is only paused.
 system:
   command: [sh, -c, "test -s {data}/db.json || cp first.json {data}/db.json;
     exec json-server --quiet --host {address} --port {client} {data}/db.json"]

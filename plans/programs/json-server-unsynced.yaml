@@ -1,8 +1,8 @@
-title: json-server loses acknowledged writes in a power cut
+title: json-server loses acknowledged writes in a power failure
 description: >
-  A small REST server in JavaScript, which keeps all in one file and never syncs it; no option changes
-  that. It also answers before it writes, so that even a kill loses a write, if rarely. From npm:
-  `npm install -g json-server@0.17.4`.
+  This small JavaScript REST server stores all data in one file, and has no option to sync it. It
+  also responds before it writes, so even a plain kill occasionally loses a write. From npm: `npm
+  install -g json-server@0.17.4`.
 system:
   command: [sh, -c, "test -s {data}/db.json || cp first.json {data}/db.json;
     exec json-server --quiet --host {address} --port {client} {data}/db.json"]

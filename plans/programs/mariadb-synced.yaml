@@ -1,6 +1,6 @@
-title: MariaDB as it comes loses nothing in a power cut
+title: MariaDB with default settings loses nothing in a power failure
 description: >
-  The same as mariadb-unsynced with `innodb_flush_log_at_trx_commit = 1`, its default.
+  Like mariadb-unsynced, but with the default of `innodb_flush_log_at_trx_commit = 1`.
 system:
   command: [sh, -c, "test -d {data}/mysql || mariadb-install-db --datadir={data} --skip-test-db
     --auth-root-authentication-method=normal; exec mariadbd --datadir={data} --socket=../socket --pid-file=$PWD/pid

@@ -1,7 +1,7 @@
-title: MariaDB that syncs once a second loses acknowledged writes in a power cut
+title: MariaDB with one sync per second loses acknowledged writes in a power failure
 description: >
-  MariaDB with `innodb_flush_log_at_trx_commit = 2`, which many guides propose for speed. What it
-  committed since is gone after a power cut. From Debian: mariadb-server.
+  Many guides recommend `innodb_flush_log_at_trx_commit = 2` for speed. A power failure then loses
+  the commits since the last sync. From Debian: mariadb-server.
 system:
   command: [sh, -c, "test -d {data}/mysql || mariadb-install-db --datadir={data} --skip-test-db
     --auth-root-authentication-method=normal; exec mariadbd --datadir={data} --socket=../socket --pid-file=$PWD/pid

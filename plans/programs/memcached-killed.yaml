@@ -1,7 +1,7 @@
-title: memcached forgets everything when it is restarted
+title: memcached loses all data when it is restarted
 description: >
-  As its documentation says: it is a cache. Whoever keeps sessions or locks there finds out when it is
-  restarted. From Debian: memcached.
+  memcached is a cache, as its documentation says. Any sessions or locks that are stored in it are
+  lost in a restart. From Debian: memcached.
 system:
   command: [memcached, -l, "{address}", -p, "{client}"]
   run_as_non_root: true

@@ -1,6 +1,6 @@
-title: memcached is linearizable as long as it runs
+title: memcached is linearizable under pauses
 description: >
-  The same as memcached-killed, where it is only paused: no client reads an old value.
+  Like memcached-killed, but the server is only paused. No read is stale.
 system:
   command: [memcached, -l, "{address}", -p, "{client}"]
   run_as_non_root: true

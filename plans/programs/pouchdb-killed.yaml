@@ -1,6 +1,6 @@
-title: PouchDB's server keeps what it has acknowledged when it is killed
+title: PouchDB Server loses no acknowledged writes when it is killed
 description: >
-  The same as pouchdb-unsynced, where only the program ends and the machine goes on.
+  Like pouchdb-unsynced, but only the process is killed, so unsynced data survives.
 system:
   command: [pouchdb-server, --host, "{address}", --port, "{client}", --dir, "{data}"]
   timeout: 3s

@@ -1,7 +1,7 @@
-title: PouchDB's server loses acknowledged documents in a power cut
+title: PouchDB Server loses acknowledged documents in a power failure
 description: >
-  pouchdb-server, which speaks as CouchDB does, never syncs its files; no option changes that. After a
-  power cut the database is gone, and writes are refused. From npm: pouchdb-server.
+  pouchdb-server, which implements CouchDB's API, has no option to sync its files. After a power
+  failure the database is gone, and writes are rejected. From npm: pouchdb-server.
 system:
   command: [pouchdb-server, --host, "{address}", --port, "{client}", --dir, "{data}"]
   timeout: 3s

@@ -1,7 +1,8 @@
-title: PySyncObj's dictionaries answer with old values
+title: PySyncObj's dictionaries serve stale reads
 description: >
-  A ReplDict of PySyncObj behind HTTP. Writes wait for a majority; reads come from a node's own memory,
-  as in all its examples. A node that is cut off answers with old values. From Debian: python3-pysyncobj.
+  A PySyncObj ReplDict is served over HTTP. Writes wait for a majority, but reads use the node's
+  local memory, as in all of the library's examples. An isolated node returns stale values. From
+  Debian: python3-pysyncobj.
 system:
   command: [/usr/bin/python3, store.py, "{address}:{peer}", "{address}", "{client}", "{each_peer}"]
   files:
@@ -21,7 +22,7 @@ system:
               self.answer(b"")
 
           def do_GET(self):
-              pass  # what this node has
+              pass  # read local state only
               self.answer(values.get(self.path, b"null"))
 
           def answer(self, text):

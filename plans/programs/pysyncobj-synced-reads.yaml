@@ -1,7 +1,7 @@
-title: PySyncObj's dictionaries are linearizable where reads wait for a write
+title: PySyncObj's dictionaries are linearizable if each read follows a write
 description: >
-  The same as pysyncobj-local-reads, where each read first sends a write of its own through the log: what
-  it then finds cannot be old.
+  Like pysyncobj-local-reads, but each read first commits a write through the log, so its result
+  cannot be stale.
 system:
   command: [/usr/bin/python3, store.py, "{address}:{peer}", "{address}", "{client}", "{each_peer}"]
   files:

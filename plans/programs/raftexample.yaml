@@ -1,8 +1,9 @@
-title: etcd's raftexample answers with old values, and agrees in the end
+title: etcd's raftexample serves stale reads, but eventually converges
 description: >
-  The store that shows how to use etcd's Raft. It reads from a node's own memory, and acknowledges writes
-  before a majority has them: its source says so. From Debian: golang-go and golang-etcd-server-dev; then
-  `GO111MODULE=off GOPATH=/usr/share/gocode go build -o /usr/local/bin/ go.etcd.io/etcd/contrib/raftexample`.
+  This store demonstrates etcd's Raft library. As its source says, it reads from local memory, and
+  acknowledges writes before a majority has them. From Debian: golang-go and golang-etcd-server-dev;
+  then `GO111MODULE=off GOPATH=/usr/share/gocode go build -o /usr/local/bin/
+  go.etcd.io/etcd/contrib/raftexample`.
 system:
   command: [raftexample, --id, "{number}", --cluster, "{members}", --port, "{client}"]
   ports: [client, peer]

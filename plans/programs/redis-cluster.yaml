@@ -1,7 +1,8 @@
-title: A Redis cluster forgets what a master took that was cut off
+title: Redis Cluster loses the writes of an isolated master
 description: >
-  Six servers make a cluster of three masters, each with a replica. One master is cut off and takes writes
-  for another second; then its replica takes over, and they are gone. From Debian: redis-server.
+  Six servers form a cluster of three masters, each with a replica. One master is isolated, and
+  accepts writes for another second. Its replica then takes over, and these writes are lost. From
+  Debian: redis-server.
 system:
   command: [redis-server, --port, "{client}", --dir, "{data}", --protected-mode, "no", --appendonly, "yes",
     --cluster-enabled, "yes", --cluster-port, "{bus}", --cluster-node-timeout, "1000",
@@ -11,7 +12,7 @@ system:
   post_start: [redis-cli, --cluster, create, "{each_member}", --cluster-replicas, "1", --cluster-yes]
   client:
     redis: {read: [GET, "k{key}"], write: [SET, "k{key}", "{value}"]}
-    follow_redirects: true                  # to the master that has the key
+    follow_redirects: true                  # to the master that owns the key
 driver: live
 nodes: 6
 workload: {name: register, keys: 12}

@@ -1,7 +1,7 @@
-title: Redis' replicas answer with old values
+title: Redis replicas serve stale reads
 description: >
-  No adapter: a primary, two replicas and the commands that clients send stand in this file. Clients
-  read wherever they are at home, also while a replica is cut off. From Debian: redis-server.
+  This plan needs no adapter: it defines a primary, two replicas and the clients' commands. Each
+  client reads from its own node, even while that replica is isolated. From Debian: redis-server.
 system:
   command: [sh, -c, "[ {number} = 1 ] || set -- --replicaof {n1}; exec redis-server --port {client} --dir {data}
     --bind {address} --protected-mode no --appendonly yes --replica-announce-port {public_client} $@"]

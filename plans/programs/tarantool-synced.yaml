@@ -1,6 +1,6 @@
-title: Tarantool that syncs its log loses nothing in a power cut
+title: Tarantool with a synced log loses nothing in a power failure
 description: >
-  The same as tarantool-unsynced with `wal_mode = 'fsync'`.
+  Like tarantool-unsynced, but with `wal_mode = 'fsync'`.
 system:
   command: [tarantool, store.lua, "{address}", "{client}", "{data}"]
   files:

@@ -1,7 +1,8 @@
-title: Tarantool loses acknowledged writes in a power cut, unless it is told to sync them
+title: Tarantool with default settings loses acknowledged writes in a power failure
 description: >
-  Tarantool as it comes (`wal_mode = 'write'`): it answers once its log is written, and leaves syncing to
-  the machine. What it acknowledged since is gone after a power cut. From Debian: tarantool.
+  With the default of `wal_mode = 'write'`, Tarantool responds once it has written its log, and
+  leaves syncing to the operating system. A power failure loses the writes since the last sync. From
+  Debian: tarantool.
 system:
   command: [tarantool, store.lua, "{address}", "{client}", "{data}"]
   files:

@@ -1,6 +1,6 @@
-title: WsgiDAV gives a client on its own what it has written
+title: WsgiDAV is linearizable with a single client
 description: >
-  The same as wsgidav-shared with a single client.
+  Like wsgidav-shared, but with a single client.
 system:
   command: [wsgidav, "--host={address}", "--port={client}", "--root={data}", --auth=anonymous, --no-config, -q]
   timeout: 3s

@@ -1,7 +1,7 @@
-title: WsgiDAV shows files that are half written
+title: WsgiDAV exposes partially written files
 description: >
-  A WebDAV server. It empties a file before it writes it again, so that whoever reads meanwhile finds
-  nothing in it; nothing goes wrong here but that several clients use one file. From PyPI: wsgidav cheroot.
+  This WebDAV server truncates a file before it rewrites it, so a concurrent read finds the file
+  empty. No faults are needed, only several clients that use one file. From PyPI: wsgidav cheroot.
 system:
   command: [wsgidav, "--host={address}", "--port={client}", "--root={data}", --auth=anonymous, --no-config, -q]
   timeout: 3s

@@ -1,7 +1,7 @@
-title: Money that Raft moves is never seen half way
+title: Bank transfers on Raft are atomic
 description: >
-  Transfers between accounts and reads of all of them, each one transaction (Jepsen's bank), while
-  leaders are killed, paused and cut off: every read has the same total.
+  Transactions transfer money between accounts and read all accounts (Jepsen's bank workload), while
+  leaders are killed, paused and partitioned. Every read sees the same total.
 system: {name: raft, timeout: 2s, snapshot_every: 100}
 nodes: 5
 workload: {name: bank, accounts: 6}
@@ -12,4 +12,4 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # with one fault over another there is no majority at times
+thresholds: {min_ok_ops_during_faults: 0}    # overlapping faults can leave no majority

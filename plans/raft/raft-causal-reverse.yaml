@@ -1,7 +1,8 @@
-title: Nobody sees a later write on Raft and misses an earlier one
+title: No read on Raft sees a later write but misses an earlier one
 description: >
-  Values are written to two lists of a key, and read from both at once (Jepsen's causal-reverse),
-  while leaders are killed, paused and cut off: who sees a value sees all that were written before.
+  Values are written to one of two lists per key, and both lists are read atomically (Jepsen's
+  causal-reverse workload). Leaders are killed, paused and partitioned. A read that sees a value
+  also sees all values that were written before it.
 system: {name: raft, timeout: 2s, snapshot_every: 100}
 nodes: 5
 workload: causal-reverse
@@ -12,4 +13,4 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # with one fault over another there is no majority at times
+thresholds: {min_ok_ops_during_faults: 0}    # overlapping faults can leave no majority

@@ -1,8 +1,8 @@
-title: Counters on Raft count all that was added, and nothing twice
+title: Counters on Raft apply each increment exactly once
 description: >
-  Clients add amounts and read the sums (Jepsen's counter), while leaders are killed and cut off and
-  messages are doubled, so that clients ask again: no read is below what had been added for certain,
-  nor above what may have been.
+  Clients add to counters and read them (Jepsen's counter workload). Leaders are killed and
+  partitioned and messages are duplicated, so clients retry. Each read lies between the sum of the
+  acknowledged increments and the sum of the attempted ones.
 system: {name: raft, timeout: 2s, snapshot_every: 100}
 workload: jepsen:counter
 nemesis:
@@ -12,4 +12,4 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # with one fault over another there is no majority at times
+thresholds: {min_ok_ops_during_faults: 0}    # overlapping faults can leave no majority

@@ -1,7 +1,7 @@
-title: A Raft leader that hands over gives up its lease
+title: A Raft leader gives up its lease when it transfers leadership
 description: >
-  Leaders are removed, again and again, and tell another to lead, over slow links: as soon as they
-  have, they answer nothing more under their lease.
+  Leaders are repeatedly removed, and transfer the leadership over slow links. Once a leader has
+  started the transfer, it serves no more reads under its lease.
 system: {name: raft, read_mode: lease, heartbeat: 100ms, timeout: 1s}
 nodes: 5
 workload: {name: kv, keys: 2, kinds: [register], round_robin_reads: true}
@@ -11,4 +11,4 @@ nemesis:
 time_limit: 24s
 concurrency: 20
 rate: 300
-driver_options: {clock_drift: 0.04}    # of two clocks up to 0.083 apart; the store's `drift` is 0.1
+driver_options: {clock_drift: 0.04}    # two clock rates differ by up to 0.083; Raft's `drift` allows 0.1

@@ -1,8 +1,8 @@
-title: Logs on Raft keep every message, at one offset
+title: Logs on Raft store every message at exactly one offset
 description: >
-  Clients send messages to logs and poll those that are assigned to them, also both in one
-  transaction (Jepsen's kafka), while leaders are killed, paused and cut off: no message is lost,
-  skipped, doubled or at two offsets.
+  Clients send messages to logs and poll their assigned logs, sometimes in one transaction (Jepsen's
+  kafka workload). Leaders are killed, paused and partitioned. No message is lost, skipped,
+  duplicated or seen at two offsets.
 system: {name: raft, timeout: 2s, snapshot_every: 100}
 nodes: 5
 workload: kafka
@@ -13,4 +13,4 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # with one fault over another there is no majority at times
+thresholds: {min_ok_ops_during_faults: 0}    # overlapping faults can leave no majority

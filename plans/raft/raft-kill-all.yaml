@@ -1,7 +1,8 @@
-title: Raft comes back from its disks
+title: Raft recovers from disk after all nodes are killed
 description: >
-  All nodes are killed at once, or most of them, and start again from what they had persisted: term,
-  vote and log. Nothing acknowledged is lost, and no new leader answers a read before it knows that.
+  All or most nodes are killed at once, and restart from their persisted term, vote and log. No
+  acknowledged write is lost, and a new leader serves no reads until it knows which entries are
+  committed.
 system: raft
 workload: {name: cas-register, keys: 5}
 nemesis:
@@ -9,5 +10,5 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # while all are dead nobody answers
+thresholds: {min_ok_ops_during_faults: 0}    # no operation succeeds while all nodes are down
 driver_options: {fsync: 5ms, check_every: 20}

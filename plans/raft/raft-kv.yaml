@@ -1,8 +1,8 @@
-title: Raft does every operation of a key-value store once
+title: Raft applies each key-value operation exactly once
 description: >
-  Registers, lists and counters on the replicated log, with snapshots every few entries, while nodes
-  are killed and cut off and messages are lost and doubled, so that clients ask again: each key is
-  linearizable, nothing is appended or counted twice, and each increment is told its own number.
+  Registers, lists and counters are replicated with frequent snapshots. Nodes are killed and
+  partitioned, and messages are lost and duplicated, so clients retry. Each key is linearizable,
+  nothing is applied twice, and each increment returns a distinct value.
 system: {name: raft, timeout: 2s, snapshot_every: 50}
 workload: {name: kv, keys: 6}
 nemesis:
@@ -12,4 +12,4 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # with one fault over another there is no majority at times
+thresholds: {min_ok_ops_during_faults: 0}    # overlapping faults can leave no majority

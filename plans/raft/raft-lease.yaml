@@ -1,8 +1,8 @@
-title: A Raft leader's lease answers reads at once, and never too long
+title: Raft's lease reads are linearizable
 description: >
-  Reads are answered without a round of messages while the leader's lease runs. Leaders are paused
-  and cut off, some nodes cannot hear the others or are not heard, nodes are killed and start again
-  at once, all over slow links: nobody is elected while another's lease may run, so reads stay linearizable.
+  The leader serves reads without a round of messages while it holds its lease. Leaders are paused
+  and isolated, links are slow or cut in one direction, and nodes are killed and restart
+  immediately. No leader is elected while another's lease may still be valid.
 system: {name: raft, read_mode: lease, timeout: 2s}
 nodes: 5
 workload: {name: kv, keys: 3, kinds: [register], round_robin_reads: true}
@@ -14,5 +14,5 @@ nemesis:
 time_limit: 24s
 concurrency: 12
 rate: 150
-thresholds: {min_ok_ops_during_faults: 0}    # with one fault over another there is no majority at times
-driver_options: {clock_drift: 0.04}    # of two clocks up to 0.083 apart; the store's `drift` is 0.1
+thresholds: {min_ok_ops_during_faults: 0}    # overlapping faults can leave no majority
+driver_options: {clock_drift: 0.04}    # two clock rates differ by up to 0.083; Raft's `drift` allows 0.1

@@ -1,8 +1,8 @@
-title: Raft nodes lose their disks, and know it
+title: Raft nodes rejoin safely after losing their disks
 description: >
-  One node after another is killed and comes back with an empty disk, without anybody being told. It
-  has forgotten votes and entries: it promises nothing until the leader has made it a learner and
-  then a voter again. Meanwhile others are cut off.
+  Nodes are killed one at a time and restart with empty disks, without notice to the cluster. Such a
+  node has lost its votes and entries, so it does not count toward a quorum until the leader has
+  made it a learner and then a voter again. Meanwhile other nodes are partitioned.
 system: {name: raft, snapshot_every: 100}
 nodes: 5
 workload: {name: cas-register, keys: 5}
@@ -12,5 +12,5 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # with two nodes out and one that forgot there is no majority at times
+thresholds: {min_ok_ops_during_faults: 0}    # a partition and a wiped node can leave no majority
 driver_options: {fsync: 2ms, check_every: 50}

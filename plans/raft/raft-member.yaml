@@ -1,9 +1,9 @@
-title: Raft's members come and go
+title: Raft stays linearizable through membership changes
 description: >
-  Nodes are removed and added again, one at a time, while leaders are killed and sides cut off from
-  one another. A node that is added catches up before it votes, and each change waits until the one
-  before is committed: so no two sides ever have a majority each.
-system: {name: raft, snapshot_every: 100, timeout: 300ms}    # a change that nobody can commit is soon given up
+  Nodes are removed and added one at a time, while leaders are killed and the network is
+  partitioned. A new node catches up before it votes, and each change waits until the previous one
+  is committed. Two disjoint majorities therefore never exist.
+system: {name: raft, snapshot_every: 100, timeout: 300ms}    # give up early on a change that cannot commit
 nodes: 5
 workload: {name: cas-register, keys: 5}
 nemesis:
@@ -13,5 +13,5 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # with few members left and a fault there is no majority at times
+thresholds: {min_ok_ops_during_faults: 0}    # a fault in a shrunken cluster can leave no majority
 driver_options: {check_every: 50}

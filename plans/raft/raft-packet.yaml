@@ -1,7 +1,7 @@
-title: Raft over links that lose, double and reorder messages
+title: Raft tolerates lost, duplicated and reordered messages
 description: >
-  Requests arrive twice, late or not at all. Each has a number, kept in the replicated state:
-  nothing is done twice.
+  Requests arrive twice, late or not at all. Each has a sequence number that is stored in the
+  replicated state, so no request is applied twice.
 system: raft
 workload: {name: cas-register, keys: 5}
 nemesis:

@@ -1,7 +1,7 @@
-title: Raft's majority goes on under partitions
+title: Raft's majority stays available under partitions
 description: >
-  A register on the replicated log, with reads that ask a quorum. Every shape of partition, and a
-  leader that is cut off: the side with a majority goes on, the other answers nothing.
+  Clients use replicated registers with quorum reads, under partitions of every shape, including an
+  isolated leader. The majority side continues, and the minority side serves nothing.
 system: raft
 nodes: 5
 workload: {name: cas-register, keys: 5}

@@ -1,7 +1,7 @@
-title: Raft's leaders stand still, and come back
+title: Raft ignores a paused leader that resumes in an old term
 description: >
-  Leaders are paused for longer than an election takes, over links that delay: they come back with
-  entries of their own term and no idea that it is over, and what they say then must count for nothing.
+  Leaders are paused for longer than an election takes, and links are slow. A leader resumes with
+  entries from its old term, unaware that it was replaced. Its messages must have no effect.
 system: {name: raft, election_timeout: 100ms, heartbeat: 30ms}
 workload: {name: cas-register, keys: 5}
 nemesis:

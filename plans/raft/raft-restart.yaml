@@ -1,8 +1,8 @@
 title: Raft nodes restart in the middle of an election
 description: >
-  Leaders are killed, messages take about as long as an election's patience, so that several nodes
-  stand at once, and others are killed and started again meanwhile: they are asked for a vote before
-  and after, and know only what they had written down. Each votes for one candidate a term.
+  Leaders are killed, and message delays are close to the election timeout, so several candidates
+  run at once. Meanwhile other nodes restart. They receive vote requests before and after the
+  restart, and know only their persisted state. Each votes for at most one candidate per term.
 system: {name: raft, election_timeout: 150ms, heartbeat: 50ms}
 nodes: 5
 workload: {name: cas-register, keys: 5}
@@ -13,5 +13,5 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # there is no leader for long enough at times
+thresholds: {min_ok_ops_during_faults: 0}    # leaders may not last long enough to commit
 driver_options: {check_every: 20, fsync: 8ms}

@@ -1,7 +1,7 @@
-title: Raft's transactions over registers read and write at one moment
+title: Raft's register transactions are strict serializable
 description: >
-  Transactions of reads and writes over several keys (Jepsen's rw-register), while leaders are
-  killed, paused and cut off: strict serializable.
+  Transactions read and write several keys (Jepsen's rw-register workload), while leaders are
+  killed, paused and partitioned.
 system: {name: raft, timeout: 2s, snapshot_every: 100}
 nodes: 5
 workload: {name: rw-register, keys: 6}
@@ -12,4 +12,4 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # with one fault over another there is no majority at times
+thresholds: {min_ok_ops_during_faults: 0}    # overlapping faults can leave no majority

@@ -1,7 +1,7 @@
-title: Raft leaves its log's beginning out
+title: Raft compacts its log and installs snapshots under faults
 description: >
-  A snapshot takes the place of the log every few entries. Nodes that were down or cut off for
-  longer are sent one, over links that lose and reorder its parts; all start again from theirs.
+  A snapshot replaces the log every few entries. Nodes that have fallen behind receive a snapshot,
+  over links that lose and reorder its chunks. Every node restarts from its own snapshot.
 system: {name: raft, snapshot_every: 20}
 workload: {name: cas-register, keys: 5}
 nemesis:
@@ -11,4 +11,4 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # with one fault over another there is no majority at times
+thresholds: {min_ok_ops_during_faults: 0}    # overlapping faults can leave no majority

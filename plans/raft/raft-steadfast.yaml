@@ -1,9 +1,9 @@
-title: Raft's voters stand by a leader that they hear
+title: Raft's leader stickiness protects leases
 description: >
-  One node and the leader no longer hear one another, while the third hears both. The one stands for
-  election; now and then the third has just started again, and knows nobody. There are few writes,
-  so that logs are equal. A voter that hears of a leader, or has just started, votes for no other as
-  long as a lease may run.
+  One node is partitioned from the leader and starts an election, while the third node reaches both.
+  Sometimes the third node has just restarted and knows no leader. Writes are rare, so the logs are
+  equal. A voter that has recently heard from a leader, or has just started, grants no vote while a
+  lease may be valid.
 system: {name: raft, read_mode: lease, election_timeout: 250ms, heartbeat: 120ms, timeout: 2s}
 workload: {name: kv, keys: 1, kinds: [register], cas_ratio: 0, read_ratio: 0.99, round_robin_reads: true}
 nemesis:
@@ -12,4 +12,4 @@ nemesis:
 time_limit: 24s
 concurrency: 24
 rate: 300
-driver_options: {clock_drift: 0.04}    # of two clocks up to 0.083 apart; the store's `drift` is 0.1
+driver_options: {clock_drift: 0.04}    # two clock rates differ by up to 0.083; Raft's `drift` allows 0.1

@@ -1,7 +1,7 @@
-title: Raft under everything at once
+title: Raft stays linearizable under overlapping faults
 description: >
-  Partitions, kills, pauses and slow, lossy links, overlapping; registers,
-  lists and counters read under a lease, with snapshots every few entries.
+  Partitions, kills, pauses and slow, lossy links overlap. The workload uses registers, lists and
+  counters, with lease reads and frequent snapshots.
 system: {name: raft, read_mode: lease, snapshot_every: 100, timeout: 2s}
 nodes: 5
 workload: {name: kv, keys: 6, round_robin_reads: true}
@@ -13,4 +13,4 @@ nemesis:
 time_limit: 20s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # with one fault over another there is no majority at times
+thresholds: {min_ok_ops_during_faults: 0}    # overlapping faults can leave no majority

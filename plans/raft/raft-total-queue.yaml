@@ -1,8 +1,8 @@
-title: All that is put into a queue on Raft comes out
+title: A queue on Raft delivers every enqueued value
 description: >
-  Clients put values into queues and take them out, and at the end take all that is left (Jepsen's
-  total-queue), while leaders are killed, paused and cut off: nothing is lost, and nothing comes out
-  that nobody had put in.
+  Clients enqueue and dequeue values, and drain the queues at the end (Jepsen's total-queue
+  workload). Leaders are killed, paused and partitioned. No value is lost, and every dequeued value
+  was enqueued.
 system: {name: raft, timeout: 2s, snapshot_every: 500}
 nodes: 5
 workload: total-queue
@@ -13,4 +13,4 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 60
-thresholds: {min_ok_ops_during_faults: 0}    # with one fault over another there is no majority at times
+thresholds: {min_ok_ops_during_faults: 0}    # overlapping faults can leave no majority

@@ -1,7 +1,7 @@
-title: Raft carries out transactions whole and in one order
+title: Raft's list-append transactions are strict serializable
 description: >
-  Transactions of reads and appends over several keys, each one entry of the log, while leaders are
-  killed, paused and cut off: strict serializable.
+  Transactions read and append to several keys, each as one log entry, while leaders are killed,
+  paused and partitioned.
 system: {name: raft, timeout: 2s, snapshot_every: 100}
 nodes: 5
 workload: {name: append, keys: 6}
@@ -13,4 +13,4 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # with one fault over another there is no majority at times
+thresholds: {min_ok_ops_during_faults: 0}    # overlapping faults can leave no majority

@@ -1,8 +1,8 @@
-title: Raft elects one leader a term
+title: Raft elects at most one leader per term
 description: >
-  Leaders are killed as soon as they lead, over slow and lossy links, with short timers: elections
-  overlap, votes are split, logs differ, and entries of several terms wait for a majority. There is
-  one leader a term, and it has all that was committed.
+  Leaders are killed as soon as they are elected, timeouts are short, and links are slow and lossy.
+  Elections overlap, votes split, logs diverge, and entries from several terms await a majority.
+  Each term has at most one leader, which holds all committed entries.
 system: {name: raft, election_timeout: 60ms, heartbeat: 20ms}
 nodes: 5
 workload: {name: cas-register, keys: 5}
@@ -12,5 +12,5 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # there is no leader for long enough at times
+thresholds: {min_ok_ops_during_faults: 0}    # leaders may not last long enough to commit
 driver_options: {check_every: 20}

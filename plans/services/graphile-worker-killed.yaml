@@ -1,7 +1,7 @@
-title: graphile-worker leaves the jobs of a worker that is killed undone for four hours
+title: graphile-worker leaves the jobs of a killed worker locked for four hours
 description: >
-  A queue in PostgreSQL, for JavaScript. Jobs stay locked by the dead worker, as its documentation
-  says. From npm: `npm install -g graphile-worker`.
+  This JavaScript job queue uses PostgreSQL. Jobs stay locked by the dead worker, as documented.
+  From npm: `npm install -g graphile-worker`.
 system:
   services:
     db: {postgres: {setup: "create table done (id text)"}}

@@ -1,7 +1,6 @@
-title: kinto keeps what was added to a document, in a stricter level of isolation
+title: Kinto loses no concurrent updates with repeatable read
 description: >
-  The same as kinto-shared, where PostgreSQL refuses what would overwrite something. Clients are
-  told so with status 503.
+  Like kinto-shared, but PostgreSQL aborts conflicting updates, and clients receive status 503.
 system:
   services:
     db: postgres

@@ -1,6 +1,6 @@
-title: kinto forgets what was added to a document while somebody else added to it
+title: Kinto loses concurrent updates to a document
 description: >
-  A server of JSON documents on PostgreSQL. It reads, merges and writes without a lock, so no fault
+  This JSON document server uses PostgreSQL. It reads, merges and writes without a lock, so no fault
   is needed (Kinto/kinto issue 1407). From PyPI: `pip install "kinto[postgresql]" waitress`.
 system:
   services:

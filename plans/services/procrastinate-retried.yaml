@@ -1,5 +1,5 @@
-title: procrastinate does each job if it looks for those that were left
-description: The same as procrastinate-killed, with the periodic task that its documentation has.
+title: procrastinate completes every job if it retries stalled jobs
+description: Like procrastinate-killed, but with the periodic retry task from its documentation.
 system:
   services:
     db: {postgres: {setup: "create table done (id text)"}}

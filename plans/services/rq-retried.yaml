@@ -1,7 +1,7 @@
-title: rq does each job if it may try again, and looks for dead workers
+title: rq completes every job with retries and dead worker detection
 description: >
-  The same as rq-killed, with the options that make up for it. A job is tried again after a minute
-  at the earliest, hence `within`.
+  Like rq-killed, but with the options that recover such jobs. A job is retried after a minute at
+  the earliest, so `within` is long.
 system:
   services:
     queue: valkey

@@ -1,9 +1,10 @@
-title: "All that ZooKeeper promises, under every fault"
+title: ZooKeeper's guarantees hold under partitions, kills and pauses
 description: >
-  Clients create, change, delete, watch and read a small tree, several requests open at a time, while
-  servers are cut off, killed and paused. Reads may be old, and with many a seed some are: linearizable is
-  not what is asked for. The checker asks for what ZooKeeper does promise: linearizable writes, each
-  session's own order, fresh reads after a sync, atomic multis, watches before the news they tell of.
+  Clients create, update, delete, watch and read a small tree with pipelined requests, while servers
+  are partitioned, killed and paused. Reads may be stale, and often are, so linearizability is not
+  checked. The checker verifies ZooKeeper's actual guarantees: linearizable writes, FIFO order
+  within a session, fresh reads after a sync, atomic multis, and watch events that precede the
+  changed data.
 system: {name: zookeeper, session_timeout: 3s, snapshot_every: 200, keep_log: true}
 workload: {name: tree, pipeline: 3, closes: 0.06}
 nemesis:

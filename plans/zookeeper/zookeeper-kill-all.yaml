@@ -1,7 +1,7 @@
-title: The ZooKeeper-like service comes back from its disks
+title: The ZooKeeper-like service recovers from disk after all servers are killed
 description: >
-  All servers are killed at once, or most of them, and start again from what they had persisted:
-  term, vote and log. Nothing acknowledged is lost. Reads are synced.
+  All or most servers are killed at once, and restart from their persisted term, vote and log. No
+  acknowledged write is lost. Each read follows a sync.
 system: zookeeper
 workload: {name: cas-register, keys: 5, read_mode: sync}
 nemesis:
@@ -9,4 +9,4 @@ nemesis:
 time_limit: 24s
 concurrency: 10
 rate: 100
-thresholds: {min_ok_ops_during_faults: 0}    # while all are dead nobody answers
+thresholds: {min_ok_ops_during_faults: 0}    # no operation succeeds while all nodes are down

@@ -1,7 +1,7 @@
 title: The ZooKeeper-like service survives the loss of its leader
 description: >
-  The leader is killed again and again and comes back from what it had persisted. With sync reads
-  the history stays linearizable; nothing acknowledged is lost.
+  The leader is repeatedly killed, and restarts from its persisted state. With a sync before each
+  read, the history is linearizable, and no acknowledged write is lost.
 system: zookeeper
 workload: {name: cas-register, keys: 5, read_mode: sync}
 nemesis:

@@ -1,8 +1,8 @@
-title: "Sessions move to servers that are behind, and never see an older state"
+title: ZooKeeper sessions never see older state when they move to a lagging server
 description: >
-  Clients are cut off from one server after another, and go to the next, while some servers hear of
-  everything late. A session that moves waits for a server that knows what it has seen; what it left
-  open at the old server is done there or here, but not twice.
+  Clients are partitioned from one server after another and reconnect to the next, while some
+  servers lag. A session that moves waits for a server that has caught up with it. Its outstanding
+  requests are applied at most once, through either the old or the new server.
 system: {name: zookeeper, session_timeout: 3s, keep_log: true}
 workload: {name: tree, pipeline: 2, multis: 0.2, closes: 0.08}
 nemesis:

@@ -1,7 +1,7 @@
-title: "Multi: all operations at one zxid, or none"
+title: ZooKeeper's multi applies all operations at one zxid, or none
 description: >
-  Half of the updates are multis, and a third of these hold an operation that is refused. Nobody sees a
-  part of one, neither while it is done nor after it was refused.
+  Half of the updates are multis, and a third of those contain an operation that fails. No client
+  sees part of a multi, either while it is applied or after it has failed.
 system: {name: zookeeper, session_timeout: 3s, keep_log: true}
 workload: {name: tree, multis: 0.5, closes: 0.06, keys: 3}
 nemesis:

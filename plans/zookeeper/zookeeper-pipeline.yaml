@@ -1,8 +1,8 @@
-title: "FIFO client order: many requests open, answered in order"
+title: ZooKeeper handles pipelined requests in FIFO client order
 description: >
-  Six processes share one session, so that a write and the reads behind it are open together. A read
-  behind a write of its session waits for it, and a write that is lost at a leader change takes the
-  later ones with it.
+  Six processes share one session, so a write and later reads are outstanding together. A read waits
+  for the earlier writes of its session. If a write is lost in a leader change, so are the session's
+  later writes.
 system: {name: zookeeper, session_timeout: 3s, keep_log: true}
 workload: {name: tree, pipeline: 6, read_ratio: 0.6, syncs: 0.15, closes: 0.05}
 nemesis:

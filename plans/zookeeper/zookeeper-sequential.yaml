@@ -1,8 +1,8 @@
-title: Nobody sees a client's later write on ZooKeeper and misses an earlier one
+title: No read on ZooKeeper sees a client's later write but misses an earlier one
 description: >
-  Clients write the parts of a key one after the other, and others read them the other way round
-  (Jepsen's sequential), while servers are killed and cut off. Reads may be stale; the order of each
-  client's writes is kept all the same.
+  Clients write the parts of a key in order, and others read them in reverse (Jepsen's sequential
+  workload), while servers are killed and partitioned. Reads may be stale, but they respect the
+  order of each client's writes.
 system: {name: zookeeper, session_timeout: 3s}
 workload: sequential
 nemesis:

@@ -1,8 +1,8 @@
-title: "Sessions: kept alive, moved, expired, and their ephemerals with them"
+title: ZooKeeper sessions move between servers, and expire with their ephemeral znodes
 description: >
-  Sessions are short, and clients are cut off from their servers, so that sessions move from server to
-  server and some expire. A session that moves never sees an older state; what it left open at the old
-  server is refused there; its ephemerals go in the entry that ends it.
+  Sessions are short, and clients are partitioned from their servers, so sessions move and some
+  expire. A session that moves never sees older state, and the old server rejects its outstanding
+  requests. The log entry that ends a session also deletes its ephemeral znodes.
 system: {name: zookeeper, session_timeout: 1200ms, keep_log: true}
 workload: {name: tree, closes: 0.15, random_node_ratio: 0.05}
 nemesis:

@@ -1,7 +1,7 @@
-title: "Snapshots take the place of the log while everything goes on"
+title: ZooKeeper compacts its log and installs snapshots under faults
 description: >
-  A snapshot every 40 entries. A server that was away finds the log gone that it lacks and is sent a
-  snapshot; one that was killed starts from its own.
+  A snapshot is taken every 40 entries. A server that needs compacted entries receives a snapshot
+  instead. A killed server restarts from its own snapshot.
 system: {name: zookeeper, session_timeout: 3s, snapshot_every: 40, keep_log: true}
 workload: {name: tree, closes: 0.06, pipeline: 2}
 nemesis:

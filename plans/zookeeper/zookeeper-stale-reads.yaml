@@ -1,7 +1,7 @@
-title: A reader at a follower that is cut off reads old values
+title: An isolated ZooKeeper follower serves stale reads
 description: >
-  A third of the clients read through n3 only. n3 is cut off from the others while they write for
-  ten seconds: its reads stay where they were. Invalid with every seed.
+  A third of the clients read only through n3, which is isolated for ten seconds while the others
+  write. Its reads return stale values. Invalid with every seed.
 system: zookeeper
 workload: {name: register, keys: 3, readers: {node: n3, threads: 3}}
 nemesis:

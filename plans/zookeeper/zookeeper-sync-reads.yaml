@@ -1,8 +1,7 @@
-title: sync before each read makes ZooKeeper's reads fresh
+title: A sync before each read makes ZooKeeper's reads linearizable
 description: >
-  The same service, but every read is a sync and then a read: a round through the leader buys
-  linearizable reads. Partitions of every shape come and go; a replica that is cut off cannot
-  answer at all.
+  Every read follows a sync, which costs a round trip through the leader. Partitions of every shape
+  start and heal. An isolated replica cannot serve reads at all.
 system: zookeeper
 workload: {name: register, keys: 5, read_mode: sync}
 nemesis:

@@ -1,7 +1,7 @@
-title: "Watches: one event, before any newer answer, also over a reconnect"
+title: ZooKeeper's watches fire once and before newer data, even across reconnects
 description: >
-  Most reads set a watch. Its event must come before the first answer from a state that has the change,
-  once, and also where the session has moved to another server meanwhile.
+  Most reads set a watch. Its event must be delivered once, before the first response that reflects
+  the change, even if the session has moved to another server.
 system: {name: zookeeper, session_timeout: 2s, keep_log: true}
 workload: {name: tree, watches: 0.8, read_ratio: 0.6, multis: 0.25, closes: 0.06, pipeline: 2}
 nemesis:

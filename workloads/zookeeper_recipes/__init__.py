@@ -1,1 +1,1 @@
-"""Recipes: locks and other coordination made of the ZooKeeper-like service."""
+"""ZooKeeper recipes: locks, queues and other coordination primitives built on znodes."""

@@ -1,17 +1,19 @@
-"""The workload `barrier`: participants begin each round together, and leave it together.
+"""The `barrier` workload: ZooKeeper's double barrier, entered and left together in rounds.
 
-The double barrier: a round is the znode `/barrier-<key>-<round>`. Participant i enters with an
-ephemeral znode `p<i>` below it; who then finds all of them there creates `ready`, and all that wait
-for that (exists, with a watch in the same request) begin. To leave, each deletes its own znode and
-waits until no `p` is there. `ready` stays, so that one that comes late finds its round open.
+Each round is a znode `/barrier-<key>-<round>`. Participant i enters by creating the ephemeral child
+`p<i>`. A participant that sees all the others creates `ready`; the rest wait for it with a watched
+`exists`. To leave, each participant deletes its znode and waits until no `p` znode remains. `ready`
+is never deleted, so that a late participant still finds its round open.
 
-A participant is a place, not a client. A client that dies inside is gone when its session has run
-out: until then its znode counts as an entering, and those that leave wait for it. The client that
-takes its place goes on with the round it has not entered, or else with the next; its create is
-refused while the dead one's znode is there, so that nobody is counted twice, and no round begins
-while another participant is still in an earlier one. What the dead one has not finished is not
-done: a barrier says who is gone, not who has finished. A client that was paused past its session
-is as one that died: when it hears, it computes nothing more for that round.
+A participant is a slot that successive clients can fill. If a client crashes inside the barrier,
+its znode remains until its session expires. Until then it counts as having entered, and leaving
+participants wait for it. The replacement client continues with the same round if the slot had not
+entered it, and otherwise with the next. Its create fails while the old znode exists, so no
+participant is counted twice, and no round starts while a participant is in an earlier one.
+
+The crashed client's work is not completed: a barrier shows which participants have left, not which
+have finished. A client that is paused beyond its session timeout is treated as crashed. Once it
+learns of the expiry, it does no more work in that round.
 """
 
 from __future__ import annotations
@@ -52,11 +54,11 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
 from weaklink.workloads.zookeeper_recipes.lock import REQUIRED_OPERATIONS, WatchingLockClient
 from weaklink.workloads.zookeeper_recipes.options import HolderOptions
 
-SESSION_ENDED_ERROR = ["unavailable", "it is not in the round: its session has ended"]
+SESSION_ENDED_ERROR = ["unavailable", "the client is no longer in the round: its session has ended"]
 
 
 class BarrierSettings(LockHolderSettings, frozen=True):
-    """`size` participants; each computes for up to `hold`."""
+    """Settings for a barrier with `size` participants, each working for up to `hold_time`."""
 
     size: int = 0
 
@@ -67,7 +69,7 @@ class BarrierParticipant(WatchingLockClient):
     settings: BarrierSettings
 
     def run(self, op: Op, now: int) -> RecipeCoroutine:
-        """One operation; its value is [round, participant]."""
+        """Run an `enter`, `compute` or `leave` operation, whose value is `[round, participant]`."""
         deadline = now + self.settings.retry_timeout
         if op.f == "enter":
             return (yield from self.enter(op, deadline))
@@ -78,7 +80,10 @@ class BarrierParticipant(WatchingLockClient):
     # --- enter
 
     def enter(self, op: Op, deadline: int) -> RecipeCoroutine:
-        """Ok with its znode's czxid and that of `ready`; without an end, its client ends."""
+        """Enter a round, and complete with the czxids of the client's znode and of `ready`.
+
+        A timeout completes as info, which retires the client and ends its session.
+        """
         self.reset_session()
         round_path, own_path = self.round_paths(op)
         created = yield from self.create_own_znode(round_path, own_path, deadline)
@@ -94,8 +99,10 @@ class BarrierParticipant(WatchingLockClient):
         return propagate_failure(op, response) if response.type == INFO else info(op, "timeout")
 
     def create_own_znode(self, round_path: str, own_path: str, deadline: int) -> RecipeSubroutine:
-        """Create the client's own znode. A znode of that name that exists already belongs to an
-        earlier client, or to a session that is over, and goes with it."""
+        """Create the participant's ephemeral znode, retrying until `deadline`.
+
+        If the znode exists, it belongs to an earlier client or session, so wait for it to expire.
+        """
         created: Op = yield SubOp("create", [own_path, self.client_id, "e"])
         while created.type == FAIL and self.now < deadline:
             self.discard_watch_events()
@@ -109,7 +116,10 @@ class BarrierParticipant(WatchingLockClient):
         return created
 
     def wait_until_ready(self, round_path: str, created: Op, deadline: int) -> RecipeSubroutine:
-        """Wait until `ready` is there, and make it if all are: ok with its Stat."""
+        """Wait until `ready` exists, and create it once all participants have entered.
+
+        On success, return the `exists` response, whose value is the Stat of `ready`.
+        """
         ready = f"{round_path}/ready"
         while True:
             self.discard_watch_events()
@@ -132,14 +142,16 @@ class BarrierParticipant(WatchingLockClient):
                 return fail(last, "timeout")
 
     def ready_czxid(self, response: Op) -> int | None:
-        """The czxid of `ready`."""
+        """Return the czxid of `ready` from an `exists` response, or None if it has no Stat."""
         return response.value["czxid"] if isinstance(response.value, dict) else None
 
     # --- compute
 
     def compute(self, op: Op) -> RecipeCoroutine:
-        """Work for a while, then write the result to the participant's own znode, in the session
-        that it entered with."""
+        """Work for a random time, then write the round number to the participant's result znode.
+
+        Fail if the session that entered the round has ended.
+        """
         if self.rng.random() < self.settings.crash_probability:
             yield CrashClient()
         if self.rng.random() < self.settings.pause_probability:
@@ -162,7 +174,11 @@ class BarrierParticipant(WatchingLockClient):
     # --- leave
 
     def leave(self, op: Op, deadline: int) -> RecipeCoroutine:
-        """Ok with the zxid at which it deleted its znode, at that at which all were gone."""
+        """Delete the participant's znode, and wait until all other participants have left.
+
+        The completion's value holds the zxid of the delete. Its position is the zxid at which the
+        round was found empty.
+        """
         round_path, own_path = self.round_paths(op)
         deleted: Op = yield SubOp("delete", [own_path, ANY_VERSION])
         while deleted.type == FAIL and deleted.code != "no-node" and not self.session_lost:
@@ -181,9 +197,11 @@ class BarrierParticipant(WatchingLockClient):
         return complete_ok(op, {"deleted": deleted.position}, last)
 
     def wait_until_empty(self, round_path: str, deleted: Op, deadline: int) -> RecipeSubroutine:
-        """Wait until nobody is there: ok with the look that found so. A session that ends meanwhile
-        took the watch with it, and the next one may begin at a server that is behind: so it begins
-        with a sync."""
+        """Wait until the round has no participants, and return the `getChildren` that shows it.
+
+        If the session ends, its watch is lost. The next session may connect to a lagging server, so
+        it starts with a sync.
+        """
         last: Op = deleted
         is_synced = True
         while self.now < deadline:
@@ -207,17 +225,17 @@ class BarrierParticipant(WatchingLockClient):
     def wait_for_participant(
         self, round_path: str, others: list[str], deadline: int
     ) -> RecipeSubroutine:
-        """Wait for one of the participants that are still there."""
+        """Wait until the first of the remaining participants, `others`, has left."""
         return (yield from self.wait_for_deletion(f"{round_path}/{others[0]}", deadline))
 
     def round_paths(self, op: Op) -> tuple[str, str]:
-        """The znodes of a round and of a participant in it."""
+        """Return the paths of the round's znode and of the participant's znode for `op`."""
         round_path = f"/barrier-{op.key}-{op.value[0]}"
         return round_path, f"{round_path}/p{op.value[1]}"
 
 
 def participant_names(response: Op) -> list[str]:
-    """The names of a round's participants, from the answer to getChildren."""
+    """Return the sorted participant names in a round's `getChildren` response."""
     return sorted(name for name in response.value[0] if name != "ready")
 
 
@@ -264,11 +282,11 @@ def barrier(options: BarrierOptions, *, nodes: Sequence[NodeId], rng: Random) ->
     )
 
 
-MAX_FINAL_FAILURES = 4  # of each thread at the end of a run, beyond what it needs
+MAX_FINAL_FAILURES = 4  # A thread abandons the final rounds after more failures than this.
 
 
 class ParticipantState(Struct):
-    """The state of a thread: its round, and its next operation there."""
+    """A thread's current round, its next operation `f`, and its number of failures."""
 
     round: int = 1
     f: str = "enter"
@@ -276,20 +294,21 @@ class ParticipantState(Struct):
 
 
 class BarrierRounds:
-    """Makes the clients' operations, and is told (`on_event`) how each ended.
+    """Tracks each participant's progress through the rounds, and chooses its next operation.
 
-    Threads 0 to size - 1 are the participants of barrier 1, the next ones those of barrier 2; what
-    is left over does nothing. A thread that has not entered a round tries again; one that was in it
-    goes on to the next, however it came out.
+    Threads 0 to `size - 1` are the participants of barrier 1, the next `size` threads those of
+    barrier 2, and so on. Leftover threads are idle. A thread that fails to enter a round retries
+    it. A thread that has entered moves on to the next round, whatever the outcome.
     """
 
     def __init__(self, size: int) -> None:
         self._size = size
-        self._participants: list[ParticipantState] = []  # by thread
-        self._final_rounds: list[int] = []  # by barrier, at the end of a run: the last round
+        self._participants: list[ParticipantState] = []  # Indexed by thread.
+        # Each barrier's last round. Empty until the final phase.
+        self._final_rounds: list[int] = []
 
     def assign_threads(self, ctx: gen.Context) -> int:
-        """The number of threads that take part."""
+        """Create the state of each participating thread, and return the number of such threads."""
         threads = len(ctx.processes) - 1
         count = threads - threads % self._size
         while len(self._participants) < count:
@@ -297,7 +316,7 @@ class BarrierRounds:
         return count
 
     def schedule_final_rounds(self) -> None:
-        """One more round of each barrier after all that was begun, and no more."""
+        """Limit each barrier to one more round after the latest one that has started."""
         if self._final_rounds:
             return
         for first in range(0, len(self._participants), self._size):
@@ -307,11 +326,11 @@ class BarrierRounds:
             participant.failures = 0
 
     def is_finished(self) -> bool:
-        """Whether no thread has anything left to do."""
+        """Return whether all threads have finished their final rounds or given up."""
         return not any(map(self._has_work_left, range(len(self._participants))))
 
     def next_op(self, ctx: gen.Context) -> Op | None:
-        """The next operation of any thread that is free."""
+        """Return the next operation of a free participant, or None if there is none."""
         bits = [
             b
             for b in bit_indices(ctx.free & ~1)
@@ -327,7 +346,7 @@ class BarrierRounds:
         )
 
     def on_event(self, event: Op, ctx: gen.Context) -> None:
-        """Move the thread on to its next operation."""
+        """Advance a participant to its next operation when its current one completes."""
         if event.type == INVOKE or not isinstance(event.process, int):
             return
         thread = ctx.thread_bit(event.process) - 1
@@ -353,15 +372,14 @@ class BarrierRounds:
 
 
 class BarrierGenerator(Struct, frozen=True):
-    """The generator of rounds; with `is_final` that of a run's end."""
+    """A generator of barrier operations. With `is_final`, it stops after one more round."""
 
-    rounds: Any  # Rounds
+    rounds: Any  # A BarrierRounds.
     is_final: bool = False
 
     wants_events = True
 
     def op(self, ctx: gen.Context) -> gen.GeneratorStep:
-        """The next operation."""
         if not self.rounds.assign_threads(ctx):
             return None
         if self.is_final:
@@ -373,6 +391,5 @@ class BarrierGenerator(Struct, frozen=True):
         return (gen.PENDING if filled is None else filled), self
 
     def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
-        """Tell the rounds."""
         self.rounds.on_event(event, ctx)
         return self

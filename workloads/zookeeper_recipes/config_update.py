@@ -1,16 +1,17 @@
-"""The lectures' Ready file: a configuration of several znodes that nobody reads half-changed.
+"""The `config` workload: atomic updates of a multi-znode configuration with a `ready` znode.
 
-The configuration of `key` is the znodes `/config-<key>-a`, `b`, ...; `/ready-<key>` says that it is
-whole. To change it the writer deletes ready, writes every part, and creates ready again: all of
-these outstanding at once, since a session's writes are done in their order. A reader asks whether
-ready is there and sets a watch on it in the same request, then reads the parts one after the other.
-ZooKeeper tells it of the deletion before it answers with anything newer, so a reader that has all
-parts and has heard nothing has read one configuration; where it has heard, it begins again. So it
-does where its session has changed, as the watch went with the old one.
+The recipe is from the ZooKeeper paper (Hunt et al., 2010, section 2.3). The configuration of `key`
+is stored in `/config-<key>-a`, `-b` and so on, and `/ready-<key>` marks it as complete. The writer
+deletes `ready`, writes every part, and recreates `ready`. It pipelines these requests, since
+ZooKeeper applies a session's writes in order.
 
-There is one writer at a time, or two could write at once: it holds the ephemeral znode
-`/writer-<key>`. What a writer before it has left in the network cannot be done any more once that
-znode is gone, as its session is over then.
+A reader calls `exists` on `ready` with a watch, and then reads the parts in turn. ZooKeeper
+delivers the deletion event before any newer data, so a reader that has read all parts without an
+event has a consistent configuration. Otherwise it starts over. It also starts over if its session
+has changed, since the watch was lost with the old session.
+
+The ephemeral znode `/writer-<key>` ensures that there is only one writer at a time. Once it is
+gone, the previous writer's session has ended, so its in-flight requests cannot take effect.
 """
 
 from __future__ import annotations
@@ -49,14 +50,20 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
 )
 from weaklink.workloads.zookeeper_recipes.options import RecipeOptions
 
-PipelineSteps = Generator[Any, Any, list[Op]]  # a part of a recipe: what came of its steps
+PipelineSteps = Generator[Any, Any, list[Op]]  # A subroutine that returns the result of each step.
 
 REQUIRED_OPERATIONS = frozenset({"create", "delete", "exists", "getData", "setData"})
 
 
 class ConfigUpdateSettings(Struct, frozen=True):
-    """`parts` of one configuration; `watch`: a reader watches ready; `retry_timeout` is how long an
-    operation is tried again, `op_timeout` the time for a whole one, in ns."""
+    """The settings of configuration readers and writers.
+
+    Attributes:
+        parts: The number of znodes in a configuration.
+        watch: Whether readers watch `ready`.
+        retry_timeout: How long an operation is retried, in nanoseconds.
+        op_timeout: The time limit for a whole operation, in nanoseconds.
+    """
 
     parts: int
     watch: bool
@@ -76,10 +83,9 @@ class ConfigUpdateClient(RecipeClient):
     ) -> None:
         super().__init__(inner, settings.op_timeout)
         self.settings = settings
-        self.session: Any = None  # of which its znode `writer` is; None: it is not the writer
+        self.session: Any = None  # The session that owns the `writer` znode, or None.
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Carry out one operation."""
         deadline = now + self.settings.retry_timeout
         return (
             yield from self.read(op, deadline) if op.f == "read" else self.configure(op, deadline)
@@ -88,25 +94,31 @@ class ConfigUpdateClient(RecipeClient):
     # --- the writer
 
     def configure(self, op: Op, deadline: Nanos) -> RecipeCoroutine:
-        """Ok at the zxid at which ready was created; fails only where nothing was written."""
+        """Write a new configuration, and complete at the zxid at which `ready` was recreated.
+
+        The operation fails only if nothing was written. A partial update completes as info.
+        """
         error = yield from self.become_writer(op, deadline)
         if error is not None:
             return fail(op, error)
         results = yield from self.write_config(op)
         failures = [result for result in results[1:] if result.type != OK]
-        if results[0].code not in (None, "no-node"):  # a writer before it may have left no ready
+        # An earlier writer may have left `ready` deleted.
+        if results[0].code not in (None, "no-node"):
             failures.insert(0, results[0])
         if not failures:
             return complete_ok(op, op.value, results[-1])
-        # if its session lives, it is the writer still
+        # The client remains the writer for as long as its session lives.
         if all(result.type == FAIL for result in results):
             return fail(op, failures[0].error)
-        self.session = None  # the next time it begins with the znode `writer`
+        self.session = None  # The next update must acquire the `writer` znode again.
         return info(op, failures[0].error, node=failures[0].node, session=failures[0].session)
 
     def become_writer(self, op: Op, deadline: Nanos) -> Generator[Any, Any, list[str] | None]:
-        """Become the writer: returns None once this session holds the znode `writer` and all parts
-        exist, else why not."""
+        """Acquire the `writer` znode, and create any missing parts.
+
+        Return None on success, or an error if `deadline` passes first.
+        """
         while True:
             self.discard_events()
             if self.session is not None:
@@ -116,12 +128,12 @@ class ConfigUpdateClient(RecipeClient):
                 self.session = created.session
                 created = yield from self.create_missing_parts(op)
             if created.type != OK and self.now >= deadline:
-                return ["busy", "another was the writer, or it could not be asked"]
+                return ["busy", "another client was the writer, or the service was unavailable"]
             if created.type != OK:
                 yield RecipeSleep(RETRY_DELAY)
 
     def create_missing_parts(self, op: Op) -> RecipeCoroutine:
-        """Create the parts that are missing."""
+        """Create the configuration's missing znodes. On failure, give up the writer role."""
         for path in self.part_paths(op):
             created: Op = yield SubOp("create", [path, None])
             if created.type != OK and created.code != "node-exists":
@@ -130,12 +142,12 @@ class ConfigUpdateClient(RecipeClient):
         return ok(op)
 
     def write_config(self, op: Op) -> PipelineSteps:
-        """Change the configuration; returns the answer to each step, in order."""
+        """Send the requests of an update in a pipeline, and return their results in order."""
         results: list[Op] = yield PipelinedOps(tuple(self.update_requests(op)))
         return results
 
     def update_requests(self, op: Op) -> list[SubOp]:
-        """The steps of a change."""
+        """Return the requests of an update: delete `ready`, set each part, and create `ready`."""
         ready = ready_path(op.key)
         return [
             SubOp("delete", [ready, ANY_VERSION]),
@@ -144,7 +156,7 @@ class ConfigUpdateClient(RecipeClient):
         ]
 
     def discard_events(self) -> None:
-        """Forget what was observed, but not that the writer's session has ended."""
+        """Clear the mailbox, and give up the writer role if its session has ended."""
         session_ended = any(
             is_session_end(event) and event.session in (self.session, UNSET)
             for event in self.mailbox
@@ -155,28 +167,31 @@ class ConfigUpdateClient(RecipeClient):
     # --- readers
 
     def read(self, op: Op, deadline: Nanos) -> RecipeCoroutine:
-        """Ok with all parts, at the zxid of the last; fails as busy at the end of its patience."""
+        """Read a consistent configuration, and complete at the zxid of the last part's read.
+
+        Retry until `deadline`, and then fail as `busy` or `unavailable`.
+        """
         ready = ready_path(op.key)
-        error = ["unavailable", "it could not be asked"]
+        error = ["unavailable", "the service was unavailable"]
         while self.now < deadline:
             ready_result: Op = yield SubOp(
                 "exists", [ready, True] if self.settings.watch else ready
             )
-            self.discard_events()  # what came before this answer is of changes before it
+            self.discard_events()  # Earlier events concern changes that precede this response.
             if ready_result.type != OK:
                 yield RecipeSleep(RETRY_DELAY)
             elif ready_result.value is None:
                 error = ["busy", "no configuration was ready"]
                 yield self.wait_for_change(deadline)
             else:
-                error = ["busy", "the configuration changed each time"]
+                error = ["busy", "the configuration changed during every attempt"]
                 results = yield from self.read_parts(op)
                 if self.is_consistent_read(ready_result, results):
                     return complete_ok(op, [result.value[0] for result in results], results[-1])
         return fail(op, error)
 
     def wait_for_change(self, deadline: Nanos) -> AwaitEvent | RecipeSleep:
-        """Until an event comes, or for a moment where nothing is watched."""
+        """Return a step that waits for a watch event, or sleeps briefly if watches are disabled."""
         if not self.settings.watch:
             return RecipeSleep(RETRY_DELAY)
         return AwaitEvent(
@@ -184,7 +199,7 @@ class ConfigUpdateClient(RecipeClient):
         )
 
     def read_parts(self, op: Op) -> PipelineSteps:
-        """Read the parts one after the other, up to the first that fails; returns the answers."""
+        """Read the parts in order, stopping at a failure or watch event, and return the results."""
         results: list[Op] = []
         for path in self.part_paths(op):
             if not results or (results[-1].type == OK and not self.watch_fired):
@@ -193,12 +208,14 @@ class ConfigUpdateClient(RecipeClient):
 
     @property
     def watch_fired(self) -> bool:
-        """Whether a watch has fired, or ended with its session."""
+        """Whether a watch has fired, or was lost because its session ended."""
         return any(is_session_end(event) or event.f == WATCH for event in self.mailbox)
 
     def is_consistent_read(self, ready_result: Op, results: Sequence[Op]) -> bool:
-        """Whether all parts were read, in the session of the watch on `ready`, and the watch has
-        not fired."""
+        """Return whether all parts were read in the watch's session, without the watch firing.
+
+        If watches are disabled, only require that all parts were read.
+        """
         if len(results) < self.settings.parts or any(result.type != OK for result in results):
             return False
         if not self.settings.watch:
@@ -208,23 +225,22 @@ class ConfigUpdateClient(RecipeClient):
         )
 
     def part_paths(self, op: Op) -> list[str]:
-        """The paths of a configuration's parts."""
+        """Return the paths of the parts of the configuration `op.key`."""
         return [f"/config-{op.key}-{name}" for name in PART_NAMES[: self.settings.parts]]
 
 
 def ready_path(key: Any) -> str:
-    """The znode that says that a configuration is whole."""
+    """Return the path of the znode that marks configuration `key` as complete."""
     return f"/ready-{key}"
 
 
 class ConfigUpdateGenerator:
-    """Makes configurations of one key, numbered in their order."""
+    """Generates consecutively numbered updates of one configuration."""
 
     def __init__(self, key: int) -> None:
         self._key, self._numbers = key, count(1)
 
     def __call__(self, ctx: gen.Context) -> Op:
-        """The next change."""
         return invoke("configure", next(self._numbers), key=self._key)
 
 

@@ -1,13 +1,13 @@
-"""The lectures' mini-transaction: a counter, by getData, setData with the version read, and again.
+"""The `counter` and `counter-herd` workloads: a counter with optimistic concurrency control.
 
-An increment reads the znode `/counter-<key>` and writes one more, on the condition that the znode
-still has the version that was read. Where it has not, another was faster, and all is done anew. So
-nothing is lost and nothing counted twice, and each increment knows the value that it made. Where a
-setData has no answer the increment may have happened; it is not tried again, and the completion
-(info) says which value it would have made.
+An increment reads the znode `/counter-<key>`, and writes the next value on the condition that the
+version is unchanged. On a conflict it starts over. No increment is therefore lost or applied twice,
+and each knows the value that it produced. If a `setData` gets no response, the increment may have
+taken effect. It is not retried, and its info completion records the value that it would have
+produced.
 
-A read is a sync and then a getData in the same session, so that it sees each increment that had
-been answered before.
+A read is a `sync` followed by a `getData` in the same session, so it sees every increment that
+completed before it began.
 """
 
 from __future__ import annotations
@@ -44,8 +44,13 @@ REQUIRED_OPERATIONS = frozenset({"create", "getData", "setData", "sync"})
 
 
 class CounterRecipeSettings(Struct, frozen=True):
-    """`retry_timeout` is how long an operation is tried again, `think_time` how long an increment waits
-    between its read and its write, `op_timeout` the time for a whole operation; all in ns."""
+    """The settings of counter clients. All times are in nanoseconds.
+
+    Attributes:
+        retry_timeout: How long an operation is retried.
+        think_time: The delay between an increment's read and its write.
+        op_timeout: The time limit for a whole operation.
+    """
 
     retry_timeout: Nanos
     think_time: Nanos
@@ -53,7 +58,7 @@ class CounterRecipeSettings(Struct, frozen=True):
 
 
 class CounterRecipeClient(RecipeClient):
-    """A client of counters."""
+    """A client that increments and reads counters."""
 
     def __init__(
         self,
@@ -64,10 +69,10 @@ class CounterRecipeClient(RecipeClient):
     ) -> None:
         super().__init__(inner, settings.op_timeout)
         self.settings = settings
-        self.total_requests = 0  # requests of all its increments
+        self.total_requests = 0  # Summed over all of this client's increments.
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Carry out one operation."""
+        """Run an `increment`, `read` or `prepare`, or report the request count for `requests`."""
         if op.f == "increment":
             completion = yield from self.increment(op, now + self.settings.retry_timeout)
             self.total_requests += self.request_count
@@ -80,8 +85,10 @@ class CounterRecipeClient(RecipeClient):
         return ok(op, self.total_requests)
 
     def increment(self, op: Op, deadline: Nanos) -> RecipeCoroutine:
-        """Ok with the value made, at the zxid of its setData; fails as busy when its patience is at
-        an end."""
+        """Increment the counter, and complete with the new value at the zxid of the write.
+
+        Fail as `busy` if conflicts persist until `deadline`.
+        """
         path = counter_path(op.key)
         while True:
             read_result = yield from self.read_versioned(path)
@@ -107,7 +114,7 @@ class CounterRecipeClient(RecipeClient):
             if write_result.code not in CONFLICT_CODES:
                 return propagate_failure(op, write_result)
             if self.now >= deadline:
-                return fail(op, ["busy", "others were faster each time"])
+                return fail(op, ["busy", "every attempt conflicted with another client"])
 
     def read_versioned(self, path: str) -> RecipeSubroutine:
         """Read the counter, with its version."""
@@ -115,7 +122,7 @@ class CounterRecipeClient(RecipeClient):
         return read_result
 
     def write_if_unchanged(self, path: str, value: int, read_result: Op) -> RecipeSubroutine:
-        """Write, on the condition that it is still as it was read."""
+        """Write `value` if the znode is unchanged since `read_result`, creating it if missing."""
         if read_result.type == OK:
             write_result: Op = yield SubOp(
                 "setData", [path, value, read_result.value[1]["version"]]
@@ -125,7 +132,7 @@ class CounterRecipeClient(RecipeClient):
         return write_result
 
     def read(self, op: Op, deadline: Nanos) -> RecipeCoroutine:
-        """Ok with the value: no older than what had been answered before it was called."""
+        """Sync and read the counter, so that the result includes all completed increments."""
         path = counter_path(op.key)
         while True:
             synced: Op = yield SubOp("sync", path)
@@ -135,12 +142,11 @@ class CounterRecipeClient(RecipeClient):
             if synced.type == OK and is_definite and read_result.session == synced.session:
                 return complete_ok(op, read_result.value[0] if exists else 0, read_result)
             if self.now >= deadline:
-                return fail(op, ["unavailable", "no sync and read in one session"])
+                return fail(op, ["unavailable", "could not sync and read within one session"])
             yield RecipeSleep(RETRY_DELAY)
 
 
 def counter_path(key: Any) -> str:
-    """The znode of a counter."""
     return f"/counter-{key}"
 
 

@@ -1,15 +1,16 @@
-"""A client that holds a lock: what it does in the critical section, and how it can go wrong there.
+"""Critical sections of the lock recipes, and helpers that other workloads share.
 
-What a lock protects are the znodes `/data-<key>/a`, `b`, ...: as many as `parts`. Each holds
-[token, value]. A holder writes them in that order, one after the other, since a lock gives no
-atomicity: who dies half-way leaves half of it done. With a guard each znode is its own fence: a
-write is refused where the znode has a higher token, by getData and setData of the version read.
+A lock protects `parts` znodes, named `/data-<key>-a`, `-b` and so on. Each holds `[token, value]`.
+The holder writes them one at a time, in that order. A lock does not provide atomicity, so a crash
+can leave the update incomplete. With fencing, a write is rejected if the znode has a higher token;
+this uses `getData` followed by a conditional `setData`.
 
-A holder that is frozen past its session goes on as if nothing had happened, in a new session: that
-is the mistake which the guard is there for. A holder that writes several znodes looks before each
-whether its session has ended.
+A holder that is paused beyond its session timeout deliberately continues in a new session, as if it
+still held the lock. This is the bug that fencing protects against. A holder that writes several
+znodes does check for session expiry before each write.
 
-`RecipeClientWrapper` puts a recipe's client around the system's; `LockOpGenerator` has each acquire, work and release.
+`RecipeClientWrapper` wraps the system's client in a recipe's client. `LockOpGenerator` takes each
+process through cycles of acquire, work and release.
 """
 
 from __future__ import annotations
@@ -39,27 +40,30 @@ from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op, fail, info, 
 from weaklink.workloads.register import FeedbackGenerator
 from weaklink.workloads.zookeeper_recipes.options import HolderOptions
 
-ANY_VERSION = -1  # any version
-PART_NAMES = "abcdefgh"  # of the protected znodes, in the order in which they are written
-RETRY_DELAY = 50 * MS  # after a refusal that says nothing but "not now"
-MAX_STEP_ATTEMPTS = 20  # of one step, before it is given up
-CONFLICT_CODES = ("bad-version", "node-exists")  # codes that say that another client was
-SESSION_END_STATES = ("expired", "closed")  # what a session line says of one that has ended
+ANY_VERSION = -1  # Disables the version check.
+PART_NAMES = "abcdefgh"  # The suffixes of the protected znodes, in write order.
+RETRY_DELAY = 50 * MS  # The delay after a transient failure.
+MAX_STEP_ATTEMPTS = 20
+CONFLICT_CODES = ("bad-version", "node-exists")  # Another client wrote first.
+SESSION_END_STATES = ("expired", "closed")
 
-RecipeSubroutine = Generator[Any, Op, Op]  # a part of a recipe that does one operation
+RecipeSubroutine = Generator[Any, Op, Op]  # A subroutine that returns the result of one step.
 
 
 class LockHolderSettings(Struct, frozen=True):
-    """The clients' behaviour. Shares are of critical sections; times are in ns."""
+    """The behavior of lock clients.
+
+    Times are in nanoseconds. The probabilities apply to each write in a critical section.
+    """
 
     fencing: bool = True
     pause_probability: float = 0.0
     pause_duration: Nanos = 0
     crash_probability: float = 0.0
     parts: int = 1
-    retry_timeout: Nanos = 0  # how long an acquire waits
-    op_timeout: Nanos = 0  # of a whole operation
-    hold_time: Nanos = 0  # how long the operation `work` takes
+    retry_timeout: Nanos = 0  # How long an acquire waits.
+    op_timeout: Nanos = 0  # The time limit for a whole operation.
+    hold_time: Nanos = 0  # The duration of the `work` operation.
 
 
 def holder_settings_kwargs(options: HolderOptions, margin: Nanos = 30 * SECOND) -> dict[str, Any]:
@@ -78,7 +82,7 @@ def holder_settings_kwargs(options: HolderOptions, margin: Nanos = 30 * SECOND) 
 
 
 class LockHolderClient(RecipeClient):
-    """What the clients of all locks share: only the holder writes, reads and repairs."""
+    """The base class of lock clients, with the operations that run while the lock is held."""
 
     def __init__(
         self,
@@ -91,28 +95,28 @@ class LockHolderClient(RecipeClient):
         self.client_id = client_id
         self.rng = rng
         self.settings = settings
-        self.token: int | None = None  # None: it holds nothing
-        self.session: Any = None  # that its lock znode is of
+        self.token: int | None = None  # The fencing token, or None if the lock is not held.
+        self.session: Any = None  # The session that owns the lock znode.
 
-    # --- what became of the session
+    # --- session state
 
     def reset_session(self) -> None:
-        """Forget what was observed so far, and that a znode was made."""
+        """Clear the mailbox, and forget the session that owned the lock znode."""
         self.clear_mailbox()
         self.session = None
 
     def discard_watch_events(self) -> None:
-        """Forget watch events that nobody waited for, but not the end of the lock's session."""
+        """Discard all pending events except the end of the session that owns the lock znode."""
         self.mailbox = deque(event for event in self.mailbox if self._is_own_session_end(event))
 
     @property
     def session_lost(self) -> bool:
-        """Whether the session that the lock's znode is of has ended, and the lock with it."""
+        """Whether the session that owns the lock znode has ended, which releases the lock."""
         return any(self._is_own_session_end(event) for event in self.mailbox)
 
     @property
     def must_stop(self) -> bool:
-        """Whether it must not go on with what it does."""
+        """Whether the client must abandon its critical section because its session has ended."""
         return self.settings.parts > 1 and self.session_lost
 
     def _is_own_session_end(self, event: Op) -> bool:
@@ -125,13 +129,13 @@ class LockHolderClient(RecipeClient):
     # --- the operations
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Carry out one operation."""
+        """Dispatch `op`. Operations other than `acquire` and `prepare` fail without the lock."""
         if op.f == "acquire":
             return (yield from self.acquire(op))
         if op.f == "prepare":
             return (yield from self.prepare(op))
         if self.token is None:
-            return fail(op, ["not-asked", "it does not hold the lock"])
+            return fail(op, ["not-asked", "the client does not hold the lock"])
         if op.f == "write":
             return (yield from self.write(op))
         if op.f == "release":
@@ -144,26 +148,29 @@ class LockHolderClient(RecipeClient):
         return (yield from self.read(op) if op.f == "read" else self.repair(op))
 
     def prepare(self, op: Op) -> RecipeCoroutine:
-        """Make what the lock needs, once for all clients."""
+        """Create any znodes that all clients of the lock share. By default there are none."""
         yield RecipeSleep(0)
         return ok(op)
 
     def acquire(self, op: Op) -> RecipeCoroutine:
-        """Get the lock: ok with its token, and the requests and events it took."""
+        """Acquire the lock, and complete with the token and the request and event counts."""
         raise NotImplementedError
 
     def release(self, op: Op) -> RecipeCoroutine:
-        """Give the lock back."""
+        """Release the lock."""
         raise NotImplementedError
 
     def complete_acquire(self, op: Op, token: int, last_result: Op) -> Op:
-        """The ok completion of an acquire."""
+        """Store the fencing token, and return the ok completion of the acquire `op`."""
         self.token = token
         value = {"token": token, "requests": self.request_count, "events": self.event_count}
         return complete_ok(op, value, last_result)
 
     def write(self, op: Op) -> RecipeCoroutine:
-        """Write the value to each znode in turn: ok with [token, value] at the last one's zxid."""
+        """Write the value to each protected znode, possibly injecting a client crash or pause.
+
+        On success, complete with `[token, value]` at the zxid of the last write.
+        """
         rng, settings = self.rng, self.settings
         crash_index = -1
         if rng.random() < settings.crash_probability:
@@ -186,13 +193,17 @@ class LockHolderClient(RecipeClient):
 
     def _complete_interrupted_write(self, op: Op, parts_written: int) -> Op:
         if not parts_written:
-            return fail(op, ["unavailable", "the session had ended, and the lock with it"])
+            return fail(op, ["unavailable", "the session had ended, so the lock was lost"])
         return info(
-            op, ["unavailable", f"the session ended after {parts_written} of {self.settings.parts}"]
+            op,
+            [
+                "unavailable",
+                f"the session ended after {parts_written} of {self.settings.parts} znodes",
+            ],
         )
 
     def read(self, op: Op) -> RecipeCoroutine:
-        """The values of all protected znodes, in the order in which they are written."""
+        """Read the values of all protected znodes, in write order, with None if missing."""
         values = []
         for path in self.protected_paths(op):
             last_result = yield from self.read_znode(path)
@@ -200,12 +211,15 @@ class LockHolderClient(RecipeClient):
                 return propagate_failure(op, last_result)
             values.append(last_result.value[0][1] if last_result.type == OK else None)
         if self.session_lost:
-            return fail(op, ["unavailable", "the session ended while it read"])
+            return fail(op, ["unavailable", "the session ended during the read"])
         return complete_ok(op, values, last_result)
 
     def repair(self, op: Op) -> RecipeCoroutine:
-        """Finish what the holder before has left half done: all that is unlike the first znode,
-        which is always written first, is made like it. Ok with how many were put right."""
+        """Complete an update that the previous holder left unfinished.
+
+        The first znode is always written first, so its value is copied to any znode that differs.
+        The completion's value is the number of znodes repaired.
+        """
         first, repaired = None, 0
         for i, path in enumerate(self.protected_paths(op)):
             last_result = yield from self.read_znode(path)
@@ -216,7 +230,7 @@ class LockHolderClient(RecipeClient):
                 first = value
             elif value != first:
                 if self.session_lost:
-                    return fail(op, ["unavailable", "the session ended while it repaired"])
+                    return fail(op, ["unavailable", "the session ended during the repair"])
                 last_result = yield from self.write_znode(path, first)
                 if last_result.type != OK:
                     return propagate_failure(op, last_result)
@@ -226,11 +240,11 @@ class LockHolderClient(RecipeClient):
     # --- the protected znodes
 
     def protected_paths(self, op: Op) -> list[str]:
-        """The protected znodes of the lock that an operation names."""
+        """Return the paths of the znodes that the lock `op.key` protects."""
         return [f"/data-{op.key}-{name}" for name in PART_NAMES[: self.settings.parts]]
 
     def read_znode(self, path: str) -> RecipeSubroutine:
-        """getData; again, in a new session if need be, where it could not be asked."""
+        """Call `getData`, and retry transient failures, in a new session if necessary."""
         for _ in range(MAX_STEP_ATTEMPTS):
             response: Op = yield SubOp("getData", path)
             if response.type == OK or response.code == "no-node":
@@ -241,7 +255,7 @@ class LockHolderClient(RecipeClient):
         return response
 
     def write_znode(self, path: str, value: Any) -> RecipeSubroutine:
-        """Make a znode [token, value], by its guard if there is one."""
+        """Set a znode to `[token, value]`. With fencing, fail if it already has a newer token."""
         assert self.token is not None
         for _ in range(MAX_STEP_ATTEMPTS):
             response = yield from self.read_znode(path)
@@ -252,7 +266,7 @@ class LockHolderClient(RecipeClient):
             if response.type == FAIL:
                 write_result: Op = yield SubOp("create", [path, [self.token, value]])
             elif self.settings.fencing and response.value[0][0] > self.token:
-                return fail(response, ["refused", "by the guard: the register has a newer token"])
+                return fail(response, ["refused", "fenced off: the register has a newer token"])
             else:
                 version = response.value[1]["version"] if self.settings.fencing else ANY_VERSION
                 write_result = yield SubOp("setData", [path, [self.token, value], version])
@@ -262,25 +276,25 @@ class LockHolderClient(RecipeClient):
 
 
 def create_if_missing(op: Op, path: str, data: Any = None) -> RecipeCoroutine:
-    """Create a znode that all clients need, unless it is there."""
+    """Create a znode, and complete `op` as ok if it was created or already existed."""
     created: Op = yield SubOp("create", [path, data])
     return ok(op) if created.code in (None, "node-exists") else propagate_failure(op, created)
 
 
 def is_session_end(event: Op) -> bool:
-    """Whether an observed line says that a session has ended."""
+    """Return whether `event` reports that a session has expired or was closed."""
     return event.f == "session" and event.value in SESSION_END_STATES
 
 
 def complete_ok(op: Op, value: Any, last_result: Op) -> Op:
-    """The ok of a recipe's operation, with the witness of the last thing that it did."""
+    """Complete `op` as ok with `value`, and the node, session and position of its last step."""
     return ok(
         op, value, node=last_result.node, session=last_result.session, position=last_result.position
     )
 
 
 def propagate_failure(op: Op, last_result: Op) -> Op:
-    """The completion of a recipe's operation of which one step did not come out ok."""
+    """Complete `op` as fail or info, with the outcome and error of its unsuccessful step."""
     finish = info if last_result.type == INFO else fail
     return finish(
         op,
@@ -292,7 +306,7 @@ def propagate_failure(op: Op, last_result: Op) -> Op:
 
 
 class RecipeClientWrapper(Struct, frozen=True):
-    """Workload.wrap: puts a recipe's client around the system's. `settings` are the recipe's own."""
+    """A `Workload.wrap_client` function that creates the client `recipe` with `settings`."""
 
     recipe: Callable[[ClientStateMachine, NodeId, Random, Any], ClientStateMachine]
     settings: Any
@@ -300,33 +314,35 @@ class RecipeClientWrapper(Struct, frozen=True):
     def __call__(
         self, inner: ClientStateMachine, client_id: NodeId, rng: Random
     ) -> ClientStateMachine:
-        """The recipe's client around the system's client `inner`."""
+        """Return a recipe client that wraps the system's client, `inner`."""
         return self.recipe(inner, client_id, rng, self.settings)
 
 
 class OpAdapter(RecipeClient):
-    """A client that says a workload's operations in the system's own words. `settings` are what all
-    clients of the workload are told."""
+    """The base class of clients that translate workload operations into the system's operations.
+
+    All clients of a workload share the same `settings`.
+    """
 
     def __init__(
         self, inner: ClientStateMachine, client_id: NodeId, rng: Random, settings: Any = None
     ) -> None:
-        super().__init__(inner, 60 * SECOND)  # the system's client gives up sooner
+        super().__init__(inner, 60 * SECOND)  # The inner client times out first.
         self.client_id = client_id
         self.settings = settings
 
 
 NEMESIS_BIT = 1
-FINAL_ACQUIRE_ATTEMPTS = 5  # of a lock's last acquire
+FINAL_ACQUIRE_ATTEMPTS = 5  # Per lock, at the end of a run.
 
 
 class LockOpGenerator:
-    """Makes the clients' operations, and is told (`on_event`) how each ended.
+    """Generates lock cycles for each process, and advances them as `on_event` reports outcomes.
 
-    A process acquires one of the locks `keys`, does `inside` there and releases it. Where the
-    acquire does not come out ok it begins anew. Written values are counted up, so that none is
-    written twice. Anybody whose process knows nothing of is idle. `acquire_f` and `release_f` are the
-    names of the first and the last operation of a circle.
+    In a cycle, a process acquires one of the locks in `keys`, runs `critical_ops`, and releases the
+    lock. If the acquire does not succeed, the process starts a new cycle. Written values are
+    unique. A process with no remaining operations is idle. `acquire_f` and `release_f` name the
+    first and last operations of a cycle.
     """
 
     acquire_f = "acquire"
@@ -335,12 +351,12 @@ class LockOpGenerator:
     def __init__(self, keys: Sequence[Any], critical_ops: Sequence[str], rng: Random) -> None:
         self._keys, self._critical_ops, self._rng = keys, critical_ops, rng
         self._values = count(1)
-        # by process, in its critical section: what to do
+        # The operations that remain in each process's current cycle.
         self._remaining_ops: dict[Any, list[str]] = {}
-        self._key_by_process: dict[Any, Any] = {}  # by process: the lock it holds or asks for
+        self._key_by_process: dict[Any, Any] = {}  # The lock that each process holds or awaits.
 
     def __call__(self, ctx: gen.Context) -> Op | None:
-        """The next operation, of any process that is free: so idle ones soon queue up."""
+        """Return the next operation of a random free process, starting a cycle if it is idle."""
         free = [ctx.processes[bit] for bit in bit_indices(ctx.free & ~NEMESIS_BIT)]
         process = free[ctx.pick_index(len(free))]
         if (op := self.next_op_for(process)) is not None:
@@ -348,13 +364,13 @@ class LockOpGenerator:
         return self.start_acquire(process, self._keys[int(self._rng.random() * len(self._keys))])
 
     def start_acquire(self, process: Any, key: Any) -> Op:
-        """The op that acquires this lock for a process."""
+        """Start a cycle for `process`, and return its operation to acquire the lock `key`."""
         self._key_by_process[process] = key
-        self._remaining_ops[process] = [self.acquire_f]  # until it is heard of
+        self._remaining_ops[process] = [self.acquire_f]  # Replaced when the acquire completes.
         return invoke(self.acquire_f, process=process, key=key)
 
     def next_op_for(self, process: Any) -> Op | None:
-        """The next operation of a process in its critical section; None for any other."""
+        """Return the next operation in the cycle of `process`, or None if it is idle."""
         if not self._remaining_ops.get(process):
             return None
         f = self._remaining_ops[process][0]
@@ -362,7 +378,7 @@ class LockOpGenerator:
         return invoke(f, value, process=process, key=self._key_by_process[process])
 
     def on_event(self, event: Op) -> None:
-        """Go on with the next of its circle, or begin anew."""
+        """Advance a process's cycle, or end it after an unsuccessful acquire or any info."""
         process = event.process
         if event.type == INVOKE or not isinstance(process, int):
             return
@@ -376,12 +392,15 @@ class LockOpGenerator:
             self._remaining_ops[process] = self._remaining_ops[process][1:]
 
     def abandon_cycle(self, process: Any) -> None:
-        """A process has nothing left to do in its circle, and begins anew."""
+        """End the current cycle of `process`, so that it starts a new one."""
         self._remaining_ops.pop(process, None)
 
     def next_final_release(self, ctx: gen.Context) -> Op | None:
-        """For the end of a run: a release for each process that may still hold a lock, then None.
-        What ended after the time was up has not been heard of, so some hold nothing."""
+        """Return a release for a free process that may still hold a lock, or None if none does.
+
+        Completions after the time limit are not reported to this generator, so the process may not
+        actually hold the lock.
+        """
         for bit in bit_indices(ctx.free & ~NEMESIS_BIT):
             process = ctx.processes[bit]
             if self._remaining_ops.pop(process, None):
@@ -390,15 +409,17 @@ class LockOpGenerator:
 
 
 class FinalLockOpGenerator:
-    """For the end of a run: one thread acquires, uses and releases each lock once more, in at most
-    TRIES tries."""
+    """Generates one last cycle on each lock, from a single thread, at the end of a run.
+
+    Each acquire is attempted at most `FINAL_ACQUIRE_ATTEMPTS` times.
+    """
 
     def __init__(self, lock_ops: LockOpGenerator, keys: Sequence[Any]) -> None:
         self._lock_ops = lock_ops
         self._pending_keys = [key for key in keys for _ in range(FINAL_ACQUIRE_ATTEMPTS)]
 
     def __call__(self, ctx: gen.Context) -> Op | None:
-        """The thread's next operation."""
+        """Return the thread's next operation, or None when no lock remains to be tried."""
         process = next(ctx.processes[bit] for bit in bit_indices(ctx.free))
         if (op := self._lock_ops.next_op_for(process)) is not None:
             return op
@@ -407,14 +428,14 @@ class FinalLockOpGenerator:
         return self._lock_ops.start_acquire(process, self._pending_keys.pop(0))
 
     def on_event(self, event: Op) -> None:
-        """A lock that was acquired need not be tried again."""
+        """Advance the cycle, and cancel the remaining attempts on a lock once it is acquired."""
         self._lock_ops.on_event(event)
         if event.f == self._lock_ops.acquire_f and event.type == OK:
             self._pending_keys = [key for key in self._pending_keys if key != event.key]
 
 
 def final_lock_generator(lock_ops: LockOpGenerator, keys: Sequence[Any]) -> gen.Generator:
-    """What clients do after all is healed: locks are given back, then each is used once more."""
+    """Return the final generator, which releases all held locks and then uses each once more."""
     final_ops = FinalLockOpGenerator(lock_ops, keys)
     return gen.phases(
         gen.to_generator(lock_ops.next_final_release),

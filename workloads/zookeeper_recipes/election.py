@@ -1,13 +1,14 @@
-"""The workload `election`: clients stand for leader, and who leads writes to a guarded register.
+"""The `election` workload: clients elect a leader, which writes to a fenced register.
 
-Each candidate makes an ephemeral sequential znode below `/election-<key>` and watches the one just
-before its own, as for a scalable lock; who is the first leads, with the czxid of its znode as its
-token. A leader writes [token, value] to `/data-<key>-a`, which refuses a token below the one it
-has (getData, then setData of the version read), and resigns after `writes` of them. It writes in
-the session that its znode is of, and in no other: it looks before each step whether that has
-ended, and stops as soon as it hears. So a leader that was paused past its session is stopped by
-what it hears, and where it does not hear in time by the service, which refuses an ended session's
-writes; the guard is for those whose client does neither.
+As in the scalable lock, each candidate creates an ephemeral sequential znode under
+`/election-<key>` and watches its predecessor. The first candidate is the leader, and the czxid of
+its znode is its fencing token. The leader writes `[token, value]` to `/data-<key>-a`, which rejects
+older tokens by means of `getData` and a conditional `setData`. It resigns after `writes` writes.
+
+A leader writes only in the session that owns its znode, and checks before each step whether that
+session has ended. A leader that was paused beyond its session timeout therefore stops when it
+learns of the expiry. If it learns too late, the service rejects the expired session's writes.
+Fencing protects against clients that bypass both mechanisms.
 """
 
 from __future__ import annotations
@@ -38,27 +39,27 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
 from weaklink.workloads.zookeeper_recipes.lock import REQUIRED_OPERATIONS, ScalableLock
 from weaklink.workloads.zookeeper_recipes.options import HolderOptions
 
-NOT_LEADER_MESSAGE = "it does not lead: the session of its znode has ended"
+NOT_LEADER_MESSAGE = "the client is not the leader: its session has ended"
 
 
 class ElectionCandidate(ScalableLock):
-    """A client that stands for leader, writes as leader, and resigns."""
+    """A client that runs for leader, writes while it leads, and resigns."""
 
     def parent_path(self, key: Any) -> str:
-        """The parent of the candidates."""
+        """Return the path of the parent of the candidates' znodes."""
         return f"/election-{key}"
 
     @property
     def must_stop(self) -> bool:
-        """A leader stops as soon as it hears that its session has ended."""
+        """Whether the session has ended, in which case a leader always stops."""
         return self.session_lost
 
     def run(self, op: Op, now: int) -> RecipeCoroutine:
-        """Carry out one operation."""
+        """Run a `lead`, `write` or `resign` operation."""
         if op.f == "lead":
             completion = yield from self.acquire(op)
             return (
-                fail(op, ["busy", "others led all the time"])
+                fail(op, ["busy", "timed out waiting to become the leader"])
                 if completion.code == "busy"
                 else completion
             )
@@ -77,13 +78,13 @@ class ElectionCandidate(ScalableLock):
 
 
 class ElectionOpGenerator(LockOpGenerator):
-    """Candidates lead, write and resign; one that has stopped stands again."""
+    """Generates cycles of `lead`, `write` and `resign`. A deposed leader runs again."""
 
     acquire_f = "lead"
     release_f = "resign"
 
     def on_event(self, event: Op) -> None:
-        """A leader that has stopped has nothing to resign from."""
+        """Advance the cycle, and skip the rest of it if the leader has lost its session."""
         super().on_event(event)
         has_stopped = event.error in (
             ["unavailable", NOT_LEADER_MESSAGE],

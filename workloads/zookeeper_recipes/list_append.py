@@ -1,10 +1,10 @@
-"""Transactions over lists on the ZooKeeper-like service: read with versions, then one multi.
+"""The `list-append` workload: optimistic transactions over lists stored in znodes.
 
-A transaction reads the znode `/list-<key>` of each of its keys, and then asks for one multi: what
-it appended to is written on the condition that the znode still has the version that was read, and
-what it only read is checked to have it (a znode that is not there is created, empty). So at the
-multi's place in the order all that was read is still true, and the transaction took effect there.
-Where another was faster it is done anew; where the multi has no answer it may have happened.
+A transaction reads the znode `/list-<key>` for each of its keys, and then sends one multi. The
+multi writes each modified list on the condition that its version is unchanged, and checks the
+version of each list that was only read. A missing znode is created instead. If the multi succeeds,
+all reads were still valid at its zxid, so the transaction took effect there. After a conflict the
+transaction starts over. If the multi gets no response, the outcome is indeterminate.
 """
 
 from __future__ import annotations
@@ -39,13 +39,13 @@ REQUIRED_OPERATIONS = frozenset({"create", "getData", "setData", "multi"})
 
 
 class ListAppendSettings(Struct, frozen=True):
-    """`retry_timeout` is how long a transaction is tried again, in ns."""
+    """How long a transaction is retried, in nanoseconds."""
 
     retry_timeout: Nanos
 
 
 class ListAppendClient(RecipeClient):
-    """A client of lists."""
+    """A client that runs list-append transactions with versioned reads and one multi."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class ListAppendClient(RecipeClient):
         self.settings = settings
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """One transaction; fails as busy when its patience is at an end."""
+        """Run one transaction, and retry conflicts and failed reads until the retry timeout."""
         deadline = now + self.settings.retry_timeout
         while True:
             reads: dict[Any, Op] = {}
@@ -78,7 +78,8 @@ class ListAppendClient(RecipeClient):
                     return propagate_failure(op, commit_result)
             if self.now >= deadline:
                 return fail(
-                    op, failed_reads[0].error if failed_reads else ["busy", "others were faster"]
+                    op,
+                    failed_reads[0].error if failed_reads else ["busy", "every attempt conflicted"],
                 )
             yield RecipeSleep(RETRY_DELAY if failed_reads else 0)
 
@@ -90,7 +91,10 @@ class ListAppendClient(RecipeClient):
     def build_multi_ops(
         self, reads: Mapping[Any, Op], lists: Mapping[Any, Sequence[Any]]
     ) -> list[Any]:
-        """The parts of the multi: writes for the `lists` that are new, checks for the others."""
+        """Return the multi's operations: writes of the modified `lists`, and checks of the rest.
+
+        A key whose znode was missing in `reads` gets a create.
+        """
         multi_ops: list[Any] = []
         for key, response in reads.items():
             path = list_path(key)
@@ -103,7 +107,7 @@ class ListAppendClient(RecipeClient):
         return multi_ops
 
     def commit(self, multi_ops: list[Any]) -> RecipeSubroutine:
-        """Carry out all steps, or none."""
+        """Apply `multi_ops` atomically, and return the result."""
         commit_result: Op = yield SubOp("multi", multi_ops)
         return commit_result
 
@@ -111,8 +115,11 @@ class ListAppendClient(RecipeClient):
 def apply_micro_ops(
     micro_ops: Sequence[Any], reads: Mapping[Any, Op]
 ) -> tuple[list[Any], dict[Any, list[Any]]]:
-    """The answer to a transaction, given the `reads` of its keys' lists, and the lists that it has
-    changed."""
+    """Evaluate a transaction locally against `reads`, the `getData` result for each key.
+
+    Returns:
+        The micro-operations with their read values filled in, and the modified lists by key.
+    """
     lists = {
         key: list(response.value[0]) if response.type == OK else []
         for key, response in reads.items()
@@ -127,7 +134,6 @@ def apply_micro_ops(
 
 
 def list_path(key: Any) -> str:
-    """The znode of a list."""
     return f"/list-{key}"
 
 

@@ -1,19 +1,21 @@
-"""The workload `lock`: clients acquire a lock, write what it protects, and release it.
+"""The `lock` and `herd` workloads: clients acquire a lock, write under it, and release it.
 
-The lectures' two locks: the simple one, which wakes everybody, and the scalable one.
+Both locks are from the ZooKeeper paper (Hunt et al., 2010, section 2.4).
 
-Simple: the lock is the ephemeral znode `/lock-<key>`. Who can create it holds it. Who cannot looks
-whether it is there and sets a watch in the same request (exists), waits until it is deleted, and
-tries again, as all others do: the herd.
+The simple lock is the ephemeral znode `/lock-<key>`, and the client that creates it holds the lock.
+The others call `exists` with a watch, wait for the deletion, and all retry at once. This is the
+herd effect.
 
-Scalable: each client makes an ephemeral sequential znode below `/locks-<key>`, and asks for all of
-them. Who has the lowest number holds the lock. Anybody else watches the one just before its own,
-and asks again when that is gone; it may have been given up, not released.
+In the scalable lock, each client creates an ephemeral sequential znode under `/locks-<key>` and
+lists the children. The client with the lowest number holds the lock. Every other client watches its
+predecessor. When that is deleted it lists the children again, since the predecessor may have given
+up without ever holding the lock.
 
-The lock's token is the czxid of its znode. A create of which no answer came ends the session, and
-the znode it may have made lives on until that session has run out. The scalable lock finds it again
-by its name, which nobody else uses, and removes it, as it does with any of its own that it sees
-later; the simple lock's may be another's by the time it would be removed, so it is left alone.
+The fencing token is the czxid of the lock's znode. If a create gets no response, the client
+abandons its session, and any znode that was created remains until the session expires. The scalable
+lock finds such an orphan by its unique name and deletes it, either immediately or when it sees it
+later. The simple lock leaves it alone, since the znode could belong to another client by the time
+the delete arrives.
 """
 
 from __future__ import annotations
@@ -63,30 +65,34 @@ from weaklink.workloads.zookeeper_recipes.options import HolderOptions, RecipeOp
 
 
 class WatchingLockClient(LockHolderClient):
-    """What both locks do while another client holds them."""
+    """The base class of lock clients that wait by watching another client's znode."""
 
     def wait_for_deletion(self, path: str, deadline: int) -> RecipeSubroutine:
-        """Until a znode is gone, or was gone already, or it could not be asked, or the session that
-        the watch is of has ended; None at the end of patience."""
+        """Wait until the znode at `path` is deleted, or the watch's session ends.
+
+        Returns:
+            The event that ended the wait, or None if `deadline` passed. If the znode was already
+                gone or the `exists` request failed, its response.
+        """
         response: Op = yield from self.watch_exists(path)
         if response.type != OK or response.value is None:
             return response
         event: Op = yield AwaitEvent(_match_deletion(path), max(0, deadline - self.now))
         if event is not None and is_session_end(event):
-            self.mailbox.append(event)  # whoever asks later whether it is lost must see it
+            self.mailbox.append(event)  # Requeue the event, so that `session_lost` sees it.
         return event
 
     def watch_exists(self, path: str) -> RecipeSubroutine:
-        """Ask whether a znode exists, and watch it in the same request."""
+        """Call `exists` on `path` with a watch, and return the response."""
         response: Op = yield SubOp("exists", [path, True])
         return response
 
 
 class SimpleLock(WatchingLockClient):
-    """Create, or wait until it is deleted and try again."""
+    """A lock that is a single ephemeral znode. All waiters retry when it is deleted."""
 
     def acquire(self, op: Op) -> RecipeCoroutine:
-        """Create the lock's znode. Fails as busy at the end of its patience, leaving nothing."""
+        """Create the lock's znode, or fail as `busy` after the retry timeout."""
         self.reset_session()
         path, deadline = simple_lock_path(op.key), self.now + self.settings.retry_timeout
         while self.now < deadline:
@@ -99,22 +105,22 @@ class SimpleLock(WatchingLockClient):
                 return propagate_failure(op, created)
             if (yield from self.wait_for_deletion(path, deadline)) is None:
                 break
-        return fail(op, ["busy", "another held the lock all the time"])
+        return fail(op, ["busy", "timed out waiting for the lock"])
 
     def release(self, op: Op) -> RecipeCoroutine:
-        """Delete it, unless the session has ended: then it may be another's."""
+        """Delete the lock's znode, unless the session has ended and another client may own it."""
         for _ in range(MAX_STEP_ATTEMPTS):
             if self.session_lost:
-                return fail(op, ["unavailable", "the session had ended, and the lock with it"])
+                return fail(op, ["unavailable", "the session had ended, so the lock was lost"])
             deleted: Op = yield SubOp("delete", [simple_lock_path(op.key), ANY_VERSION])
             if deleted.type != FAIL or deleted.code == "no-node":
                 return _complete_release(op, deleted, self.request_count)
-            yield RecipeSleep(RETRY_DELAY)  # it was not done, so the lock is still its own
+            yield RecipeSleep(RETRY_DELAY)  # The delete failed, so the client still holds the lock.
         return info(op, deleted.error)
 
 
 class ScalableLock(WatchingLockClient):
-    """Queues up, and watches the znode just before its own."""
+    """A lock whose clients queue as sequential znodes, each watching only its predecessor."""
 
     def __init__(
         self,
@@ -124,20 +130,22 @@ class ScalableLock(WatchingLockClient):
         settings: LockHolderSettings,
     ) -> None:
         super().__init__(inner, client_id, rng, settings)
-        self.own_path = ""  # the path of its own znode
-        self.attempt = 0  # counts the znodes that it asked for
+        self.own_path = ""  # The path of this client's znode in the queue.
+        self.attempt = 0  # Counts create requests, to give each znode a unique name.
 
     def parent_path(self, key: Any) -> str:
-        """The parent of the queue."""
+        """Return the path of the parent znode of the lock's queue."""
         return lock_queue_path(key)
 
     def sort_by_sequence(self, names: list[str]) -> list[str]:
-        """The names in the order of the queue."""
+        """Return the znode names in queue order."""
         return sorted(names, key=_sequence_suffix)
 
     def acquire(self, op: Op) -> RecipeCoroutine:
-        """Queue up until it is the first. Fails as busy at the end of its patience, and deletes its
-        own znode."""
+        """Join the queue, and wait until the client's znode is first.
+
+        After the retry timeout, leave the queue and fail as `busy`.
+        """
         self.reset_session()
         deadline = self.now + self.settings.retry_timeout
         created = yield from self.enqueue(op.key, deadline)
@@ -153,7 +161,9 @@ class ScalableLock(WatchingLockClient):
                 )
                 order = self.sort_by_sequence(children.value[0])
                 if znode_name(self.own_path) not in order:
-                    return fail(op, ["unavailable", "its znode is gone, with its session"])
+                    return fail(
+                        op, ["unavailable", "the session ended, and the client's znode was deleted"]
+                    )
                 if znode_name(self.own_path) == order[0]:
                     return self.complete_acquire(op, stat["czxid"], children)
                 predecessor = self.predecessor(order, order.index(znode_name(self.own_path)))
@@ -163,7 +173,7 @@ class ScalableLock(WatchingLockClient):
             else:
                 yield RecipeSleep(RETRY_DELAY)
             if self.session_lost:
-                return fail(op, ["unavailable", "the session ended while it waited"])
+                return fail(op, ["unavailable", "the session ended while waiting for the lock"])
         return (yield from self.abandon_wait(op))
 
     def prepare(self, op: Op) -> RecipeCoroutine:
@@ -171,7 +181,7 @@ class ScalableLock(WatchingLockClient):
         return (yield from create_if_missing(op, self.parent_path(op.key)))
 
     def enqueue(self, key: Any, deadline: int) -> RecipeSubroutine:
-        """A new znode at the end of the queue; the queue is made where there is none."""
+        """Create a znode at the end of the queue, and the queue's parent if it is missing."""
         prefix = self.next_prefix(key)
         created: Op = yield SubOp("create", [prefix, None, "es"])
         while created.type != OK and self.now < deadline:
@@ -186,15 +196,16 @@ class ScalableLock(WatchingLockClient):
         return created
 
     def next_prefix(self, key: Any) -> str:
-        """The path of a new znode up to its number, which no other znode has, not even an earlier
-        one of this client."""
+        """Return a path prefix for a sequential znode that is unique to this client and attempt."""
         self.attempt += 1
         return f"{self.parent_path(key)}/{self.client_id}.{self.attempt}-"
 
     def remove_indeterminate_create(self, key: Any, prefix: str) -> RecipeSubroutine:
-        """Remove the znode of a create that nobody answered, if it was made: its session is given
-        up, so nobody would hold it, and all behind it would wait for that session to run out. The
-        server asked now may be behind the one that was asked then, so a sync comes first."""
+        """Delete the znode, if any, that was left by a create that got no response.
+
+        The create's session is abandoned, so its znode would block the queue until the session
+        expires. The current server may lag behind the one that received the create, so sync first.
+        """
         for _ in range(MAX_STEP_ATTEMPTS):
             response: Op = yield SubOp("sync", self.parent_path(key))
             if response.type == OK:
@@ -211,46 +222,51 @@ class ScalableLock(WatchingLockClient):
         )
 
     def find_orphans(self, names: list[str]) -> list[str]:
-        """The client's own znodes of earlier tries: a create may be done long after it was sent."""
+        """Return the znodes in `names` that this client's earlier attempts left behind.
+
+        A create can take effect long after it was sent.
+        """
         return [
             name for name in names if self.is_own_znode(name) and name != znode_name(self.own_path)
         ]
 
     def is_own_znode(self, name: str) -> bool:
-        """Whether it has made the znode of this name."""
+        """Return whether this client created the znode `name`."""
         return name.startswith(f"{self.client_id}.")
 
     def delete_znodes(self, key: Any, names: list[str], last_result: Op) -> RecipeSubroutine:
-        """Delete the client's own znodes."""
+        """Delete `names` from the queue, and return the last result, or `last_result` if none."""
         for name in names:
             last_result = yield SubOp("delete", [f"{self.parent_path(key)}/{name}", ANY_VERSION])
         return last_result
 
     def predecessor(self, order: list[str], index: int) -> str:
-        """The znode to watch: the one just before."""
+        """Return the name of the znode that the client at `order[index]` should watch."""
         return order[index - 1]
 
     def abandon_wait(self, op: Op) -> RecipeCoroutine:
-        """Give up waiting: its znode must go, or all behind it would wait for nobody, for as long
-        as its session lives. So a delete that was not even sent is asked again."""
+        """Leave the queue after a timeout, and fail the acquire as `busy`.
+
+        A leftover znode would block the queue for as long as its session lives, so a failed delete
+        is retried.
+        """
         for _ in range(MAX_STEP_ATTEMPTS):
             deleted: Op = yield SubOp("delete", [self.own_path, ANY_VERSION])
             if deleted.type == INFO:
                 return info(op, deleted.error)
             if deleted.type == OK or deleted.code == "no-node" or self.session_lost:
-                return fail(op, ["busy", "others held the lock all the time"])
+                return fail(op, ["busy", "timed out waiting for the lock"])
             yield RecipeSleep(RETRY_DELAY)
-        return info(op, deleted.error)  # a client that ends lets go of its session too
+        return info(op, deleted.error)  # An info retires the client, which ends its session.
 
     def release(self, op: Op) -> RecipeCoroutine:
-        """Delete the client's own znode. Nobody else has its name, so the delete may be sent
-        again."""
+        """Delete the client's znode. Its name is unique, so the delete is safe to retry."""
         maybe_deleted = False
         for _ in range(MAX_STEP_ATTEMPTS):
             deleted: Op = yield SubOp("delete", [self.own_path, ANY_VERSION])
             if deleted.type == OK or (deleted.code == "no-node" and not maybe_deleted):
                 return _complete_release(op, deleted, self.request_count)
-            if deleted.code == "no-node":  # by a delete without an answer, or with the old session
+            if deleted.code == "no-node":  # Removed by an earlier attempt, or by session expiry.
                 return complete_ok(
                     op, {"requests": self.request_count}, Op(-1, -1, -1, OK, "delete")
                 )
@@ -260,29 +276,31 @@ class ScalableLock(WatchingLockClient):
 
 
 def simple_lock_path(key: Any) -> str:
-    """The znode of a simple lock."""
     return f"/lock-{key}"
 
 
 def lock_queue_path(key: Any) -> str:
-    """The parent of a scalable lock's znodes."""
+    """Return the path of the parent of a scalable lock's znodes."""
     return f"/locks-{key}"
 
 
 def znode_name(path: str) -> str:
-    """The last part of a path."""
+    """Return the last component of a znode's path."""
     return path.rpartition("/")[2]
 
 
 def _sequence_suffix(name: str) -> str:
-    """The part of a sequential znode's name that says its place."""
+    """Return the 10-digit sequence number at the end of a sequential znode's name."""
     return name[-10:]
 
 
 def _match_deletion(path: str) -> Callable[[Op], bool]:
-    """The watch event that a znode was deleted; or the end of the session, which ends all
-    watches. A client that was away while the znode was deleted and made again is told that it has
-    changed: that event uses up its watch, too."""
+    """Return a predicate for the events that end a wait for the deletion of `path`.
+
+    These are the deletion, the end of the session, and a `changed` event. A client receives
+    `changed` if the znode was deleted and recreated while it was disconnected, and that event also
+    consumes the watch.
+    """
     events = (["deleted", path], ["changed", path])
     return lambda event: is_session_end(event) or (event.f == WATCH and event.value in events)
 
@@ -292,7 +310,7 @@ def _complete_release(op: Op, deleted: Op, requests: int) -> Op:
         return complete_ok(op, {"requests": requests}, deleted)
     if deleted.type == INFO:
         return propagate_failure(op, deleted)
-    return fail(op, ["unavailable", "the lock was gone, with its session"])
+    return fail(op, ["unavailable", "the session had ended, so the lock was lost"])
 
 
 LOCK_CLIENTS: Mapping[str, type[LockHolderClient]] = {
@@ -302,7 +320,7 @@ LOCK_CLIENTS: Mapping[str, type[LockHolderClient]] = {
 REQUIRED_OPERATIONS = frozenset(
     {"create", "delete", "exists", "getData", "getChildren", "setData", "sync"}
 )
-MAX_WAKEUPS_PER_ACQUIRE = 1.5  # times, for each acquire of a scalable lock
+MAX_WAKEUPS_PER_ACQUIRE = 1.5  # The limit for the scalable lock.
 LockKind = Literal["simple", "scalable"]
 
 
@@ -365,9 +383,9 @@ def _critical_section_ops(options: LockRecipeOptions) -> list[str]:
 
 
 HERD_KEY = 1
-HERD_TIMEOUT_HOLDS = 100  # that an acquire waits for, unless the plan says how long
+HERD_TIMEOUT_HOLDS = 100  # The default retry timeout, as a multiple of the hold time.
 HERD_TIMEOUT_MARGIN = 60 * SECOND
-# that a holder works: with less some do not wait, and the count is not exact
+# With a shorter hold time, some clients never wait, and the message count is not exact.
 MIN_HOLD_TIME = 50 * MS
 
 

@@ -1,16 +1,15 @@
-"""The lectures' queue: producers make sequential znodes, consumers take the lowest by delete.
+"""The ZooKeeper `queue` recipe: producers create sequential znodes, and consumers delete them.
 
-The items of `key` are the znodes `/queue-<key>/item-0000000001` and so on. A put creates one; its
-number is its place. A take asks for all items, reads the lowest and deletes it: whose delete is
-answered ok has taken it, whose delete finds no such znode has lost it to another and asks anew. A
-take that finds nothing watches for a new item a while, then asks once more after a sync, and fails
-as empty. Where a put or a delete has no answer it is not tried again, and the completion (info)
-says which item it was about.
+The items of `key` are the znodes `/queue-<key>/item-0000000001` and so on. A put creates one, and
+its sequence number is its position. A take lists the items, reads the lowest and deletes it. The
+consumer whose delete succeeds owns the item, and the others start over. A take that finds no items
+watches for a while, lists them once more after a sync, and then fails as empty. A create or delete
+that gets no response is not retried; its info completion identifies the item.
 
-What this promises: an item is taken by one only, also where there are several consumers, and items
-are *deleted* in the order of their numbers, since whoever deletes one had looked at a state in
-which it was the lowest, and lower ones never come. It says nothing of when the consumers are done
-with their items; and an item goes with its consumer, if that dies or has no answer.
+The recipe guarantees that each item is taken at most once, even with several consumers. Items are
+also *deleted* in sequence order, because a consumer deletes an item only after seeing it as the
+lowest, and no lower item can appear later. It does not guarantee the order in which consumers
+finish processing. An item is lost if its consumer crashes or gets no response.
 """
 
 from __future__ import annotations
@@ -51,17 +50,22 @@ from weaklink.workloads.zookeeper_recipes.critical_section import (
 from weaklink.workloads.zookeeper_recipes.lock import znode_name
 from weaklink.workloads.zookeeper_recipes.options import RecipeOptions
 
-TakeAttempt = Generator[Any, Any, Op | None]  # the end of a take; None: not this item
+TakeAttempt = Generator[Any, Any, Op | None]  # Returns the take's completion, or None to retry.
 
 REQUIRED_OPERATIONS = frozenset({"create", "delete", "getChildren", "getData", "sync"})
-SEQUENCE_DIGITS = 10  # digits of a sequential znode's number
-MAX_DRAIN_FAILURES = 50  # of the takes at the end, of one queue, that came out neither ok nor empty
-EMPTY_QUEUE_CODE = "no-node"  # the code of a take that found no item
+SEQUENCE_DIGITS = 10
+MAX_DRAIN_FAILURES = 50  # Per queue. Counts final takes that are neither ok nor empty.
+EMPTY_QUEUE_CODE = "no-node"  # The error code of a take that found no item.
 
 
 class QueueRecipeSettings(Struct, frozen=True):
-    """`empty_wait` is how long a take waits for an item where there is none, `retry_timeout` how long an
-    operation is tried again, `op_timeout` the time for a whole one, in ns."""
+    """The settings of queue clients. All times are in nanoseconds.
+
+    Attributes:
+        empty_wait: How long a take waits for an item if the queue is empty.
+        retry_timeout: How long an operation is retried.
+        op_timeout: The time limit for a whole operation.
+    """
 
     empty_wait: Nanos
     retry_timeout: Nanos
@@ -83,7 +87,6 @@ class QueueRecipeClient(RecipeClient):
         self.settings = settings
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Carry out one operation."""
         self.clear_mailbox()
         deadline = now + self.settings.retry_timeout
         return (yield from self.put(op, deadline) if op.f == "put" else self.take(op, deadline))
@@ -91,7 +94,7 @@ class QueueRecipeClient(RecipeClient):
     # --- producers
 
     def put(self, op: Op, deadline: Nanos) -> RecipeCoroutine:
-        """Ok with [number, value], at the item's czxid."""
+        """Create an item, and complete with `[sequence_number, value]` at the item's czxid."""
         created = yield from self.create_item(op)
         while created.type != OK and self.now < deadline:
             if created.code == "no-node":
@@ -106,15 +109,17 @@ class QueueRecipeClient(RecipeClient):
         return complete_ok(op, [sequence_number(created.value[0]), op.value], created)
 
     def create_item(self, op: Op) -> RecipeSubroutine:
-        """Create a new item."""
+        """Create a sequential znode that holds `op.value`, and return the response."""
         created: Op = yield SubOp("create", [f"{queue_path(op.key)}/item-", op.value, "s"])
         return created
 
     # --- consumers
 
     def take(self, op: Op, deadline: Nanos) -> RecipeCoroutine:
-        """Ok with [number, value], at the zxid of the delete; fails with no-node where, after a
-        sync, there was nothing to take."""
+        """Take the first item, and complete with `[sequence_number, value]` at the delete's zxid.
+
+        Fail with `no-node` if the queue is still empty after a wait and a sync.
+        """
         wait_until = self.now + self.settings.empty_wait
         while self.now < deadline:
             children = yield from self.list_items(op, self.now >= wait_until)
@@ -132,10 +137,10 @@ class QueueRecipeClient(RecipeClient):
                 return fail(
                     op, [EMPTY_QUEUE_CODE, "the queue was empty"], position=children.position
                 )
-        return fail(op, ["busy", "others were faster, or it could not be asked"])
+        return fail(op, ["busy", "every attempt conflicted, or the service was unavailable"])
 
     def list_items(self, op: Op, sync: bool) -> RecipeSubroutine:
-        """List the items: with a watch, or after a sync in the same session."""
+        """List the queue's items: after a sync in the same session if `sync`, else with a watch."""
         path = queue_path(op.key)
         if not sync:
             children: Op = yield SubOp("getChildren", [path, True])
@@ -143,19 +148,19 @@ class QueueRecipeClient(RecipeClient):
         synced: Op = yield SubOp("sync", path)
         children = yield SubOp("getChildren", path)
         if synced.type != OK or synced.session != children.session:
-            return fail(op, ["unavailable", "no sync and look in one session"])
+            return fail(op, ["unavailable", "could not sync and list the items within one session"])
         return children
 
     def take_first(self, op: Op, items: Sequence[str]) -> TakeAttempt:
-        """Take the lowest: the completion, or None where another was faster."""
+        """Take the first of `items`. Return the completion, or None if it was already taken."""
         return (yield from self.take_item(op, f"{queue_path(op.key)}/{items[0]}"))
 
     def take_item(self, op: Op, path: str) -> TakeAttempt:
-        """Take this item: the completion, or None where it was gone."""
+        """Read and delete the item at `path`. Return the completion, or None if it was gone."""
         response: Op = yield SubOp("getData", path)
         if response.type != OK:
             already_taken = response.code == "no-node"
-            return None if already_taken else fail(op, ["unavailable", "it could not be read"])
+            return None if already_taken else fail(op, ["unavailable", "could not read the item"])
         item = [sequence_number(path), response.value[0]]
         deleted: Op = yield SubOp("delete", [path, ANY_VERSION])
         if deleted.type == INFO:
@@ -166,34 +171,34 @@ class QueueRecipeClient(RecipeClient):
 
 
 def _is_wakeup_event(event: Op) -> bool:
-    """Whether something may have been put, or the watch has ended with its session."""
+    """Return whether `event` is a watch event, or the end of the watch's session."""
     return is_session_end(event) or event.f == WATCH
 
 
 def queue_path(key: Any) -> str:
-    """The parent of a queue's items."""
+    """Return the path of the parent of a queue's items."""
     return f"/queue-{key}"
 
 
 def sequence_number(path: str) -> int:
-    """The number in an item's path."""
+    """Return the sequence number at the end of an item's path."""
     return int(znode_name(path)[-SEQUENCE_DIGITS:])
 
 
 class QueueDrainGenerator:
-    """The end of a run: one thread takes from each queue until it is empty."""
+    """Generates takes from a single thread at the end of a run, until each queue is empty."""
 
     def __init__(self, keys: Sequence[int]) -> None:
         self._attempts_left = dict.fromkeys(keys, MAX_DRAIN_FAILURES)
 
     def __call__(self, ctx: gen.Context) -> Op | None:
-        """The thread's next take."""
+        """Return the next take, or None when no queue remains to be drained."""
         process = next(ctx.processes[bit] for bit in bit_indices(ctx.free))
         key = next(iter(self._attempts_left), None)
         return None if key is None else invoke("take", process=process, key=key)
 
     def on_event(self, event: Op) -> None:
-        """Note whether the queue is empty."""
+        """Stop draining a queue once it is empty, or once too many takes have failed."""
         if (
             event.f != "take"
             or event.type in ("invoke", OK)

@@ -1,4 +1,4 @@
-title: arq does each job, and each run of a cron job once at most
+title: arq completes every job, and runs each cron job at most once per tick
 system:
   services:
     queue: {valkey: {fsync: always}}

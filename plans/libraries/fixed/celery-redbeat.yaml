@@ -1,7 +1,7 @@
-title: Of several RedBeat schedulers one sends each task
+title: Only one of several RedBeat schedulers sends each task
 description: >
-  A reminder is due once, five seconds after it was made. Nobody works on Celery's queue, so it
-  has all tasks that were sent. Schedulers wait two seconds for an answer of Redis.
+  Each reminder is due once, five seconds after it is created. No worker consumes Celery's queue, so
+  it holds every task that was sent. The schedulers' Redis timeout is two seconds.
 system:
   services:
     queue: {valkey: {fsync: always}}

@@ -1,6 +1,6 @@
-title: Chancy does each job that may be tried again
+title: Chancy completes every retryable job
 description: >
-  One try in four fails. Old jobs are pruned, and those of dead workers are recovered, as by
+  One attempt in four fails. Old jobs are pruned and the jobs of dead workers are recovered, as by
   default, but within seconds.
 system:
   services:

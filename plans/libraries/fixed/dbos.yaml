@@ -1,4 +1,4 @@
-title: DBOS finishes each workflow that was started
+title: DBOS completes every workflow that was started
 system:
   services:
     db: postgres

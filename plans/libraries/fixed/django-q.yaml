@@ -1,5 +1,5 @@
-title: Django Q makes one task of each schedule that is due once
-description: Two clusters share the database, which is their broker too.
+title: Django Q creates exactly one task for each one-time schedule
+description: Two clusters share the database, which is also their broker.
 system:
   services:
     db: {postgres: {setup: "create table done (id int)"}}

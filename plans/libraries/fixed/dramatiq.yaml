@@ -1,7 +1,7 @@
-title: Dramatiq does each job that it accepted
+title: Dramatiq completes every accepted job
 description: >
-  Jobs write to a store of their own. Workers look for those of dead workers more often than they
-  do by default, and give up on a worker after 30 seconds.
+  Jobs write to a separate store. Workers check for the jobs of dead workers more often than by
+  default, and consider a worker dead after 30 seconds.
 system:
   services:
     queue: {valkey: {fsync: always}}

@@ -1,7 +1,7 @@
-title: Celery's workers take jobs again after a fault
+title: Celery's workers resume consuming jobs after a fault
 description: >
-  For Celery 5 on kombu (bench/findings/fixed_upstream.yaml). Its documentation says that workers connect again when
-  they have lost their broker. Jobs that are under way during a fault may be lost.
+  For Celery 5 on kombu (bench/findings/fixed_upstream.yaml). Its documentation says that workers
+  reconnect after they lose their broker. Jobs that are in progress during a fault may be lost.
 system:
   services:
     queue: {valkey: {fsync: always}}

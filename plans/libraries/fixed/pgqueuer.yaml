@@ -1,5 +1,5 @@
-title: PGQueuer does each job, and never twice at the same time
-description: Jobs take up to 90 seconds. One without a heartbeat for 30 seconds starts again.
+title: PGQueuer completes every job, and never runs it twice concurrently
+description: Jobs take up to 90 seconds. A job is restarted after 30 seconds without a heartbeat.
 system:
   services:
     db: {postgres: {setup: "create table runs (id int, began timestamptz, ended timestamptz)"}}

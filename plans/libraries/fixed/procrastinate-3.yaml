@@ -1,5 +1,5 @@
-title: procrastinate 3 does each job, and keeps starting periodic ones
-description: The periodic job is that of its documentation, which looks for jobs of dead workers.
+title: procrastinate 3 completes every job, and keeps scheduling periodic jobs
+description: The periodic job, taken from its documentation, retries the jobs of dead workers.
 system:
   services:
     db: {postgres: {setup: "create table done (id text)"}}

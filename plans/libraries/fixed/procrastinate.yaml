@@ -1,7 +1,8 @@
-title: procrastinate runs jobs with one lock one after the other
+title: procrastinate runs jobs that share a lock sequentially
 description: >
-  For procrastinate 0.2 to 0.11, with psycopg2 (bench/findings/fixed_upstream.yaml). Its documentation says that jobs
-  with the same lock never run at once, and run in the order in which they were deferred.
+  For procrastinate 0.2 to 0.11, with psycopg2 (bench/findings/fixed_upstream.yaml). Its
+  documentation says that jobs with the same lock never run concurrently, and run in the order in
+  which they were deferred.
 system:
   services:
     db: {postgres: {setup: "create table ran (id int, began float, ended float)"}}

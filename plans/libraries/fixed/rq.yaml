@@ -1,7 +1,8 @@
-title: rq does each job that it calls queued
+title: rq runs every job that it reports as queued
 description: >
-  For rq 0.7 and 0.8 (bench/findings/fixed_upstream.yaml). Jobs are collected, and a worker does them all in the end.
-  It runs only then, since rq promises nothing for the job of a worker that dies.
+  For rq 0.7 and 0.8 (bench/findings/fixed_upstream.yaml). Jobs accumulate, and one worker runs them
+  all at the end. It starts only then, because rq makes no guarantee for the job of a worker that
+  dies.
 system:
   services:
     queue: {valkey: {fsync: always}}

@@ -1,4 +1,4 @@
-title: saq's workers take jobs again after a fault
+title: saq's workers resume consuming jobs after a fault
 description: For saq 0.16 on PostgreSQL (bench/findings/fixed_upstream.yaml).
 system:
   services:

@@ -1,5 +1,5 @@
-title: Spinach does each job that may be tried again
-description: A worker counts as dead after 90 seconds, not after half an hour.
+title: Spinach completes every retryable job
+description: A worker is considered dead after 90 seconds, instead of the default of 30 minutes.
 system:
   services:
     queue: {valkey: {fsync: always}}

@@ -1,6 +1,6 @@
-title: Taskiq on Redis' streams does each job that it accepted
+title: Taskiq on Redis Streams completes every accepted job
 description: >
-  Another worker takes over a job after 20 seconds. The broker's lock expires too, in the versions
+  Another worker takes over a job after 20 seconds. The broker's lock also expires, in the versions
   that have this option.
 system:
   services:

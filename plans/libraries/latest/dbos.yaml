@@ -1,5 +1,5 @@
-title: DBOS finishes each workflow that it accepted, and a message reaches it once
-description: A workflow goes on from its last step when its process starts again.
+title: DBOS completes every accepted workflow, and delivers each message once
+description: A workflow resumes from its last step when its process restarts.
 system:
   services:
     db: postgres

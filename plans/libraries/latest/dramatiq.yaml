@@ -1,7 +1,7 @@
-title: Dramatiq does each job that it accepted
+title: Dramatiq completes every accepted job
 description: >
-  It promises to deliver each message at least once, and tries an actor that fails 20 times more.
-  The options only make it quick.
+  Dramatiq guarantees at-least-once delivery, and retries a failing actor 20 times. The options only
+  speed up the test.
 system:
   services:
     queue: {redis: {fsync: always}}

@@ -1,8 +1,8 @@
 title: persist-queue keeps each item until its task is done
 description: >
-  Its README promises that queues "survive process crashes", and an item is only removed from the
-  disk by `task_done`. One thread takes items: several are known to lose some. Nothing is promised
-  about power cuts.
+  Its README says that queues "survive process crashes", and only `task_done` removes an item from
+  disk. There is one consumer thread, because several are known to lose items. It makes no guarantee
+  about power failures.
 system:
   command: [python3, shop.py, "{client}", "{data}"]
   files:

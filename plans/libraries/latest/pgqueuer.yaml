@@ -1,8 +1,8 @@
-title: PgQueuer does each job that was committed, or holds it as failed
+title: PgQueuer completes every committed job, or holds it as failed
 description: >
-  Jobs of a worker that died are taken again once their heartbeat is old. A job that fails asks to
-  be tried again. If that cannot be written down it has failed, as its documentation says, and is
-  held. The timeouts only make it quick.
+  The jobs of a dead worker are picked up again once their heartbeat is stale. A failing job
+  requests a retry. If that request cannot be stored, the job is marked as failed and held, as
+  documented. The timeouts only speed up the test.
 system:
   services:
     db: {postgres: {setup: "create table charged (id int)"}}

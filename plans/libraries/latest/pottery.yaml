@@ -1,6 +1,7 @@
-title: Pottery's NextID gives no number twice
+title: Pottery's NextID never returns the same ID twice
 description: >
-  It promises this "without a single point of failure". The three servers do not know of each other.
+  Pottery guarantees this "without a single point of failure". The three Redis servers are
+  independent.
 system:
   services:
     a: &redis {redis: {fsync: always}}

@@ -1,5 +1,5 @@
-title: Docket does each task that it accepted, now or later, also behind a limit
-description: It promises to deliver each task at least once. `redelivery_timeout` only makes it quick.
+title: Docket completes every accepted task, including delayed and concurrency-limited ones
+description: Docket guarantees at-least-once delivery. `redelivery_timeout` only speeds up the test.
 system:
   services:
     queue: {redis: {fsync: always}}

@@ -1,7 +1,7 @@
-title: streaQ runs each task that it accepted, also one that waits for another
+title: streaQ runs every accepted task, including dependent ones
 description: >
   Its documentation calls this pessimistic execution: a task stays in the queue until it has
-  succeeded or failed. `idle_timeout` only makes it quick.
+  succeeded or failed. `idle_timeout` only speeds up the test.
 system:
   services:
     queue: {redis: {fsync: always}}

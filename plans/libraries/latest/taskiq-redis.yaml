@@ -1,7 +1,7 @@
-title: Taskiq does each job that it accepted, with the broker that acknowledges
+title: Taskiq with RedisStreamBroker completes every accepted job
 description: >
-  Its README recommends RedisStreamBroker where "data durability is required". `idle_timeout` only
-  makes it quick.
+  Its README recommends RedisStreamBroker when "data durability is required". `idle_timeout` only
+  speeds up the test.
 system:
   services:
     queue: {redis: {fsync: always}}

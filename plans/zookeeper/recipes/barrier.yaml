@@ -1,9 +1,9 @@
-title: All begin together and nobody leaves early, under every fault
+title: A double barrier keeps participants in step under faults
 description: >
-  Two double barriers of four participants each, round after round. Servers are cut off, killed and
-  paused; clients die inside or stand still past their session, and others take their place. Nobody
-  begins a round before all have entered it, nobody leaves before all have finished or are gone, and
-  rounds do not mix.
+  Two double barriers have four participants each. Servers are partitioned, killed and paused.
+  Clients crash inside the barrier or pause beyond their session timeout, and are replaced. No
+  participant starts a round before all have entered, or leaves before all have finished or failed,
+  and rounds never overlap.
 system: zookeeper
 workload: {name: barrier, size: 4, pause_probability: 0.01, crash_probability: 0.01}
 nemesis:

@@ -1,8 +1,8 @@
-title: Without the watch, a reader of a Ready file reads a mix of two configurations
+title: Without a watch on the ready znode, readers see mixed configurations
 description: >
-  The same writer; but a reader only looks whether /ready is there. Where the writer begins to
-  change the configuration just then, the reader finds some parts old and some new, and does not
-  know. Invalid with every seed.
+  The writer is the same as in the config plan, but a reader only checks that /ready exists. If an
+  update starts just after that, the reader unknowingly sees both old and new parts. Invalid with
+  every seed.
 system: zookeeper
 workload: {name: config, watch: false}
 nemesis:

@@ -1,9 +1,9 @@
-title: Behind a Ready file a configuration is read whole, under every fault
+title: A ready znode makes configuration updates atomic under faults
 description: >
-  A writer deletes /ready, writes five znodes and creates /ready again, all outstanding at once. A
-  reader watches /ready in the request that finds it, reads the five, and begins again where it
-  has heard that /ready went. Servers are cut off, killed and paused, and one writer follows
-  another. Nobody reads parts of two configurations, nor an older one than its session has seen.
+  A writer deletes /ready, writes five znodes and recreates /ready, all in one pipeline. A reader
+  checks /ready with a watch, reads the five znodes, and starts over if the watch fires. Servers are
+  partitioned, killed and paused, and writers succeed each other. No reader sees a mix of two
+  configurations, or an older one than its session has already seen.
 system: zookeeper
 workload: {name: config}
 nemesis:

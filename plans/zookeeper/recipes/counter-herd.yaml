@@ -1,9 +1,8 @@
-title: The counter's herd; thirty clients that increment at once are refused again and again
+title: Thirty concurrent increments of a counter cause a herd of retries
 description: >
-  Thirty clients read the counter at once, and then write. One is lucky, all others are refused
-  and begin anew: n^2 + n requests where all keep step, as here they do, since each thinks between
-  its read and its write. How many are refused is a matter of who is faster; 2 n to n^2 + n are
-  possible.
+  Thirty clients read the counter at once, and then write. One succeeds, and all others retry. This
+  takes n^2 + n requests if the clients stay in lockstep, which the think time between read and
+  write ensures here. In general the count depends on timing, and lies between 2n and n^2 + n.
 system: zookeeper
 workload: {name: counter-herd}
 time_limit: 60s

@@ -1,9 +1,9 @@
-title: A counter by version loses nothing and counts nothing twice, under every fault
+title: A versioned counter applies each increment exactly once under faults
 description: >
-  An increment reads the counter and writes one more, on the condition that the version is still
-  the one it read; else it does both again. Servers are cut off, killed and paused. Every
-  increment that was answered made a value of its own, and each value is accounted for; one
-  without an answer may have happened, or not.
+  An increment reads the counter, writes the next value if the version is unchanged, and otherwise
+  retries. Servers are partitioned, killed and paused. Every acknowledged increment produces a
+  distinct value, and every value is accounted for. An increment without a response may or may not
+  have taken effect.
 system: zookeeper
 workload: {name: counter, keys: 2, session: 2s}
 nemesis:

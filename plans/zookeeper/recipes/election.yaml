@@ -1,9 +1,9 @@
-title: One leader at a time, by its token, under every fault
+title: Leader election with fencing tokens is safe under faults
 description: >
-  Clients stand for leader with ephemeral sequential znodes, and each watches only the one before its
-  own. Servers are cut off, killed and paused; leaders die or stand still past their session. A leader
-  stops as soon as it hears that its session has ended, no write of an older leader is accepted after
-  one of a newer, and where there are candidates somebody leads soon.
+  Candidates create ephemeral sequential znodes, and each watches only its predecessor. Servers are
+  partitioned, killed and paused. Leaders crash or pause beyond their session timeout. A leader
+  stops when it learns that its session has ended, no write from an older leader is accepted after
+  one from a newer leader, and a waiting candidate is elected promptly.
 system: zookeeper
 workload: {name: election, writes: 3, pause_probability: 0.015, crash_probability: 0.015}
 nemesis:

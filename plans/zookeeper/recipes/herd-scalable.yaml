@@ -1,7 +1,7 @@
-title: No herd; thirty clients and a scalable lock need 177 messages
+title: A scalable lock avoids the herd effect, with 177 messages for thirty clients
 description: >
-  Thirty clients want the lock at once, and each gets it once. Every release wakes only the next in
-  the queue: 6 n - 3 requests and watch events, exactly.
+  Thirty clients request the lock at once, and each acquires it once. Every release wakes only the
+  next client in the queue, for exactly 6n - 3 requests and watch events.
 system: zookeeper
 workload: {name: herd, kind: scalable}
 time_limit: 30s

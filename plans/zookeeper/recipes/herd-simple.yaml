@@ -1,7 +1,7 @@
-title: The herd; thirty clients and a simple lock need 1365 messages
+title: A simple lock causes the herd effect, with 1365 messages for thirty clients
 description: >
-  Thirty clients want the lock at once, and each gets it once. Every release wakes all that wait,
-  and all but one of them in vain: 1.5 n^2 + 0.5 n requests and watch events, exactly.
+  Thirty clients request the lock at once, and each acquires it once. Every release wakes all
+  waiters, although only one can succeed, for exactly 1.5n^2 + 0.5n requests and watch events.
 system: zookeeper
 workload: {name: herd, kind: simple}
 time_limit: 30s

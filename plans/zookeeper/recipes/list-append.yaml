@@ -1,8 +1,8 @@
-title: Transactions over lists by one multi each are strict serializable, under every fault
+title: List transactions built on multi are strict serializable under faults
 description: >
-  A transaction reads some lists, and then asks for one multi that writes what it appended to and
-  checks the version of all that it read. Servers are cut off, killed and paused. Whatever was
-  read tells in which order the appends came, and the graph of all transactions has no cycle.
+  A transaction reads some lists, and then sends one multi that writes its appends and checks the
+  version of every list that it read. Servers are partitioned, killed and paused. The reads reveal
+  the order of the appends, and the dependency graph of the transactions has no cycle.
 system: zookeeper
 workload: {name: list-append, keys: 8, session: 2s}
 nemesis:

@@ -1,7 +1,7 @@
-title: With a fencing token a paused holder's write is refused
+title: A fencing token rejects the write of a paused lock holder
 description: >
-  The same as lock-no-fencing, but what the lock protects remembers the highest token it has seen
-  (the lock's zxid) and refuses a write with a lower one.
+  Like lock-no-fencing, but the protected znode stores the highest token that it has seen (the
+  lock's zxid), and rejects writes with a lower one.
 system: zookeeper
 workload: {name: lock, keys: 2, pause_probability: 0.15}
 nemesis:

@@ -1,8 +1,7 @@
-title: A lock gives no atomicity; the next holder sees half-done work
+title: A lock does not provide atomicity, so the next holder sees partial updates
 description: >
-  A holder updates three znodes, one after the other. Now and then its client dies half-way. Its
-  session runs out, the lock goes to the next, and that one reads what was left. Invalid with every
-  seed.
+  A holder updates three znodes in turn, and sometimes crashes in between. Its session expires, and
+  the next holder reads the partial update. Invalid with every seed.
 system: zookeeper
 workload: {name: lock, keys: 2, parts: 3, crash_probability: 0.15, writes: 1}
 nemesis:

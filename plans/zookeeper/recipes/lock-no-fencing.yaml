@@ -1,8 +1,8 @@
-title: Without a guard, a holder that was paused writes over the next one's work
+title: Without fencing, a paused lock holder overwrites the next holder's writes
 description: >
-  Now and then a client is paused in its critical section for longer than its session lasts. The
-  lock goes to another, and then the first goes on as if nothing had happened. Nothing compares
-  tokens here, so its write is accepted. Invalid with every seed.
+  A client is sometimes paused in its critical section beyond its session timeout. Another client
+  acquires the lock, and the first then resumes as if it still held it. Tokens are not compared, so
+  its write is accepted. Invalid with every seed.
 system: zookeeper
 workload: {name: lock, keys: 2, fencing: false, pause_probability: 0.15}
 nemesis:

@@ -1,8 +1,8 @@
-title: A create that nobody answered leaves no orphan in the queue
+title: A create without a response leaves no orphan in the lock queue
 description: >
-  Links lose messages for a while, so that creates go unanswered. Their sessions are long: a znode
-  that was made all the same would hold up the whole queue until its session ran out. The client
-  finds it by its name and removes it, so the lock goes on as soon as the links are well again.
+  Links lose messages for a while, so some creates get no response. Sessions are long, so a znode
+  from such a create would block the queue until its session expired. The client finds the znode by
+  name and deletes it, so the lock is available again as soon as the links recover.
 system: zookeeper
 workload: {name: lock, keys: 5, session: 20s}
 nemesis:

@@ -1,8 +1,7 @@
-title: Each holder first puts right what the one before left half done
+title: Each lock holder repairs the previous holder's partial update
 description: >
-  The same as lock-no-atomicity, but whoever gets the lock first finishes what it finds begun: the
-  three znodes are always written in the same order, so the first one says what the others are to
-  be.
+  Like lock-no-atomicity, but a new holder first completes any interrupted update. The three znodes
+  are always written in the same order, so the first one has the value that the others need.
 system: zookeeper
 workload: {name: lock, keys: 2, parts: 3, crash_probability: 0.15, writes: 1, repair: true}
 nemesis:

@@ -1,8 +1,8 @@
-title: A scalable lock, guarded by its token, under every fault
+title: A scalable lock with fencing is safe under faults
 description: >
-  Clients queue up as ephemeral sequential znodes, and each watches only the one before its own.
-  Servers are cut off, killed and paused. Nobody holds the lock twice, no write is accepted after
-  one of a later holder, each release wakes one client, and a lock that is free goes to somebody.
+  Clients queue as ephemeral sequential znodes, and each watches only its predecessor. Servers are
+  partitioned, killed and paused. The lock has one holder at a time, no write is accepted after one
+  from a later holder, each release wakes one client, and a free lock is granted to a waiter.
 system: zookeeper
 workload: {name: lock, kind: scalable, keys: 2}
 nemesis:

@@ -1,8 +1,8 @@
-title: A simple lock, guarded by its token, under every fault
+title: A simple lock with fencing is safe under faults
 description: >
-  The lock is one ephemeral znode; who finds it taken watches it, and all try again when it goes.
-  Servers are cut off, killed and paused. What the lock protects compares tokens, so that no write
-  is accepted after one of a later holder.
+  The lock is one ephemeral znode. Waiters watch it, and all retry when it is deleted. Servers are
+  partitioned, killed and paused. The protected znode compares tokens, so no write is accepted after
+  one from a later holder.
 system: zookeeper
 workload: {name: lock, kind: simple, keys: 2}
 nemesis:

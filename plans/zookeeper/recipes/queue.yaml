@@ -1,9 +1,8 @@
-title: A queue of sequential znodes loses nothing and gives nothing twice, under every fault
+title: A queue of sequential znodes neither loses nor duplicates items under faults
 description: >
-  Producers create sequential znodes, several consumers take the lowest by deleting it. Servers
-  are cut off, killed and paused. Every item goes to one consumer at most, items are deleted in
-  the order of their numbers, and at the end the queue is drained, so that what was lost would be
-  missed.
+  Producers create sequential znodes, and several consumers take the lowest by deleting it. Servers
+  are partitioned, killed and paused. Each item goes to at most one consumer, and items are deleted
+  in sequence order. The queue is drained at the end to detect lost items.
 system: zookeeper
 workload: {name: queue, keys: 2, session: 2s}
 nemesis:
