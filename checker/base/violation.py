@@ -64,8 +64,8 @@ class Violation(Struct, frozen=True):
         notes: See `Anomaly.notes`.
         lost_write: An acknowledged operation whose effect was lost.
         all_keys: Whether the plot shows operations on all keys, not only the culprit's.
-        places: See `Anomaly.position_labels`.
-        alike: See `Anomaly.similar_ops`.
+        position_labels: See `Anomaly.position_labels`.
+        similar_ops: See `Anomaly.similar_ops`.
         kind: See `Anomaly.kind`.
         fields: Additional fields for the finding.
     """
@@ -79,8 +79,8 @@ class Violation(Struct, frozen=True):
     notes: Sequence[str] = ()
     lost_write: Call | None = None
     all_keys: bool = False
-    places: Sequence[tuple[int, str]] = ()
-    alike: Sequence[int] = ()
+    position_labels: Sequence[tuple[int, str]] = ()
+    similar_ops: Sequence[int] = ()
     kind: str = ""
     fields: Mapping[str, Any] = {}
 
@@ -236,11 +236,11 @@ def build_anomaly(
         if detected_at >= 0 and history.ops[detected_at].process == WATCH
         else (),
         violation_label=violation.rule.name,
-        position_labels=tuple(violation.places),
+        position_labels=tuple(violation.position_labels),
         notes=tuple(violation.notes),
         kind=violation.kind,
         plot_until=until,
-        similar_ops=tuple(violation.alike),
+        similar_ops=tuple(violation.similar_ops),
         headline=violation.rule.headline,
         finding=violation.finding,
     )

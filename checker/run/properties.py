@@ -128,7 +128,7 @@ class QueryPropertyChecker:
         similar = [call.invoke.index for call in filter_calls(others, first.invoke.f)]
         lost = first if first.is_ok else None
         violation = Violation(
-            rule, cause, first, others, lost_write=lost, alike=similar, fields=fields
+            rule, cause, first, others, lost_write=lost, similar_ops=similar, fields=fields
         )
         return result_from_violations(history, [violation], data)
 

@@ -486,7 +486,7 @@ def find_early_expirations(
     expired = {
         session: z
         for session, z in close_zxids.items()
-        if (end := log.entry_at(z)) and end.exceeded_limit is True
+        if (end := log.entry_at(z)) and end.expired is True
     }
     if not expired or not log.timeouts_ms:
         return

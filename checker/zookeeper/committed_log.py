@@ -40,7 +40,7 @@ class CommittedEntry(Struct, frozen=True, gc=False):
     Attributes:
         position: The zxid.
         error: None if the entry took effect.
-        exceeded_limit: Whether the entry closes a session because it timed out.
+        expired: Whether the entry closes a session because it timed out.
     """
 
     index: int
@@ -52,7 +52,7 @@ class CommittedEntry(Struct, frozen=True, gc=False):
     value: Any
     time: Any = None
     error: Any = None
-    exceeded_limit: Any = False
+    expired: Any = False
 
     def differing_fields(self, other: CommittedEntry) -> list[str]:
         """Return the names of the fields in which `other` differs from this entry."""

@@ -223,5 +223,9 @@ def prepare_for_plot(violation: Violation, requests: Sequence[ZooKeeperCall]) ->
     labels = [(i, f"zxid {format_zxid(position)}") for i, position in positions]
     ordered = [related[i] for i in sorted(related)]
     return replace(
-        violation.with_rule_name, culprit=culprit, related=ordered, places=labels, all_keys=True
+        violation.with_rule_name,
+        culprit=culprit,
+        related=ordered,
+        position_labels=labels,
+        all_keys=True,
     )

@@ -17,7 +17,7 @@ from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, E
 from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history.antithesis_assertions import find_uncovered_assertions
 from weaklink.harness.history.formatting import pluralize, sanitize_line
-from weaklink.harness.store import campaign_stats as nights
+from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.campaign_stats import FailureStats, RunTally, SavedRunSummary
 from weaklink.harness.store.run_directory import (
     FAILURE_REPORT_FILE,
@@ -153,9 +153,12 @@ def load_triage(
     counted along with the saved ones.
     """
     with gc_paused():
-        runs = nights.load_run_summaries(results_dir)
-    campaigns = [*nights.load_tallies(results_dir).values(), *([unsaved] if unsaved else [])]
-    tallies = nights.group_into_sessions(campaigns, runs)
+        runs = campaign_stats.load_run_summaries(results_dir)
+    campaigns = [
+        *campaign_stats.load_tallies(results_dir).values(),
+        *([unsaved] if unsaved else []),
+    ]
+    tallies = campaign_stats.group_into_sessions(campaigns, runs)
     records: dict[str, FailureRecord] = {}
     with suppress(UserError):
         records = safe_read_json(results_dir / FAILURES_FILE, dict[str, FailureRecord])
@@ -248,7 +251,9 @@ def _build_failure_group(
 ) -> FailureGroup:
     sightings = [session.seen[signature] for session in tallies if signature in session.seen]
     start = next(i for i, session in enumerate(tallies) if signature in session.seen)
-    first_seen = min(sightings[0].first, nights.parse_datetime(record.first) or sightings[0].first)
+    first_seen = min(
+        sightings[0].first, campaign_stats.parse_datetime(record.first) or sightings[0].first
+    )
     tracker = _FailureTracker(signature, is_known=first_seen < tallies[start].began)
     statuses = [SessionStatus("", 0)] * start + [
         tracker.add_session(session) for session in tallies[start:]

@@ -114,7 +114,7 @@ def render_anomaly_page(
         left_out=describe_omitted_ops(selection, len(context.calls)),
         orders=[
             _tabulate_linearization(i, linearization, context.calls)
-            for i, linearization in enumerate(viewer_data.orders)
+            for i, linearization in enumerate(viewer_data.linearizations)
         ],
         rungs=cycle,
         kinds=list_edge_kinds(cycle),
@@ -298,12 +298,12 @@ class ViewerData(Struct, frozen=True):
     timed: bool
     lanes: tuple[ViewerLane, ...]
     ops: tuple[ViewerOperation, ...]
-    shades: tuple[ViewerFaultBand, ...]
-    orders: tuple[ViewerLinearization, ...]
+    fault_bands: tuple[ViewerFaultBand, ...]
+    linearizations: tuple[ViewerLinearization, ...]
     edges: tuple[tuple[int, int, str, str], ...]
     knots: tuple[tuple[Nanos, ...], tuple[float, ...]]
     squeeze: bool
-    whole: OutcomeHistogram
+    histogram: OutcomeHistogram
 
 
 def build_viewer_data(
@@ -332,21 +332,21 @@ def build_viewer_data(
         ops=tuple(
             _build_operation(call, lane_indices, emphasis, positions) for call in selection.calls
         ),
-        shades=tuple(
+        fault_bands=tuple(
             ViewerFaultBand(
                 sanitize_line(band.label), band.start, band.end, get_fault_color(band.kind)
             )
             for band in exclude_epochs(faults)
             if band.start <= span[1] and band.end >= span[0]
         )[:MAX_FAULT_BANDS],
-        orders=tuple(
+        linearizations=tuple(
             _build_linearization(linearization, involved, span[1])
             for linearization in anomaly.partial_linearizations
         ),
         edges=tuple((e.source, e.target, e.kind, _describe_edge(e)) for e in anomaly.edges),
         knots=knots,
         squeeze=squeeze,
-        whole=histogram,
+        histogram=histogram,
     )
 
 

@@ -148,7 +148,7 @@ function start(document, window) {
   const linearScale = makeScale(data.span, [0, 1]), compressedScale = makeScale(data.knots[0], data.knots[1]);
   const hasGaps = data.knots[0].length > 2;
   const at = t => data.timed ? (t < 1e9 ? formatDuration(t) : formatTime(t, 1e6)) : `line ${t}`;
-  const ui = { squeeze: data.squeeze, full: false, order: data.orders.length ? 0 : -1, view: [0, 1], pinned: null, step: -1, width: 1000 };
+  const ui = { squeeze: data.squeeze, full: false, order: data.linearizations.length ? 0 : -1, view: [0, 1], pinned: null, step: -1, width: 1000 };
   document.body.classList.add("scripted");
 
   function addSvg(name, attributes, parent, text) {
@@ -185,8 +185,8 @@ function start(document, window) {
 
   function render() {
     LEFT = ui.width < 600 ? NARROW_LABELS : WIDE_LABELS;
-    const order = data.orders[ui.order], plot = ui.width - RIGHT;
-    const top = AXIS_HEIGHT + (data.shades.length ? FAULT_HEIGHT : 0) + (order ? STATE_HEIGHT : 0);
+    const order = data.linearizations[ui.order], plot = ui.width - RIGHT;
+    const top = AXIS_HEIGHT + (data.fault_bands.length ? FAULT_HEIGHT : 0) + (order ? STATE_HEIGHT : 0);
     const { rows, bottom } = layOutRows(data.lanes, ui.full, top + 4);
     const height = bottom + 6;
     svg.setAttribute("width", ui.width); svg.setAttribute("height", height);
@@ -214,7 +214,7 @@ function start(document, window) {
   function drawShades(height) {
     const y = AXIS_HEIGHT;
     let free = -Infinity;
-    for (const shade of data.shades) {
+    for (const shade of data.fault_bands) {
       const x0 = Math.max(x(shade.start), LEFT), x1 = Math.min(x(shade.end), ui.width - RIGHT);
       if (x1 <= LEFT || x0 >= ui.width - RIGHT) continue;
       addSvg("rect", { class: "shade", x: x0, y, width: Math.max(x1 - x0, 2), height: height - y, fill: shade.colour }, shades);
@@ -296,16 +296,16 @@ function start(document, window) {
 
   const strip = addSvg("svg", { height: 44 }, $("strip"));
   function drawStrip() {
-    const { start: a, end: b } = data.whole, extent = ui.width - LEFT - RIGHT, bins = data.whole.ok.length;
-    const sx = t => LEFT + (t - a) / (b - a) * extent, maxTotal = Math.max(1, ...data.whole.ok.map((n, i) => n + data.whole.info[i] + data.whole.fail[i]));
+    const { start: a, end: b } = data.histogram, extent = ui.width - LEFT - RIGHT, bins = data.histogram.ok.length;
+    const sx = t => LEFT + (t - a) / (b - a) * extent, maxTotal = Math.max(1, ...data.histogram.ok.map((n, i) => n + data.histogram.info[i] + data.histogram.fail[i]));
     strip.setAttribute("width", ui.width); strip.replaceChildren();
     addSvg("text", { class: "lane", x: 2, y: 26 }, strip, LEFT === WIDE_LABELS ? "whole history" : "all");
-    for (const shade of data.shades) addSvg("rect", { class: "shade", x: sx(shade.start), y: 0, width: Math.max(sx(shade.end) - sx(shade.start), 1), height: 40, fill: shade.colour }, strip);
+    for (const shade of data.fault_bands) addSvg("rect", { class: "shade", x: sx(shade.start), y: 0, width: Math.max(sx(shade.end) - sx(shade.start), 1), height: 40, fill: shade.colour }, strip);
     for (let i = 0; i < bins; i++) {
       let y = 40;
-      const total = (data.whole.ok[i] + data.whole.info[i] + data.whole.fail[i]) / maxTotal;
+      const total = (data.histogram.ok[i] + data.histogram.info[i] + data.histogram.fail[i]) / maxTotal;
       for (const name of ["ok", "info", "fail"]) {
-        const barHeight = total > 0 ? data.whole[name][i] / maxTotal / Math.sqrt(total) * 36 : 0;
+        const barHeight = total > 0 ? data.histogram[name][i] / maxTotal / Math.sqrt(total) * 36 : 0;
         if (barHeight > 0) addSvg("rect", { class: `b-${name}`, x: LEFT + i / bins * extent, y: y -= barHeight, width: extent / bins, height: barHeight }, strip);
       }
     }
@@ -317,7 +317,7 @@ function start(document, window) {
   }
   strip.addEventListener("click", event => {
     const px = event.clientX - strip.getBoundingClientRect().left;
-    const t = data.whole.start + (px - LEFT) / (ui.width - LEFT - RIGHT) * (data.whole.end - data.whole.start);
+    const t = data.histogram.start + (px - LEFT) / (ui.width - LEFT - RIGHT) * (data.histogram.end - data.histogram.start);
     const half = (ui.view[1] - ui.view[0]) / 2, mid = scale().to(Math.min(Math.max(t, data.span[0]), data.span[1]));
     show(panView([mid - half, mid + half], 0));
   });
@@ -342,7 +342,7 @@ function start(document, window) {
   function showDetails(op, container, detailed) {
     container.replaceChildren();
     addHtml(detailed ? "h3" : "b", "", op.text, container);
-    const order = data.orders[ui.order];
+    const order = data.linearizations[ui.order];
     if (order) for (const [text, bad] of describeRole(order, ui.order + 1, op.index)) addHtml(detailed ? "p" : "div", detailed ? "step-note" + (bad ? " bad" : "") : bad ? "bad" : "", text, container);
     const until = op.end === null || at(op.end) === at(op.start) ? "" : ` to ${at(op.end)}`;
     const timing = op.end === null ? `invoked at ${at(op.start)}, outcome unknown` : at(op.start) + until + (data.timed ? `, for ${formatDuration(op.end - op.start)}` : "");
@@ -379,9 +379,9 @@ function start(document, window) {
     if (ui.pinned === null) { $("empty").hidden = true; showDetails(op, $("facts"), true); }
   }
   function selectOrder(number) {
-    if (!data.orders[number]) return;
+    if (!data.linearizations[number]) return;
     ui.order = number; ui.step = -1;
-    const { whole, steps } = data.orders[number];
+    const { whole, steps } = data.linearizations[number];
     if (whole && !ui.full) toggle("full", $("all"));
     if (whole) fit(Math.min(...steps.map(s => byIndex.get(s.op).start), data.window[0]), data.window[1]);
     for (const tab of document.querySelectorAll("#tabs button")) tab.setAttribute("aria-pressed", Number(tab.dataset.order) === number);
@@ -389,7 +389,7 @@ function start(document, window) {
     pin(ui.pinned === null ? null : byIndex.get(ui.pinned));
   }
   function step(delta) {
-    const order = data.orders[ui.order];
+    const order = data.linearizations[ui.order];
     if (!order) return;
     const last = order.steps.length;  // One past the last step selects the illegal operation.
     ui.step = Math.min(Math.max(ui.step + delta, 0), last);

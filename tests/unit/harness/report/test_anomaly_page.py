@@ -102,17 +102,17 @@ def test_page_embeds_ops_linearizations_faults_and_summary() -> None:
     page_data = embedded_data(text)
     assert anomaly.description in text
     assert {op["index"]: op["emphasis"] for op in page_data["ops"]} == {0: 2, 2: 2, 6: 0, 7: 2}
-    (order,) = page_data["orders"]
+    (order,) = page_data["linearizations"]
     assert order["whole"] is False
     assert [(s["op"], s["before"], s["after"]) for s in order["steps"]] == [
         (0, "nothing", "4"),
         (2, "4", "7"),
     ]
     assert order["refusals"] == [[7, "returned 4, but the value is 7", 2]]
-    assert [shade["label"] for shade in page_data["shades"]] == ["partition x"]
+    assert [shade["label"] for shade in page_data["fault_bands"]] == ["partition x"]
     assert page_data["lanes"][0]["label"] == "process 0 → n1"
     assert page_data["at"] == anomaly.violating_op
-    assert sum(page_data["whole"]["ok"]) == 4
+    assert sum(page_data["histogram"]["ok"]) == 4
     assert "returned 4, but the value is 7" in text  # also for readers without scripts
 
 
@@ -163,7 +163,7 @@ def test_long_history_is_truncated_with_a_notice() -> None:
     assert len(page_data["ops"]) == MAX_OPS
     assert len(text) < 300_000
     assert "Showing 800 of 8,003 operations" in text
-    assert sum(page_data["whole"]["ok"]) == 8_003
+    assert sum(page_data["histogram"]["ok"]) == 8_003
     start_times = [op["start"] for op in page_data["ops"]]
     assert min(start_times) > 5_000 * MS and max(start_times) < 7_000 * MS
 
@@ -248,9 +248,7 @@ def test_labels_go_inside_long_bars_and_above_short_counterexample_bars(
 
 def test_model_state_changes_at_each_step_and_stops_at_illegal_op(eval_js: JsEvaluator) -> None:
     page_data = embedded_data(render_page(*make_stale_read()))
-    expression = (
-        f"m.computeStateCells({json.dumps(page_data['orders'][0])}, {json.dumps(page_data['ops'])})"
-    )
+    expression = f"m.computeStateCells({json.dumps(page_data['linearizations'][0])}, {json.dumps(page_data['ops'])})"
     cells = eval_js(expression)
     assert [cell["state"] for cell in cells["cells"]] == ["nothing", "4", "7"]
     assert 100 * MS < cells["stop"]["point"] < 120 * MS
@@ -258,7 +256,7 @@ def test_model_state_changes_at_each_step_and_stops_at_illegal_op(eval_js: JsEva
 
 
 def test_op_is_described_by_its_role_in_the_linearization(eval_js: JsEvaluator) -> None:
-    order = json.dumps(embedded_data(render_page(*make_stale_read()))["orders"][0])
+    order = json.dumps(embedded_data(render_page(*make_stale_read()))["linearizations"][0])
     assert eval_js(f"m.describeRole({order}, 1, 2)") == [["step 2 of order 1: 4 → 7", False]]
     reason = "cannot come next, at the end of order 1: returned 4, but the value is 7"
     assert eval_js(f"m.describeRole({order}, 1, 7)") == [[reason, True]]
@@ -284,7 +282,7 @@ def test_pan_and_zoom_stay_within_bounds(eval_js: JsEvaluator) -> None:
 
 def test_page_renders_without_partial_linearizations_or_cycle() -> None:
     history, anomaly = stale_read_example()
-    assert embedded_data(render_page(history, anomaly))["orders"] == []
+    assert embedded_data(render_page(history, anomaly))["linearizations"] == []
     assert "The cycle" in render_page(history, anomaly)
     acyclic_history, acyclic_anomaly = many_processes_example(30)
     assert "The operations involved" in render_page(acyclic_history, acyclic_anomaly)
