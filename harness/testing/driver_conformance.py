@@ -50,7 +50,7 @@ from weaklink.harness.testing.scenario import (
     RunOp,
     ScenarioResult,
     WaitFor,
-    tell,
+    run_scenario,
 )
 
 DriverFactory = Callable[[], Driver]
@@ -69,7 +69,7 @@ def run_conformance_checks(
 ) -> ScenarioResult:
     """Tell these promises to one cluster of three nodes and a manager, one after the other. Raises
     AssertionError, with the promise's name, where one is not kept, or a node is blamed for what was
-    done to it. `kwargs` is for `tell`."""
+    done to it. `kwargs` is for `run_scenario`."""
 
     def scenario() -> ScenarioCoroutine:
         for i, check in enumerate(checks):
@@ -82,7 +82,9 @@ def run_conformance_checks(
                 raise
 
     options = {"timeout": f"{OP_TIMEOUT // MS}ms", "managers": 1}
-    result = tell(make_driver(), scenario, directory=directory, system_options=options, **kwargs)
+    result = run_scenario(
+        make_driver(), scenario, directory=directory, system_options=options, **kwargs
+    )
     driver_result = result.driver_result
     assert driver_result.violation is None and not driver_result.node_failures, (
         driver_result.violation,

@@ -197,7 +197,7 @@ class _ScenarioInterpreter:
         self.ops.append(structs.replace(op, index=len(self.ops)))
 
 
-def tell(
+def run_scenario(
     driver: Driver,
     scenario: Scenario,
     *,

@@ -16,7 +16,7 @@ from typing import Any
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.nemesis import DropLinks, PauseNode
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, tell
+from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, run_scenario
 
 
 def pause_node_and_wait() -> Any:
@@ -38,7 +38,7 @@ if __name__ == "__main__":
     try:
         host_args = sys.argv[4].split(",") if sys.argv[3:4] == ["--hosts"] else ["local"]
         hosts = tuple(host_args) if "ssh" in host_args[0] else host_args[0]
-        tell(
+        run_scenario(
             LiveDriver(),
             pause_node_and_wait,
             directory=run_dir,

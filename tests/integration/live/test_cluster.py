@@ -21,7 +21,7 @@ from weaklink.harness.drivers.live.cluster import LiveCluster
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.network.proxy_fabric import ProxyFabric
 from weaklink.harness.testing.driver_conformance import get_view, poll_until
-from weaklink.harness.testing.scenario import GetView, InjectActions, RunOp, WaitFor, tell
+from weaklink.harness.testing.scenario import GetView, InjectActions, RunOp, WaitFor, run_scenario
 
 pytestmark = pytest.mark.live
 
@@ -77,7 +77,7 @@ def find_node_pid(name: str, run_dir: Path) -> int:
 
 
 def test_nodes_take_less_than_60_mb(tmp_path: Path) -> None:
-    metrics = tell(LiveDriver(), empty_scenario, directory=tmp_path).driver_result.metrics
+    metrics = run_scenario(LiveDriver(), empty_scenario, directory=tmp_path).driver_result.metrics
     assert 1 < metrics["node_peak_mb"] < 60
 
 
@@ -99,7 +99,7 @@ def test_startup_crash_is_reported_with_node_log_tail(
     (tmp_path / "crashing_system.py").write_text(CRASHING_SYSTEM_SOURCE)
     monkeypatch.syspath_prepend(str(tmp_path))
     with pytest.raises(InfrastructureError) as error:
-        tell(
+        run_scenario(
             LiveDriver(),
             empty_scenario,
             system="crashing_system:System",
@@ -114,7 +114,9 @@ def test_startup_crash_is_reported_with_node_log_tail(
 def test_port_in_use_error_names_the_requester(ports: list[int], tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", ports[0])):
         with pytest.raises(InfrastructureError) as error:
-            tell(LiveDriver(), empty_scenario, directory=tmp_path, options={"base_port": ports[0]})
+            run_scenario(
+                LiveDriver(), empty_scenario, directory=tmp_path, options={"base_port": ports[0]}
+            )
     requester = "the proxy needs it for the link clients -> n1"
     assert str(error.value) == f"port {ports[0]} is in use: {requester}"
 
@@ -152,7 +154,9 @@ def test_node_restarts_after_its_ports_are_taken(
         outcomes.append((yield from restart_with_ports_taken(node_ports)))
         outcomes.append((yield RunOp("echo", 1, node="n2")))
 
-    result = tell(LiveDriver(), scenario, directory=tmp_path, options={"base_port": ports[0]})
+    result = run_scenario(
+        LiveDriver(), scenario, directory=tmp_path, options={"base_port": ports[0]}
+    )
     assert outcomes[0].applied and outcomes[1].type == "ok"
     assert not result.driver_result.node_failures and not result.driver_result.infrastructure_errors
 
@@ -167,7 +171,7 @@ def test_taken_fixed_port_is_an_infrastructure_error(
     def scenario() -> Any:
         outcomes.append((yield from restart_with_ports_taken(fixed)))
 
-    result = tell(LiveDriver(), scenario, directory=tmp_path)
+    result = run_scenario(LiveDriver(), scenario, directory=tmp_path)
     assert not outcomes[0].applied and not result.driver_result.node_failures
     (error,) = result.driver_result.infrastructure_errors
     assert (error.code, error.fields) == (ErrorCode.PORT_IN_USE, {"node": "n2", "port": ports[0]})
@@ -184,7 +188,7 @@ def test_failed_fault_injection_is_an_infrastructure_error(
     def scenario() -> Any:
         yield InjectActions((PauseNode("n2"),))
 
-    run_end = tell(LiveDriver(), scenario, directory=tmp_path).driver_result
+    run_end = run_scenario(LiveDriver(), scenario, directory=tmp_path).driver_result
     assert not run_end.node_failures
     assert [error.code for error in run_end.infrastructure_errors] == [ErrorCode.COMMAND_FAILED]
 
@@ -192,7 +196,9 @@ def test_failed_fault_injection_is_an_infrastructure_error(
 @pytest.mark.parametrize("base_port", ["7000", 70_000, -1, True, 65_522])
 def test_invalid_base_port_is_rejected(base_port: Any, tmp_path: Path) -> None:
     with pytest.raises(UserError, match=r"driver_options.base_port: "):
-        tell(LiveDriver(), empty_scenario, directory=tmp_path, options={"base_port": base_port})
+        run_scenario(
+            LiveDriver(), empty_scenario, directory=tmp_path, options={"base_port": base_port}
+        )
 
 
 @pytest.mark.skipif(not Path("/proc/self/fd").exists(), reason="looks into /proc")
@@ -208,7 +214,7 @@ def test_node_crash_is_reported_and_run_continues(tmp_path: Path) -> None:
         yield InjectActions((StartNode("n2"),))
         seen.append((yield RunOp("list", node="n2")).value)
 
-    result = tell(LiveDriver(), scenario, directory=tmp_path)
+    result = run_scenario(LiveDriver(), scenario, directory=tmp_path)
     assert seen == [{"n1", "n3"}, "ok", [7]]
     (error,) = result.driver_result.node_failures
     assert (error.code, error.fields["node"], error.fields["exit_status"]) == (
@@ -228,7 +234,9 @@ def test_buffer_overflow_to_paused_node_drops_and_counts_messages(
         yield InjectActions((ResumeNode("n1"),))
         yield from poll_until(lambda op: op.type == "ok", partial(send_echo, "n1"))
 
-    result = tell(LiveDriver(), scenario, directory=tmp_path, system_options={"timeout": "200ms"})
+    result = run_scenario(
+        LiveDriver(), scenario, directory=tmp_path, system_options={"timeout": "200ms"}
+    )
     assert result.driver_result.metrics["frames_overflowed"] > 0
 
 
@@ -255,7 +263,7 @@ def test_restart_drops_torn_record_and_rejects_corrupt_record(tmp_path: Path) ->
         assert wiped.applied and wiped.evidence == {"records": 0} and started.applied
         assert (yield RunOp("list", node="n1")).value == [1, 2, 3, "after"]
 
-    run_end = tell(LiveDriver(), scenario, directory=tmp_path).driver_result
+    run_end = run_scenario(LiveDriver(), scenario, directory=tmp_path).driver_result
     assert any(error.code == ErrorCode.WAL_DAMAGED for error in run_end.node_failures)
     assert "damaged" in (tmp_path / "n2/node.log").read_text()
     assert "dropped a torn record of 18 bytes" in (tmp_path / "n1/node.log").read_text()

@@ -27,7 +27,7 @@ from weaklink.harness.drivers.live import backend_selection
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.build import load_plan
-from weaklink.harness.testing.scenario import GetView, InjectActions, WaitFor, tell
+from weaklink.harness.testing.scenario import GetView, InjectActions, WaitFor, run_scenario
 
 pytestmark = pytest.mark.live
 
@@ -250,7 +250,9 @@ HTTPServer(("", int(sys.argv[1])), Private).serve_forever()
     def scenario() -> Any:
         assert (yield GetView()).up == {"n1", "n2", "n3"}
 
-    tell(LiveDriver(), scenario, system="program", system_options=options, directory=tmp_path)
+    run_scenario(
+        LiveDriver(), scenario, system="program", system_options=options, directory=tmp_path
+    )
 
 
 WAIT_FOR_PEERS_SOURCE = """
@@ -297,7 +299,7 @@ def test_interdependent_nodes_restart_after_all_are_killed(tmp_path: Path) -> No
         assert [outcome.reason for outcome in started] == ["", "", ""]
         assert (yield GetView()).up == {*all_nodes}
 
-    tell(
+    run_scenario(
         LiveDriver(),
         scenario,
         system="program",
@@ -331,7 +333,7 @@ def test_restart_waiting_for_peers_does_not_block_other_faults(tmp_path: Path) -
         (healed,) = yield InjectActions((HealLinks("cut"),))
         assert healed.applied
 
-    run_end = tell(
+    run_end = run_scenario(
         LiveDriver(),
         scenario,
         system="program",
@@ -352,7 +354,7 @@ def test_run_without_network_isolation_has_a_note(
         yield WaitFor(0)
 
     options = {"system": "program", "system_options": WAIT_FOR_PEERS_SYSTEM, "directory": tmp_path}
-    (note,) = tell(LiveDriver(), scenario, **options).driver_result.notes
+    (note,) = run_scenario(LiveDriver(), scenario, **options).driver_result.notes
     assert note.code == NoteCode.NO_NETWORK_ISOLATION and "the kernel says no" in note.message
 
 
@@ -390,7 +392,9 @@ def test_nodes_join_bootstrap_node_once_it_is_ready(tmp_path: Path) -> None:
     def scenario() -> Any:
         assert (yield GetView()).up == {"n1", "n2", "n3"}
 
-    tell(LiveDriver(), scenario, system="program", system_options=options, directory=tmp_path)
+    run_scenario(
+        LiveDriver(), scenario, system="program", system_options=options, directory=tmp_path
+    )
     requested_paths = (tmp_path / "n1/data/log").read_text().split()
     assert {"/seen", "/join?n2", "/join?n3"} == set(requested_paths)
     assert (tmp_path / "after").read_text() == "all\n"

@@ -11,7 +11,7 @@ from weaklink.harness.base.durations import MS
 from weaklink.harness.contracts.nemesis import KillNode, StartNode
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.network.connections import MAX_FRAME_BYTES
-from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, tell
+from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, run_scenario
 
 VALUE_SIZE = 900_000
 WRITE_COUNT = MAX_FRAME_BYTES // VALUE_SIZE + 5
@@ -38,7 +38,7 @@ def catch_up_scenario() -> Any:
 @pytest.mark.real
 def test_server_catches_up_on_backlog_larger_than_max_frame(tmp_path: Path) -> None:
     options = {"timeout": "3s"}
-    tell(
+    run_scenario(
         LiveDriver(),
         catch_up_scenario,
         system="zookeeper",

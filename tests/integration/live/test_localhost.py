@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.testing.scenario import RunOp, tell
+from weaklink.harness.testing.scenario import RunOp, run_scenario
 
 pytestmark = [pytest.mark.live, pytest.mark.needs("network isolation")]
 
@@ -49,7 +49,9 @@ def test_nodes_are_reachable_at_localhost_for_any_bind_address(
         completion = yield RunOp("read", None, "n1")
         assert completion.type == "ok" and len(set(completion.value.split(","))) == 3
 
-    tell(LiveDriver(), scenario, system="program", system_options=options, directory=tmp_path)
+    run_scenario(
+        LiveDriver(), scenario, system="program", system_options=options, directory=tmp_path
+    )
 
 
 # Listens at further ports than it is given, as Redis Cluster does, and answers with what others say
@@ -116,7 +118,7 @@ def test_nodes_reach_peers_at_undeclared_ports_and_addresses(tmp_path: Path) -> 
         )
 
     driver_options = {"network_backend": "nft"}
-    tell(
+    run_scenario(
         LiveDriver(),
         scenario,
         system="program",

@@ -51,7 +51,13 @@ from weaklink.harness.testing.driver_conformance import (
     run_conformance_checks,
     send_numbers,
 )
-from weaklink.harness.testing.scenario import GetView, InjectActions, ScenarioResult, WaitFor, tell
+from weaklink.harness.testing.scenario import (
+    GetView,
+    InjectActions,
+    ScenarioResult,
+    WaitFor,
+    run_scenario,
+)
 
 pytestmark = [
     pytest.mark.live,
@@ -91,7 +97,7 @@ class NftNamespaceDriver(ProxyNamespaceDriver):
 def run_in_namespaces(
     scenario: Callable[[], ScenarioCoroutine], directory: Path, driver: LiveDriver | None = None
 ) -> ScenarioResult:
-    return tell(driver or NftNamespaceDriver(), scenario, directory=directory)
+    return run_scenario(driver or NftNamespaceDriver(), scenario, directory=directory)
 
 
 def empty_scenario() -> Any:
@@ -241,7 +247,7 @@ def test_missing_nft_falls_back_to_proxy_unless_plan_requires_nft(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hide_program("nft", tmp_path, monkeypatch)
-    run_end = tell(
+    run_end = run_scenario(
         LiveDriver(), empty_scenario, directory=tmp_path / "a", hosts="namespaces"
     ).driver_result
     assert run_end.metrics["fabric"] == "proxy"
@@ -293,13 +299,13 @@ def test_missing_ip_error_has_install_hint(tmp_path: Path, monkeypatch: pytest.M
 UNPRIVILEGED_RUN_SCRIPT = """
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.testing.scenario import WaitFor, tell
+from weaklink.harness.testing.scenario import WaitFor, run_scenario
 
 def nothing():
     yield WaitFor(0)
 
 try:
-    result = tell(LiveDriver(), nothing, hosts="namespaces")
+    result = run_scenario(LiveDriver(), nothing, hosts="namespaces")
     print(result.driver_result.metrics["hosts"])
 except InfrastructureError as error:
     print(error)

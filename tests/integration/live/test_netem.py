@@ -21,7 +21,7 @@ from weaklink.harness.testing.driver_conformance import (
     expect_ok,
     inject,
 )
-from weaklink.harness.testing.scenario import RunOp, WaitFor, tell
+from weaklink.harness.testing.scenario import RunOp, WaitFor, run_scenario
 
 pytestmark = [
     pytest.mark.live,
@@ -35,7 +35,7 @@ LONG_TIMEOUT_OPTIONS = {"timeout": "5s"}
 def run_with_nft(scenario: Callable[[], ScenarioCoroutine], run_dir: Path) -> None:
     driver = LiveDriverOnHosts("namespaces", {"network_backend": "nft"})
     assert (
-        tell(
+        run_scenario(
             driver, scenario, directory=run_dir, system_options=LONG_TIMEOUT_OPTIONS
         ).driver_result.node_failures
         == ()
@@ -181,7 +181,7 @@ def test_remote_hosts_delay_links_and_clean_up(servers: SshTestServers, tmp_path
         assert list_devices_and_qdiscs(servers.namespaces[1]) != before[1]
 
     driver = LiveDriverOnHosts(tuple(servers.hosts), {"network_backend": "nft"})
-    tell(driver, scenario, directory=tmp_path / "run", system_options=LONG_TIMEOUT_OPTIONS)
+    run_scenario(driver, scenario, directory=tmp_path / "run", system_options=LONG_TIMEOUT_OPTIONS)
     assert [list_devices_and_qdiscs(namespace) for namespace in servers.namespaces] == before
 
 

@@ -22,7 +22,7 @@ from weaklink.harness.drivers.live.network.connections import FrameCodec
 from weaklink.harness.drivers.live.network.proxy_fabric import ProxyFabric
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.store.run_directory import RunDirectory
-from weaklink.harness.testing.scenario import RunOp, tell
+from weaklink.harness.testing.scenario import RunOp, run_scenario
 from weaklink.systems.toy import ToyMessage, ToyRequest
 
 pytestmark = pytest.mark.live
@@ -131,7 +131,7 @@ def test_secret_is_in_no_argument_environment_or_file(
                 Path(f"/proc/{pid}/{name}").read_bytes() for name in ("cmdline", "environ")
             )
 
-    tell(LiveDriver(), scenario, directory=tmp_path)
+    run_scenario(LiveDriver(), scenario, directory=tmp_path)
     secret = generated[0]  # nonces come later
     files = [path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()]
     assert len(secret) == 32 and len(proc_contents) >= 8 and files

@@ -17,7 +17,7 @@ from tests.support.live.leaked_processes import find_processes, wait_for_leaked_
 from tests.support.paths import ROOT
 from weaklink.harness.contracts.nemesis import PauseNode
 from weaklink.harness.drivers.live.driver import LiveDriver
-from weaklink.harness.testing.scenario import InjectActions, tell
+from weaklink.harness.testing.scenario import InjectActions, run_scenario
 
 pytestmark = [
     pytest.mark.live,
@@ -108,7 +108,7 @@ def test_failed_run_cleans_up_with_paused_node(run_token: str, tmp_path: Path) -
         raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):
-        tell(LiveDriver(), scenario, directory=tmp_path)
+        run_scenario(LiveDriver(), scenario, directory=tmp_path)
     assert set(find_processes(run_token)) <= {os.getpid()}
 
 
@@ -116,6 +116,6 @@ def test_successful_run_leaves_no_process(run_token: str, tmp_path: Path) -> Non
     def scenario() -> Any:
         yield InjectActions((PauseNode("n2"),))
 
-    result = tell(LiveDriver(), scenario, directory=tmp_path)
+    result = run_scenario(LiveDriver(), scenario, directory=tmp_path)
     assert set(result.driver_result.node_states) == {"n1", "n2", "n3"}
     assert set(find_processes(run_token)) <= {os.getpid()}

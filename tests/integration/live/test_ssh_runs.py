@@ -34,7 +34,7 @@ from weaklink.harness.runner.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.testing.driver_conformance import CONFORMANCE_CHECKS, run_conformance_checks
-from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, tell
+from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, run_scenario
 
 pytestmark = [
     pytest.mark.live,
@@ -178,7 +178,7 @@ def test_port_in_use_on_remote_host_is_reported(
         time.sleep(0.3)
         try:
             with pytest.raises(InfrastructureError) as error:
-                tell(
+                run_scenario(
                     LiveDriverOnHosts(tuple(sshd.hosts), {"base_port": ports[0]}),
                     idle_scenario,
                     directory=tmp_path,
@@ -215,7 +215,9 @@ def test_nodes_are_assigned_round_robin_to_fewer_hosts(
         assert [op.type for op in completions] == ["ok"] * 3
         yield InjectActions((PauseNode("n3"),))
 
-    result = tell(LiveDriverOnHosts((sshd.hosts[0], sshd.hosts[2])), scenario, directory=tmp_path)
+    result = run_scenario(
+        LiveDriverOnHosts((sshd.hosts[0], sshd.hosts[2])), scenario, directory=tmp_path
+    )
     assert set(result.driver_result.node_states) == {"n1", "n2", "n3"}
 
 
@@ -234,7 +236,9 @@ def test_custom_system_runs_on_remote_hosts(
         assert (completion.type, completion.value) == ("ok", 7)
 
     hosts = tuple(sshd.hosts)
-    tell(LiveDriverOnHosts(hosts), scenario, system="own_system:mine", directory=tmp_path / "run")
+    run_scenario(
+        LiveDriverOnHosts(hosts), scenario, system="own_system:mine", directory=tmp_path / "run"
+    )
 
 
 def load_remote_plan(name: str, sshd: SshTestServers) -> Plan:

@@ -21,7 +21,7 @@ from weaklink.harness.drivers.live import backend_selection
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.tcp_relay_fabric import TcpRelayFabric
-from weaklink.harness.testing.scenario import InjectActions, RunOp, tell
+from weaklink.harness.testing.scenario import InjectActions, RunOp, run_scenario
 
 LOCALHOST = "127.0.0.1"
 NEEDS_NAMESPACES = pytest.mark.needs("network isolation")
@@ -204,7 +204,7 @@ def test_partition_at_shared_address_blocks_only_partitioned_peers(
         assert healed.evidence["dropped"] >= 2
         assert (yield RunOp("read", None, "n1")).value == "yes yes"
 
-    tell(
+    run_scenario(
         LiveDriver(),
         scenario,
         system="program",

@@ -14,7 +14,7 @@ from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.history.op import Op, fail, info, invoke, observation, ok
 from weaklink.harness.runner import components
 from weaklink.harness.shell.command_set import CONNECT, SESSION_ABANDONED, AccessSet, ShellRequest
-from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, tell
+from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, run_scenario
 from weaklink.systems.zookeeper.shell import ZooKeeperCommandSet
 
 SHELL = ZooKeeperCommandSet()
@@ -203,11 +203,11 @@ def test_read_and_write_sets_use_matching_keys() -> None:
     assert SHELL.access_set(rejected, fail(rejected, "bad-version")) == AccessSet()
 
 
-def run_scenario(scenario: Any) -> list[Op]:
+def run_on_zookeeper(scenario: Any) -> list[Op]:
     """Three clients that two threads share each, at n1, n2 and n3."""
     spec = SystemSpec("zookeeper", 3, SHELL.options)
     system = SHELL.prepare(components.build_system(spec))
-    return tell(SimDriver(), scenario, system=system, concurrency=6, pipeline=2).ops
+    return run_scenario(SimDriver(), scenario, system=system, concurrency=6, pipeline=2).ops
 
 
 ISOLATE_N1 = DropLinks("cut", (("n1", "n2"), ("n2", "n1"), ("n1", "n3"), ("n3", "n1")))
@@ -228,7 +228,7 @@ def test_client_stays_on_partitioned_node_and_reads_stale_until_sync() -> None:
         completions.append((yield RunOp("sync")))
         completions.append((yield RunOp("getData", "/x")))
 
-    ops = run_scenario(scenario)
+    ops = run_on_zookeeper(scenario)
     assert [op for op in ops if op.f == "setData"][-1].type == "ok"
     stale, timed_out, synced, fresh = completions
     assert (stale.node, stale.value[0]) == ("n1", "old")
@@ -247,7 +247,7 @@ def test_connect_moves_session_to_the_given_node() -> None:
         completions.append((yield RunOp(CONNECT, "n3")))
         completions.append((yield RunOp("getData", "/x")))
 
-    run_scenario(scenario)
+    run_on_zookeeper(scenario)
     create, connect, read = completions
     assert [op.node for op in completions] == ["n1", "n3", "n3"]
     assert create.session == connect.session == read.session
@@ -263,7 +263,7 @@ def test_indeterminate_write_abandons_session_and_close_closes_the_next() -> Non
         yield InjectActions((HealLinks("cut"),))
         yield RunOp("close")
 
-    ops = run_scenario(scenario)
+    ops = run_on_zookeeper(scenario)
     assert [op.value for op in ops if op.f == "session"] == [
         "opened",
         SESSION_ABANDONED,
@@ -283,7 +283,7 @@ def test_session_does_not_move_to_lagging_node() -> None:
         completions.append((yield RunOp(CONNECT, "n1")))
         completions.append((yield RunOp("getData", "/x")))
 
-    run_scenario(scenario)
+    run_on_zookeeper(scenario)
     connect, read = completions
     assert connect.node != "n1"
     assert read.value[0] == "new"

@@ -20,11 +20,11 @@ from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import INFO, OK
 from weaklink.harness.runner.components import build_noop_nemesis
 from weaklink.harness.testing.echo_system import EchoClient, EchoNode, EchoSystem
-from weaklink.harness.testing.scenario import InjectActions, RunOp, Scenario, WaitFor, tell
+from weaklink.harness.testing.scenario import InjectActions, RunOp, Scenario, WaitFor, run_scenario
 
 
 def simulate(scenario: Scenario, **options: Any) -> Any:
-    return tell(SimDriver(), scenario, **options)
+    return run_scenario(SimDriver(), scenario, **options)
 
 
 def test_invariant_violation_ends_the_run_and_reports_its_time() -> None:

@@ -10,14 +10,16 @@ from weaklink.harness.contracts.nemesis import KillNode, PauseNode, ResumeNode, 
 from weaklink.harness.contracts.service_time import ServiceTimes
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.history.op import INFO
-from weaklink.harness.testing.scenario import InjectActions, RunOp, Scenario, WaitFor, tell
+from weaklink.harness.testing.scenario import InjectActions, RunOp, Scenario, WaitFor, run_scenario
 
 FIXED_LATENCY = {"latency": "1ms", "jitter": 0, "fsync": 0}
 FIVE_MS_PER_REQUEST = ServiceTimes({"echorequest": 5 * MS})
 
 
 def simulate(scenario: Scenario, service_times: ServiceTimes, **options: Any) -> Any:
-    return tell(SimDriver(), scenario, costs=service_times, options=FIXED_LATENCY, **options)
+    return run_scenario(
+        SimDriver(), scenario, costs=service_times, options=FIXED_LATENCY, **options
+    )
 
 
 def op_latencies(
@@ -150,7 +152,7 @@ def test_disk_write_starts_after_the_service_time() -> None:
         yield [RunOp("put", 1, "n1"), RunOp("put", 2, "n1")]
 
     service_times = ServiceTimes({"echorequest/put": 5 * MS})
-    result = tell(
+    result = run_scenario(
         SimDriver(), scenario, costs=service_times, options={**FIXED_LATENCY, "fsync": "2ms"}
     )
     first, second = [op.time for op in result.ops if op.type == "ok"]
@@ -181,7 +183,7 @@ def test_same_seed_gives_the_same_run() -> None:
         service_times = ServiceTimes(
             {"echorequest": 3 * MS, "echoreply": 1 * MS}, {"echoreply": 1 * MS}, {"n3": 2}
         )
-        return tell(SimDriver(), scenario, costs=service_times, seed=seed)
+        return run_scenario(SimDriver(), scenario, costs=service_times, seed=seed)
 
     first, same, other = run(1), run(1), run(2)
     assert first.ops == same.ops and first.driver_result == same.driver_result
