@@ -1,1 +1,1 @@
-"""The words of `weaklink shell`: what is typed, what is answered, and what is remembered. Pure."""
+"""Command parsing, output formatting and session state for `weaklink shell`, without I/O."""

@@ -1,4 +1,4 @@
-"""A dialect: what a system says of its own commands in `weaklink shell`."""
+"""The interface through which a system defines its commands in `weaklink shell`."""
 
 from __future__ import annotations
 
@@ -11,27 +11,27 @@ from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import Op
 
-CONNECT = "connect"  # the operation by which a client goes to the node that is its value
-# said of a session that its client has left, and the nodes keep for a while
+CONNECT = "connect"  # The operation that moves a client to the node given as its value.
+# The state of a session that its client has left, but that the nodes have not yet expired.
 SESSION_ABANDONED = "given up"
-# what is said of a session that its client has no more
+# The states of a session that its client can no longer use.
 ENDED_SESSION_STATES = ("closed", "expired", SESSION_ABANDONED)
 
 
 class CommandUsage(Struct, frozen=True):
-    """A command: how it is typed ("set PATH DATA [VERSION]") and what it does."""
+    """A command's syntax, such as "set PATH DATA [VERSION]", and its description."""
 
     syntax: str
     description: str
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The command's names; several where the form begins with "stat/exists"."""
+        """The command's names. Aliases are separated by slashes, as in "stat/exists"."""
         return tuple(self.syntax.split()[0].split("/"))
 
 
 class ShellRequest(Struct, frozen=True):
-    """A command as an operation of the system's clients."""
+    """A client operation that was parsed from a command."""
 
     f: str
     value: Any = None
@@ -39,51 +39,60 @@ class ShellRequest(Struct, frozen=True):
 
 
 class AccessSet(Struct, frozen=True):
-    """What an operation that is done has read and written, in words ("/a", "children of /")."""
+    """The items that a completed operation read and wrote, such as "/a" or "children of /"."""
 
     reads: tuple[str, ...] = ()
     writes: tuple[str, ...] = ()
 
 
 class CommandSet(Protocol):
-    """A system's part of the shell. `options` are the system's, as people want them; `applied_heading` says
-    what `applied_state` is.
+    """The system-specific commands and output of the shell.
 
-    Where clients have sessions, these outlive what came of their operations, and know one more:
-    CONNECT, whose completion says in `node` where the client is now. Others ask the node in use.
+    Attributes:
+        usages: The available commands. Valid after `prepare` has been called.
+        options: System options that suit interactive use.
+        has_sessions: Whether clients have sessions. Such clients survive indeterminate operations,
+            and support CONNECT, whose completion has the new `node`. Other clients send each
+            request to the selected node.
+        applied_heading: The heading of the `applied_state` column in the node table.
     """
 
-    usages: tuple[CommandUsage, ...]  # once `prepare` was called
+    usages: tuple[CommandUsage, ...]
     options: Mapping[str, Any]
     has_sessions: bool
     applied_heading: str
 
     def prepare(self, system: System) -> System:
-        """The system with clients that suit a person."""
+        """Return the system, with its clients adapted for interactive use."""
         ...
 
     def parse(self, argv: Sequence[str]) -> ShellRequest:
-        """The operation that was typed; `argv` begins with the command. Raises UserError for a
-        mistake."""
+        """Parse a command. `argv[0]` is the command's name.
+
+        Raises:
+            UserError: If the arguments are invalid.
+        """
         ...
 
     def format_response(self, invocation: Op, completion: Op) -> str:
-        """The outcome of an operation in words; the first line says the most."""
+        """Format an operation's outcome. The first line must be usable as a summary."""
         ...
 
     def format_event(self, op: Op) -> str:
-        """A line that completes nothing (core.Observe), in words."""
+        """Format an observation, such as a watch event."""
         ...
 
     def access_set(self, invocation: Op, completion: Op) -> AccessSet:
-        """What an operation has read and written."""
+        """Return the items that an operation read and wrote, for detecting stale reads."""
         ...
 
     def format_position(self, position: Any) -> str:
-        """A position in words: "zxid 1:7"."""
+        """Format a log position or a result of `applied_state`, such as "zxid 1:7"."""
         ...
 
     def applied_state(self, node_state: NodeState) -> Any:
-        """The position up to which a node that holds this has applied the log, or what it holds;
-        `place` has the words."""
+        """Return the log position that a node has applied, or a summary of its data.
+
+        The result is displayed with `format_position`.
+        """
         ...

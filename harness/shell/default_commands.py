@@ -1,4 +1,4 @@
-"""The commands of any system that has no dialect of its own: what its clients can do, in words."""
+"""Generic shell commands, for systems that do not define a command set."""
 
 from __future__ import annotations
 
@@ -17,78 +17,78 @@ from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import INFO, OK, Op
 from weaklink.harness.shell.command_set import AccessSet, CommandUsage, ShellRequest
 
-# Words in capitals are what is typed: KEY is the operation's key, all others are its value.
+# Capitalized names are parameters. KEY is the operation's key, and the others form its value.
 KNOWN_COMMANDS = (
-    CommandUsage("read KEY", "its value; keys and values are numbers or words"),
-    CommandUsage("write KEY VALUE", "a new value"),
+    CommandUsage("read KEY", "read a value; keys and values are integers or strings"),
+    CommandUsage("write KEY VALUE", "set a value"),
     CommandUsage(
-        "cas KEY OLD NEW", "compare and set: NEW, if the value is OLD (null: if there is none)"
+        "cas KEY OLD NEW", "compare and set: write NEW if the value is OLD (null: no value)"
     ),
-    CommandUsage("append KEY VALUE", "one more element at the end of a list"),
+    CommandUsage("append KEY VALUE", "append an element to a list"),
     CommandUsage("increment KEY AMOUNT", "add to a number"),
-    CommandUsage("add KEY VALUE", "one more element in a set"),
-    CommandUsage("elements KEY", "all that is in a set"),
-    CommandUsage("enqueue KEY VALUE", "one more message in a queue"),
-    CommandUsage("dequeue KEY", "take a message out of a queue (null: there is none)"),
-    CommandUsage("drain KEY", "take all that is left in a queue"),
-    CommandUsage("lock KEY", "wait for a lock, and hold it; the answer is its token"),
-    CommandUsage("unlock KEY", "give a lock back"),
+    CommandUsage("add KEY VALUE", "add an element to a set"),
+    CommandUsage("elements KEY", "list the elements of a set"),
+    CommandUsage("enqueue KEY VALUE", "add a message to a queue"),
+    CommandUsage("dequeue KEY", "take a message from a queue (null if it is empty)"),
+    CommandUsage("drain KEY", "take all remaining messages from a queue"),
+    CommandUsage("lock KEY", "acquire a lock, and show its fencing token"),
+    CommandUsage("unlock KEY", "release a lock"),
     CommandUsage(
-        "write-locked KEY TOKEN VALUE", "a new value, if the lock with this token is still held"
+        "write-locked KEY TOKEN VALUE", "set a value if the lock with this token is still held"
     ),
-    CommandUsage("txn PART; PART...", "all at once: txn read x; write y 5; append z 1"),
-    CommandUsage(
-        "rpc TYPE [NAME=VALUE...]", "a message to the node, and its reply: rpc echo echo=hi"
-    ),
-    CommandUsage("add-node NODE", "make a node a member again"),
-    CommandUsage("remove-node NODE", "make a node a member no more; it keeps running"),
-    CommandUsage("transfer NODE", "have this node lead"),
-    CommandUsage("begin-move FIRST LAST CHAIN", "begin to move these slots of keys to a chain"),
-    CommandUsage("move-range FIRST LAST CHAIN", "move these slots of keys to a chain"),
+    CommandUsage("txn OP; OP...", "run a transaction: txn read x; write y 5; append z 1"),
+    CommandUsage("rpc TYPE [NAME=VALUE...]", "send a message and show the reply: rpc echo echo=hi"),
+    CommandUsage("add-node NODE", "add a node to the cluster's membership"),
+    CommandUsage("remove-node NODE", "remove a node from the membership; it keeps running"),
+    CommandUsage("transfer NODE", "transfer leadership to a node"),
+    CommandUsage("begin-move FIRST LAST CHAIN", "start moving a range of key slots to a chain"),
+    CommandUsage("move-range FIRST LAST CHAIN", "move a range of key slots to a chain"),
 )
 INTEGER_ARGUMENTS = ("AMOUNT", "TOKEN", "FIRST", "LAST", "CHAIN")
-MICRO_OPS = {"read": "r", "write": "w", "append": "append"}  # of a transaction
+MICRO_OPS = {"read": "r", "write": "w", "append": "append"}  # The steps of a transaction.
 ERROR_MESSAGES = {
-    "timeout": "no answer in time",
+    "timeout": "timed out",
     "unavailable": "unavailable",
     "connection-lost": "the connection was lost",
-    "not-leader": "refused: this node does not lead",
-    "refused": "refused",
+    "not-leader": "rejected: this node is not the leader",
+    "refused": "rejected",
 }
-MAX_STATE_WIDTH = 40  # of what a node holds
+MAX_STATE_WIDTH = 40  # Characters of a node's data in the node table.
 
 
 class DefaultCommandSet:
-    """A harness.shell.command_set.Dialect, made of what the system `supports`. Those that are not
-    KNOWN are left out, unless `any_name`: then they take a key and a value, as in a program's plan.
+    """A CommandSet with one command for each operation that the system supports.
 
-    One command is over before the next begins, so a read must find what was acknowledged last.
+    Operations that are not in KNOWN_COMMANDS are omitted, unless `allow_unknown` is set. They then
+    take an optional key and value, like the operations that a plan defines.
+
+    Commands run one at a time, so a read must return the last acknowledged write. Other reads are
+    marked as stale.
     """
 
     has_sessions = False
-    applied_heading = "holds"
+    applied_heading = "data"
 
     def __init__(self, options: Mapping[str, Any], *, allow_unknown: bool) -> None:
         self.options = options
         self.usages: tuple[CommandUsage, ...] = ()
         self._allow_unknown = allow_unknown
-        # last acknowledged; then what may have come after
+        # For each key: the last acknowledged value, followed by later indeterminate writes.
         self._possible_values: dict[str, list[Any]] = {}
 
     def prepare(self, system: System) -> System:
-        """The system as it is."""
+        """Derive `usages` from the system's operations, and return the system unchanged."""
         known = [usage for usage in KNOWN_COMMANDS if usage.names[0] in system.supports]
         unknown = (
             system.supports - {usage.names[0] for usage in known} if self._allow_unknown else ()
         )
         generic = [
-            CommandUsage(f"{f} [KEY] [VALUE]", "as the plan has it") for f in sorted(unknown)
+            CommandUsage(f"{f} [KEY] [VALUE]", "defined by the plan") for f in sorted(unknown)
         ]
         self.usages = (*known, *generic)
         return system
 
     def parse(self, argv: Sequence[str]) -> ShellRequest:
-        """The operation that was typed; raises UserError."""
         f, *args = argv
         if f == "txn":
             return ShellRequest(f, _parse_micro_ops(args))
@@ -98,7 +98,8 @@ class DefaultCommandSet:
         parameters = [name.strip("[]") for name in syntax.split()[1:]]
         if len(args) > len(parameters) or len(args) < syntax.count(" ") - syntax.count("["):
             raise UserError(
-                f"{f}: expected {syntax}" + (" (quote what has spaces)" if args else ""),
+                f"{f}: expected {syntax}"
+                + (" (quote arguments that contain spaces)" if args else ""),
                 code=ErrorCode.INVALID_SHELL_COMMAND,
             )
         parsed = {
@@ -109,7 +110,6 @@ class DefaultCommandSet:
         return ShellRequest(f, values[0] if len(values) == 1 else values or None, key)
 
     def format_response(self, invocation: Op, completion: Op) -> str:
-        """The outcome of an operation, in words."""
         if completion.type != OK:
             self._record_write(invocation, completion)
             return _format_failure(invocation, completion)
@@ -119,22 +119,20 @@ class DefaultCommandSet:
         return _RESPONSE_FORMATTERS.get(invocation.f, _format_done)(completion)
 
     def format_event(self, op: Op) -> str:
-        """Something that a client has seen."""
         return f"{op.f} {_format_value(op.value)}"
 
     def access_set(self, invocation: Op, completion: Op) -> AccessSet:
-        """Nothing: what is old is seen by its value, since positions differ from system to
-        system."""
+        """Return an empty set: positions differ between systems, so values are compared instead."""
         return AccessSet()
 
     def format_position(self, position: Any) -> str:
-        """What a node holds, see `applied`; nothing is said of an answer's position."""
+        """Return a result of `applied_state` unchanged, and "" for an operation's position."""
         return position if isinstance(position, str) else ""
 
     def applied_state(self, node_state: NodeState) -> Any:
-        """What a node holds: "x=1 y=2"."""
+        """Return a summary of a node's data, such as "x=1 y=2"."""
         state = node_state.state
-        if isinstance(state, Mapping):  # of a database, where values are written as JSON
+        if isinstance(state, Mapping):  # A database, which stores values as JSON.
             pairs = [(key, _decode_stored(value)) for key, value in state.items()]
         elif isinstance(state, list) and all(
             isinstance(row, list | tuple) and row for row in state
@@ -148,7 +146,7 @@ class DefaultCommandSet:
         )
 
     def _format_key(self, key: Any) -> str:
-        """A key as it was typed: databases have a letter before it."""
+        """Return a key as the user typed it, without the prefix letter that databases add."""
         name = str(key)
         unprefixed = name[1:].partition("/")[0]
         return (
@@ -158,7 +156,7 @@ class DefaultCommandSet:
         )
 
     def _record_write(self, invocation: Op, completion: Op) -> None:
-        """Take in what a key may hold now."""
+        """Update the values that a later read of the operation's keys may return."""
         keys = (
             [micro_op[1] for micro_op in invocation.value]
             if invocation.f == "txn"
@@ -175,25 +173,28 @@ class DefaultCommandSet:
                 self._possible_values[str(invocation.key)] = [*before, new]
         elif completion.type in (OK, INFO):
             for key in keys:
-                self._possible_values[str(key)] = []  # who knows
+                self._possible_values[str(key)] = []  # Unknown, so any value is accepted.
 
     def _stale_read_note(self, completion: Op) -> str:
-        """A remark on a read that did not find what was acknowledged."""
+        """Return a warning if a read missed the last acknowledged write, or "" otherwise."""
         possible = self._possible_values.get(str(completion.key), [])
         if not possible or _normalize_value(completion.value) in possible:
             return ""
-        return f"   STALE: {completion.key} was set to {_format_value(possible[0])}, and {completion.node} does not know"
+        return (
+            f"   STALE: {completion.key} was set to {_format_value(possible[0])}, but "
+            f"{completion.node} has not seen that write"
+        )
 
 
-# --- what is typed
+# Parsing
 
 
 def _parse_argument(f: str, parameter: str, text: str) -> Any:
-    """A whole number, null, or a text."""
+    """Parse an argument of the command `f` as an integer, None (for "null") or a string."""
     is_number = re.fullmatch(r"-?(0|[1-9]\d{0,17})", text) is not None
     if parameter in INTEGER_ARGUMENTS and not is_number:
         raise UserError(
-            f"{f}: {parameter}: expected a whole number, got {text!r}",
+            f"{f}: {parameter}: expected an integer, got {text!r}",
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
     if parameter == "NODE":
@@ -202,16 +203,18 @@ def _parse_argument(f: str, parameter: str, text: str) -> Any:
 
 
 def _parse_micro_ops(args: Sequence[str]) -> list[list[Any]]:
-    """The parts of a transaction: [["r", "x", None], ["w", "y", 5]]."""
+    """Parse "read x; write y 5" into `[["r", "x", None], ["w", "y", 5]]`."""
     micro_ops = []
     for part in re.split(r"\s*;\s*", " ".join(args).strip("; ")):
         f, *rest = part.split() or [""]
         if f not in MICRO_OPS:
             problem = (
-                f"unknown part {f!r}: {suggest_spelling(f, set(MICRO_OPS))}" if f else "of what?"
+                f"unknown operation {f!r}: {suggest_spelling(f, set(MICRO_OPS))}"
+                if f
+                else "missing operation"
             )
             raise UserError(
-                f"txn: {problem}; such as: txn read x; write y 5",
+                f"txn: {problem}; example: txn read x; write y 5",
                 code=ErrorCode.INVALID_SHELL_COMMAND,
             )
         if len(rest) != (1 if f == "read" else 2):
@@ -225,7 +228,7 @@ def _parse_micro_ops(args: Sequence[str]) -> list[list[Any]]:
 
 
 def _parse_rpc_body(args: Sequence[str]) -> dict[str, Any]:
-    """The body of a message: {"type": "add", "delta": 3}."""
+    """Parse the arguments "add delta=3" into `{"type": "add", "delta": 3}`."""
     pairs = [arg.partition("=") for arg in args[1:]]
     if not args or "=" in args[0] or not all(equals for _, equals, _ in pairs):
         raise UserError(
@@ -238,11 +241,11 @@ def _parse_rpc_body(args: Sequence[str]) -> dict[str, Any]:
     }
 
 
-# --- what is answered
+# Formatting
 
 
 def _format_value(value: Any) -> str:
-    """A value as it is typed.
+    """Format a value as the user would type it.
 
     >>> _format_value("a"), _format_value(" "), _format_value([1, "b"]), _format_value(None)
     ('a', '" "', '[1,"b"]', 'null')
@@ -251,12 +254,12 @@ def _format_value(value: Any) -> str:
 
 
 def _normalize_value(value: Any) -> Any:
-    """A value as any system gives it back: some keep a text that is a number as a number."""
+    """Normalize a value for comparison, because some systems return "5" as 5."""
     return decode_stored_value(value.encode() if isinstance(value, str) else json.encode(value))
 
 
 def _decode_stored(stored: Any) -> Any:
-    """What a database keeps, as it was written."""
+    """Decode a value, or a list of values, from a database's stored JSON."""
     if isinstance(stored, list):
         return [_decode_stored(value) for value in stored]
     return decode_stored_value(stored.encode()) if isinstance(stored, str) else stored
@@ -271,12 +274,12 @@ def _format_failure(invocation: Op, completion: Op) -> str:
             if completion.observed is UNSET
             else f"is {_format_value(completion.observed)}"
         )
-        return f"not done: {invocation.key} {actual}"
-    message = ERROR_MESSAGES.get(code, f"refused: {code}")
+        return f"failed: {invocation.key} {actual}"
+    message = ERROR_MESSAGES.get(code, f"rejected: {code}")
     suffix = f" ({'; '.join(map(str, details))})" if any(details) else ""
     return (
         message
-        + (", and nobody knows whether it was done" if completion.type == INFO else "")
+        + ("; the operation may or may not have taken effect" if completion.type == INFO else "")
         + suffix
     )
 
@@ -295,7 +298,7 @@ _RESPONSE_FORMATTERS: dict[str, Callable[[Op], str]] = {
     "elements": lambda completion: " ".join(map(_format_value, completion.value)) or "(none)",
     "dequeue": lambda completion: _format_value(completion.value),
     "drain": lambda completion: " ".join(map(_format_value, completion.value)) or "(none)",
-    "lock": lambda completion: f"it is yours; token {_format_value(completion.value['token'])}",
+    "lock": lambda completion: f"acquired; token {_format_value(completion.value['token'])}",
     "txn": _format_txn,
     "rpc": lambda completion: _format_value(completion.value),
     "add-node": lambda completion: f"done; members: {' '.join(completion.value)}",

@@ -1,4 +1,4 @@
-"""Faults that were typed, as actions on the cluster, and what came of them in words."""
+"""Translate the shell's fault commands into actions, and format their results."""
 
 from __future__ import annotations
 
@@ -26,15 +26,15 @@ ACTION_BY_VERB: dict[str, Callable[[NodeId], Action]] = {
     "pause": PauseNode,
     "resume": ResumeNode,
 }
-RESULT_BY_VERB = {"kill": "killed", "start": "started", "pause": "paused", "resume": "goes on"}
+RESULT_BY_VERB = {"kill": "killed", "start": "started", "pause": "paused", "resume": "resumed"}
 
-TargetResolver = Callable[[str], Sequence[NodeId]]  # the nodes that a target names now
+TargetResolver = Callable[[str], Sequence[NodeId]]  # Maps a target to the nodes it now matches.
 
 
 def build_node_actions(
     command: NodeFaultCommand, view: ClusterView, resolve: TargetResolver
 ) -> list[tuple[NodeId, Action]]:
-    """The nodes that a command hits, each with what is done to it."""
+    """Return `(node, action)` for each node that a command applies to."""
     all_nodes = (*view.nodes, *view.managers)
     nodes: Sequence[NodeId] = [node for target in command.targets for node in resolve(target)]
     if not command.targets:
@@ -47,10 +47,12 @@ def build_node_actions(
 
 
 def explain_no_targets(command: NodeFaultCommand) -> str:
-    """Why a command hits no node, in words.
+    """Explain why a command applies to no node.
 
-    >>> explain_no_targets(NodeFaultCommand("start", ())), explain_no_targets(NodeFaultCommand("kill", ("leader",)))
-    ('start: all nodes are up', 'kill: nothing to do: no node is leader now')
+    >>> explain_no_targets(NodeFaultCommand("start", ()))
+    'start: all nodes are up'
+    >>> explain_no_targets(NodeFaultCommand("kill", ("leader",)))
+    'kill: nothing to do: no node is leader now'
     """
     if command.targets:
         return f"{command.verb}: nothing to do: no node is {' or '.join(command.targets)} now"
@@ -61,20 +63,23 @@ def explain_no_targets(command: NodeFaultCommand) -> str:
 def resolve_partition(
     groups: Sequence[Sequence[str]], view: ClusterView, resolve: TargetResolver
 ) -> list[tuple[NodeId, ...]]:
-    """The groups of nodes that are to hear nothing of one another; one that is alone is cut off
-    from all the rest. Nodes that are in no group keep their links."""
+    """Resolve groups of targets into the disjoint sides of a partition.
+
+    A single group is isolated from all other nodes. With several groups, nodes that are in none of
+    them keep their links.
+    """
     sides = [tuple(dict.fromkeys(n for name in group for n in resolve(name))) for group in groups]
     if len(sides) == 1:
         sides.append(tuple(n for n in (*view.nodes, *view.managers) if n not in sides[0]))
     assigned: set[NodeId] = set()
-    for i, group in enumerate(sides):  # "leader|n1 n2 n3": whoever comes first has the node
+    for i, group in enumerate(sides):  # In "leader|n1 n2 n3", a node joins its first group.
         sides[i] = tuple(n for n in group if n not in assigned)
         assigned |= set(group)
     return [group for group in sides if group]
 
 
 def build_partition_action(groups: Sequence[Sequence[NodeId]]) -> DropLinks:
-    """Cut every link between two groups, in both directions; clients keep their links."""
+    """Return an action that cuts all links between the groups. Clients are not affected."""
     links: list[DirectedLink] = [
         (a, b)
         for i, left in enumerate(groups)
@@ -87,12 +92,12 @@ def build_partition_action(groups: Sequence[Sequence[NodeId]]) -> DropLinks:
 
 
 def build_heal_action() -> HealLinks:
-    """Undo the Cut."""
+    """Return the action that heals the shell's partition."""
     return HealLinks(PARTITION_TAG)
 
 
 def format_partition(groups: Sequence[Sequence[NodeId]]) -> str:
-    """A partition as people write it.
+    """Format the sides of a partition.
 
     >>> format_partition([("n3",), ("n1", "n2")])
     '[n3] | [n1 n2]'
@@ -101,14 +106,12 @@ def format_partition(groups: Sequence[Sequence[NodeId]]) -> str:
 
 
 def format_action_result(node: NodeId, verb: str, result: ActionResult) -> str:
-    """The outcome of one action, in words."""
     if not result.applied:
-        return f"{node}: nothing done: {result.reason}"
+        return f"{node}: skipped: {result.reason}"
     return f"{node} {RESULT_BY_VERB[verb]}"
 
 
 def format_heal_result(result: ActionResult) -> str:
-    """The outcome of a heal, in words."""
     if not result.applied:
-        return "no partition is in force"
+        return "no partition is active"
     return f"healed: {result.evidence.get('dropped', 0)} messages were dropped"

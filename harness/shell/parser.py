@@ -1,4 +1,4 @@
-"""A command of the shell, parsed from a line: an operation of the system, a fault, or a look."""
+"""Parse a line of shell input into a client operation, a fault or a built-in command."""
 
 from __future__ import annotations
 
@@ -14,76 +14,75 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.shell.command_set import CommandSet, CommandUsage, ShellRequest
 
 BUILTIN_USAGES = (
-    CommandUsage("use NODE", "talk to that node from now on"),
-    CommandUsage("nodes/status", "who is up, who leads, and what each of them has"),
-    CommandUsage("kill NODE...", "SIGKILL; a word of the plans will do: leader, follower, ..."),
-    CommandUsage("start [NODE...]", "start what was killed, from its disk; all if none is named"),
-    CommandUsage("pause NODE...", "SIGSTOP: it keeps its state and misses time"),
-    CommandUsage("resume [NODE...]", "SIGCONT; all if none is named"),
+    CommandUsage("use NODE", "send further commands to this node"),
+    CommandUsage("nodes/status", "show each node's state, role and data"),
+    CommandUsage("kill NODE...", "send SIGKILL; also takes targets such as leader or follower"),
+    CommandUsage("start [NODE...]", "restart killed nodes from their disks (default: all)"),
+    CommandUsage("pause NODE...", "send SIGSTOP; the node keeps its state"),
+    CommandUsage("resume [NODE...]", "send SIGCONT (default: all paused nodes)"),
     CommandUsage(
-        "partition NODES|NODES", 'cut the links between groups: "n3|n1 n2"; one group: it alone'
+        "partition NODES|NODES", 'cut the links between groups ("n3|n1 n2"), or isolate one group'
     ),
-    CommandUsage("heal", "mend the links that a partition has cut"),
-    CommandUsage("wait SECONDS", "let time pass, and see what comes"),
-    CommandUsage("history", "what was asked and answered, and by which node"),
-    CommandUsage("help [COMMAND]", "this, or one command"),
-    CommandUsage("quit/exit", "end all processes and leave; Ctrl-D and Ctrl-C do too"),
+    CommandUsage("heal", "heal the partition"),
+    CommandUsage("wait SECONDS", "wait, and show any events that arrive"),
+    CommandUsage("history", "list the commands so far, with their responses and nodes"),
+    CommandUsage("help [COMMAND]", "describe all commands, or one"),
+    CommandUsage("quit/exit", "stop all nodes and exit (also Ctrl-D or Ctrl-C)"),
 )
 DEFAULT_TO_ALL_NODES = ("start", "resume")
 
 
 class RequestCommand(Struct, frozen=True):
-    """Have the client in use do an operation."""
+    """A command to run an operation on the current client."""
 
     request: ShellRequest
 
 
 class UseCommand(Struct, frozen=True):
-    """Talk to this node."""
+    """A command to send further requests to this node."""
 
     node: NodeId
 
 
 class NodeFaultCommand(Struct, frozen=True):
-    """kill, start, pause or resume these targets; without targets, all nodes for which it makes
-    sense."""
+    """A command to kill, start, pause or resume targets. No targets means all eligible nodes."""
 
     verb: str
     targets: tuple[str, ...]
 
 
 class PartitionCommand(Struct, frozen=True):
-    """Cut the links between these groups of targets."""
+    """A command to cut the links between groups of targets."""
 
     groups: tuple[tuple[str, ...], ...]
 
 
 class HealCommand(Struct, frozen=True):
-    """Mend what a Part has cut."""
+    """A command to heal the partition."""
 
 
 class NodesCommand(Struct, frozen=True):
-    """Show the nodes."""
+    """A command to show the node table."""
 
 
 class HistoryCommand(Struct, frozen=True):
-    """Show the operations so far and their answers."""
+    """A command to show the operations so far and their responses."""
 
 
 class WaitCommand(Struct, frozen=True):
-    """Let time pass."""
+    """A command to wait."""
 
     seconds: float
 
 
 class HelpCommand(Struct, frozen=True):
-    """Explain commands."""
+    """A command to show help for the given commands."""
 
     usages: tuple[CommandUsage, ...]
 
 
 class QuitCommand(Struct, frozen=True):
-    """Leave."""
+    """A command to exit the shell."""
 
 
 ShellCommand = (
@@ -111,10 +110,16 @@ NO_ARGUMENT_COMMANDS: dict[str, ShellCommand] = {
 def parse_command(
     line: str, command_set: CommandSet, nodes: Sequence[NodeId], targets: Sequence[str]
 ) -> ShellCommand | None:
-    """The command that a line asks for, None for an empty one or a comment ("# ...").
+    """Parse a line of input. Return None if it is empty or a comment.
 
-    `targets` are what faults may be aimed at beside the nodes. Raises UserError: one line, with the
-    nearest right word.
+    Args:
+        line: The user's input.
+        command_set: The system's commands, which take precedence over the built-in ones.
+        nodes: The node names.
+        targets: Further names that faults accept, such as "leader".
+
+    Raises:
+        UserError: If the line is invalid. The message is one line, and may suggest a spelling.
     """
     if line.lstrip().startswith("#"):
         return None
@@ -140,7 +145,7 @@ def parse_command(
     if verb in ("kill", "start", "pause", "resume"):
         if not args and verb not in DEFAULT_TO_ALL_NODES:
             raise UserError(
-                f"{verb}: whom? {builtin.syntax}, such as: {verb} {nodes[-1]}",
+                f"{verb}: missing node: expected {builtin.syntax}, such as: {verb} {nodes[-1]}",
                 code=ErrorCode.INVALID_SHELL_COMMAND,
             )
         return NodeFaultCommand(
@@ -154,19 +159,19 @@ def parse_command(
         return HelpCommand(_select_usages(args, command_set))
     if args:
         raise UserError(
-            f"{verb}: nothing comes after it, got {' '.join(args)!r}",
+            f"{verb}: expected no arguments, got {' '.join(args)!r}",
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
     return NO_ARGUMENT_COMMANDS[verb]
 
 
 def command_names(command_set: CommandSet) -> list[str]:
-    """All words with which a line may begin."""
+    """Return the names and aliases of all commands."""
     return [name for usage in (*command_set.usages, *BUILTIN_USAGES) for name in usage.names]
 
 
 def format_help(usages: Sequence[CommandUsage]) -> str:
-    """A line for each command."""
+    """Format one aligned line of help per command."""
     width = max(len(usage.syntax) for usage in usages)
     return "\n".join(f"  {usage.syntax:<{width}}  {usage.description}" for usage in usages)
 
@@ -179,7 +184,8 @@ def _suggest_command(verb: str, command_set: CommandSet) -> str:
 def _parse_node(args: Sequence[str], nodes: Sequence[NodeId]) -> NodeId:
     if len(args) != 1:
         raise UserError(
-            f"use: which node? one of {', '.join(nodes)}", code=ErrorCode.INVALID_SHELL_COMMAND
+            f"use: expected one node out of {', '.join(nodes)}",
+            code=ErrorCode.INVALID_SHELL_COMMAND,
         )
     return _validate_target(args[0], "use", nodes, ())
 
@@ -197,11 +203,12 @@ def _validate_target(name: str, verb: str, nodes: Sequence[NodeId], targets: Seq
 def _parse_partition(
     args: Sequence[str], nodes: Sequence[NodeId], targets: Sequence[str]
 ) -> PartitionCommand:
-    text = " ".join(shlex.split(args[0])) if args else ""  # quoted or not
+    text = " ".join(shlex.split(args[0])) if args else ""  # The argument may be quoted.
     raw_groups = [group.replace(",", " ").split() for group in text.split("|")]
     if not all(raw_groups):
         raise UserError(
-            f'partition: who from whom? such as: partition "{_example_partition(nodes)}"',
+            "partition: expected groups of nodes, such as: partition "
+            f'"{_example_partition(nodes)}"',
             code=ErrorCode.INVALID_SHELL_COMMAND,
         )
     groups = tuple(

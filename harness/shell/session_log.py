@@ -1,4 +1,4 @@
-"""A journal: what was asked and answered in a shell, and what of it is known to be acknowledged."""
+"""The log of a shell session, with stale read detection, and the shell's status output."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op
 from weaklink.harness.shell.command_set import CommandSet
 
-# errors with a reason
+# Errors that the state of the cluster may explain.
 AVAILABILITY_ERRORS = ("timeout", "unavailable", "connection-lost", "not-leader")
-MAX_CELL_WIDTH = 60  # of a command or an answer in the table
+MAX_CELL_WIDTH = 60  # For commands and responses in the history table.
 
 
 class SessionLogEntry(Struct, frozen=True):
-    """One line: when, who answered, what was typed (or ""), what came of it, and where."""
+    """One row of the `history` table. `command` is "" for an event that no command caused."""
 
     time: Nanos
     node: str
@@ -31,25 +31,33 @@ class SessionLogEntry(Struct, frozen=True):
 
 
 class ShellSessionLog:
-    """Fed with all that happens, in order; says which answers are old.
+    """Records a session's operations and events in order, and detects stale reads.
 
-    An answer is stale where a write of the same thing was acknowledged, at a higher position,
-    before it was asked for: an operation is over here before the next one begins.
+    Operations run one at a time. A read is therefore stale if an earlier write of the same item was
+    acknowledged at a higher log position.
     """
 
     def __init__(self, command_set: CommandSet) -> None:
         self.entries: list[SessionLogEntry] = []
         self._command_set = command_set
-        # what, and the position of its newest known write
+        # The position of each item's latest acknowledged write.
         self._write_positions: dict[str, Any] = {}
         self._latest_position: Any = None
-        self._pending_commands: dict[Any, str] = {}  # process, and what it waits for still
+        self._pending_commands: dict[Any, str] = {}  # Each process's oldest unanswered command.
 
     def record_operation(
         self, command: str, invocation: Op, completion: Op, node: str, reason: str
     ) -> str:
-        """Take in an operation that `node` was asked; what to tell who asked. `reason` is what is
-        known of a node that gave no answer."""
+        """Record an operation, and return the text to show to the user.
+
+        Args:
+            command: The line that the user typed.
+            invocation: The operation's invocation.
+            completion: The operation's completion.
+            node: The node that the request was sent to.
+            reason: Why that node might be unavailable, or "". It is shown if the operation failed
+                with an availability error.
+        """
         text = self._command_set.format_response(invocation, completion)
         accesses = self._command_set.access_set(invocation, completion)
         position = None if completion.position is UNSET else completion.position
@@ -68,25 +76,26 @@ class ShellSessionLog:
     def record_event(
         self, time: Nanos, command: str, text: str, node: str = "", position: str = ""
     ) -> None:
-        """Take in a fault, or an event."""
+        """Record a fault or an event. Only the first line of `text` is kept."""
         self.entries.append(SessionLogEntry(time, node, command, text.split("\n")[0], position))
 
     def _check_staleness(
         self, reads: tuple[str, ...], position: Any, node: Any
     ) -> tuple[str, bool]:
-        """How old an answer is, in words, and whether it is stale."""
+        """Return `(remark, is_stale)` for a read at `position`. The remark is "" if up to date."""
         writes = [
             (self._write_positions[item], item) for item in reads if item in self._write_positions
         ]
         written, item = max(writes, default=(None, ""))
         if written is not None and written > position:
             changed = self._command_set.format_position(written)
-            return f"; STALE: {item} was changed at {changed}, and {node} does not know", True
-        if reads and self._latest_position is not None and self._latest_position > position:
             return (
-                f"; {node} is behind: {self._command_set.format_position(self._latest_position)} is acknowledged",
-                False,
+                f"; STALE: {item} was changed at {changed}, but {node} has not seen that write",
+                True,
             )
+        if reads and self._latest_position is not None and self._latest_position > position:
+            latest = self._command_set.format_position(self._latest_position)
+            return f"; {node} is behind: {latest} is acknowledged", False
         return "", False
 
     def _record_writes(self, writes: tuple[str, ...], position: Any) -> None:
@@ -99,8 +108,10 @@ class ShellSessionLog:
     def _explain_failure(
         self, command: str, invocation: Op, completion: Op, reason: str
     ) -> list[str]:
-        """The reasons why there was no answer: the state of the node, and an earlier request of
-        this client that has had none either."""
+        """Return lines that explain why an operation got no response.
+
+        They give the state of the cluster, and any earlier request that still blocks the session.
+        """
         process = invocation.process
         is_unavailable = completion.type != OK and completion.code in AVAILABILITY_ERRORS
         lines = [f"  {reason}"] if reason and is_unavailable else []
@@ -113,7 +124,9 @@ class ShellSessionLog:
             return lines
         if process in self._pending_commands:
             earlier = self._pending_commands[process]
-            lines.append(f"  answers come in the order of a session, and {earlier!r} still waits")
+            lines.append(
+                f"  a session's requests complete in order, and {earlier!r} is still pending"
+            )
         if completion.type == INFO:
             self._pending_commands.pop(process, None)
         else:
@@ -121,10 +134,10 @@ class ShellSessionLog:
         return lines
 
     def format_history(self) -> str:
-        """All entries, a line each, in order of time."""
+        """Format all entries as a table, in order of time."""
         if not self.entries:
-            return "nothing was asked yet"
-        rows = [("time", "node", "command", "answer", "at")]
+            return "no commands yet"
+        rows = [("time", "node", "command", "response", "at")]
         for e in sorted(self.entries, key=lambda entry: entry.time):
             command, response = (
                 truncate_end(e.command, MAX_CELL_WIDTH) or "*",
@@ -135,8 +148,10 @@ class ShellSessionLog:
 
 
 def format_table(rows: Sequence[tuple[str, ...]]) -> str:
-    """Rows as a table, each column as wide as its widest; the last as it is. Columns that say
-    nothing below their heading are left out."""
+    """Format rows as aligned columns. The first row has the headings.
+
+    Columns whose other cells are all empty or "?" are omitted.
+    """
     nonempty = [i for i in range(len(rows[0])) if any(row[i] not in ("", "?") for row in rows[1:])]
     rows = [tuple(row[i] for i in nonempty) for row in rows]
     widths = [max(len(row[i]) for row in rows) for i in range(len(rows[0]))]
@@ -145,8 +160,14 @@ def format_table(rows: Sequence[tuple[str, ...]]) -> str:
 
 
 class ShellClientState(Struct, frozen=True):
-    """The client whose home is a node: the node where its session is now, and the last position
-    that it has seen."""
+    """The state of the shell's client for one home node.
+
+    Attributes:
+        home_node: The node that the user selected with `use`.
+        node: The node that the client is connected to now.
+        session: The session ID, or "" if no session is open.
+        last_position: The latest log position that the session has seen, or None.
+    """
 
     home_node: NodeId
     node: NodeId
@@ -154,8 +175,10 @@ class ShellClientState(Struct, frozen=True):
     last_position: Any = None
 
     def updated_by(self, op: Op, ended_sessions: Container[Any] = ()) -> ShellClientState:
-        """The seat after a completion, or a line about its session; a session among those that have
-        `ended_sessions` is dropped."""
+        """Return the state after a completion or session event.
+
+        The session is cleared if it is in `ended_sessions`.
+        """
         node = self.node if op.node is UNSET else op.node
         session = self.session if op.session is UNSET else op.session
         last = self.last_position
@@ -172,7 +195,7 @@ class ShellClientState(Struct, frozen=True):
 
 
 def format_prompt(client: ShellClientState) -> str:
-    """What stands before the cursor.
+    """Return the shell's prompt.
 
     >>> format_prompt(ShellClientState("n1", "n1")), format_prompt(ShellClientState("n3", "n2"))
     ('n1> ', 'n3 (session at n2)> ')
@@ -182,13 +205,13 @@ def format_prompt(client: ShellClientState) -> str:
 
 
 def describe_client(client: ShellClientState, command_set: CommandSet) -> str:
-    """The seat in words."""
+    """Describe a client's node, session and last seen position."""
     last = (
         ""
         if client.last_position is None
         else f", last {command_set.format_position(client.last_position)}"
     )
-    return f"you talk to {client.node}, session {client.session or 'not open yet'}{last}"
+    return f"using {client.node}, session {client.session or 'not open yet'}{last}"
 
 
 def format_node_table(
@@ -198,8 +221,7 @@ def format_node_table(
     command_set: CommandSet,
     partition: str,
 ) -> str:
-    """The nodes: alive, role, term, what they have applied or hold, and the sessions that are
-    there."""
+    """Format a table of each node's state, role, epoch, applied data and sessions."""
     rows = [("node", "state", "role", "epoch", command_set.applied_heading, "sessions")]
     for node in (*view.nodes, *view.managers):
         sessions = " ".join(
@@ -224,32 +246,40 @@ def _node_status(node: NodeId, view: ClusterView) -> str:
 
 
 def _format_role(node: NodeId, view: ClusterView) -> tuple[str, str]:
-    """A node's role and epoch in words; a leader that others have replaced only thinks it leads."""
+    """Return a node's role and epoch for display. A superseded leader is marked as stale."""
     role = view.roles.get(node)
     if role is None:
         return ("manager", "") if node in view.managers else ("?", "?")
     if role.name == "leader" and node not in view.nodes_with_role("leader"):
-        return "leader, it thinks", str(role.epoch)
+        return "stale leader", str(role.epoch)
     return role.name, str(role.epoch)
 
 
 def suggest_leader(view: ClusterView, *, has_roles: bool) -> str:
-    """Whom to ask where a node says that it does not lead; `has_roles`: nodes say who does."""
+    """Suggest what to do after a "not-leader" error.
+
+    `has_roles` is whether the nodes' roles are known.
+    """
     if not has_roles:
-        return "try another node with `use`: the plan has no `role`, which would say who leads"
+        return "try another node with `use`; the leader is unknown, because the plan has no `role`"
     leaders = view.nodes_with_role("leader")
-    return f"{leaders[0]} leads: `use {leaders[0]}`" if leaders else "nobody leads now: `wait 1`"
+    if not leaders:
+        return "there is no leader now: `wait 1`"
+    return f"{leaders[0]} is the leader: `use {leaders[0]}`"
 
 
 def explain_no_response(node: NodeId, view: ClusterView, partition: str) -> str:
-    """Why a node may have given no answer; "" where nothing is known."""
+    """Return a likely reason why a node did not respond, or "" if none is known."""
     if node not in view.up:
         return f"{node} is down: `start {node}`"
     if node in view.paused:
         return f"{node} is paused: `resume {node}`"
     if partition:
-        return f"links are cut, {partition}: what needs the leader or a majority waits for `heal`"
+        return (
+            f"partition {partition} is active: requests that need the leader or a majority may "
+            "block until `heal`"
+        )
     if len((view.up - view.paused) & set(view.nodes)) * 2 <= len(view.nodes):
         return "no majority is up"
     has_leaders = any(role.name == "follower" for role in view.roles.values())
-    return "nobody leads now" if has_leaders and not view.nodes_with_role("leader") else ""
+    return "there is no leader now" if has_leaders and not view.nodes_with_role("leader") else ""

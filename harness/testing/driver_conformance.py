@@ -1,11 +1,12 @@
-"""What every driver promises, told to few clusters: nodes take long to start.
+"""Checks of the guarantees that every driver must provide.
 
-A promise is a story (harness/testing/scenario.py) with what has to come of it, so that one body
-holds for simulated and for real time. Use your own test tool:
+Each check is a scenario (see scenario.py) with assertions, so the same code runs in simulated and
+in real time. The checks of a group share one cluster, because nodes are slow to start. They work
+with any test framework:
 
-    @pytest.mark.parametrize("group", PROMISES)
+    @pytest.mark.parametrize("group", CONFORMANCE_CHECKS)
     def test_driver(group, tmp_path):
-        keep(MyDriver, tmp_path, *PROMISES[group])
+        run_conformance_checks(MyDriver, tmp_path, *CONFORMANCE_CHECKS[group])
 """
 
 from __future__ import annotations
@@ -58,18 +59,27 @@ ScenarioCoroutine = Generator[Any, Any, Any]
 ConformanceCheck = Callable[[], ScenarioCoroutine]
 
 N1_TO_N2 = (("n1", "n2"),)
-OP_TIMEOUT = 1 * SECOND  # the time limit of an operation; many below wait for it to pass
-POLL_TIMEOUT = 60 * SECOND  # machines differ in speed
+OP_TIMEOUT = 1 * SECOND  # Many checks wait for this to expire.
+POLL_TIMEOUT = 60 * SECOND  # Generous, for slow machines.
 SLOW_SYNC_DELAY = 200 * MS
-STUCK_SYNC_DELAY = 60 * SECOND  # a sync that does not end before the node does
+STUCK_SYNC_DELAY = 60 * SECOND  # The node is killed before such a sync completes.
 
 
 def run_conformance_checks(
     make_driver: DriverFactory, directory: Path | None, *checks: ConformanceCheck, **kwargs: Any
 ) -> ScenarioResult:
-    """Tell these promises to one cluster of three nodes and a manager, one after the other. Raises
-    AssertionError, with the promise's name, where one is not kept, or a node is blamed for what was
-    done to it. `kwargs` is for `run_scenario`."""
+    """Run checks one after another on a cluster of three nodes and one manager.
+
+    Args:
+        make_driver: Creates the driver under test.
+        directory: The run's directory, if it needs one.
+        checks: The checks to run. The cluster is reset between them.
+        kwargs: Passed to `run_scenario`.
+
+    Raises:
+        AssertionError: If a check fails, with its name in a note. Also if the driver reports a
+            violation, or reports an injected fault as a node failure.
+    """
 
     def scenario() -> ScenarioCoroutine:
         for i, check in enumerate(checks):
@@ -78,7 +88,7 @@ def run_conformance_checks(
             try:
                 yield from check()
             except AssertionError as error:
-                error.add_note(f"promise: {getattr(check, '__name__', check)}")
+                error.add_note(f"conformance check: {getattr(check, '__name__', check)}")
                 raise
 
     options = {"timeout": f"{OP_TIMEOUT // MS}ms", "managers": 1}
@@ -94,7 +104,7 @@ def run_conformance_checks(
 
 
 def reset_cluster() -> ScenarioCoroutine:
-    """Have all nodes up, and as if they had never run; promises end their other faults."""
+    """Start all nodes and reset their state. Each check must heal its other faults itself."""
     view = yield GetView()
     yield InjectActions(tuple(StartNode(node) for node in view.nodes if node not in view.up))
     for node in ("n1", "n2", "n3", "m1"):
@@ -103,35 +113,37 @@ def reset_cluster() -> ScenarioCoroutine:
 
 
 def expect_ok(f: str, value: Any = None, *, node: str) -> ScenarioCoroutine:
-    """The value of an operation that has to be ok."""
+    """Run an operation, assert that it succeeds, and return its value."""
     op: Op = yield RunOp(f, value, node)
-    assert op.type == OK, f"{f} at {node} ends with {op.type} {op.error}"
+    assert op.type == OK, f"{f} at {node}: expected ok, got {op.type} {op.error}"
     return op.value
 
 
 def poll_until(predicate: Callable[[Any], object], poll: ConformanceCheck) -> ScenarioCoroutine:
-    """Repeat `poll` until what it sees `predicate`; returns that."""
+    """Repeat `poll` until its result satisfies `predicate`, and return that result."""
     for _ in range(POLL_TIMEOUT // (20 * MS)):
         value = yield from poll()
         if predicate(value):
             return value
         yield WaitFor(20 * MS)
-    raise AssertionError(f"for {POLL_TIMEOUT // SECOND} s it has been {value!r}")
+    raise AssertionError(
+        f"condition not met within {POLL_TIMEOUT // SECOND} s; the last value was {value!r}"
+    )
 
 
 def get_view() -> ScenarioCoroutine:
-    """The cluster as a nemesis sees it."""
+    """Return the ClusterView that a nemesis would see."""
     return (yield GetView())
 
 
 def expect_info(f: str, value: Any = None, *, node: str) -> ScenarioCoroutine:
-    """An operation whose outcome has to stay unknown."""
+    """Run an operation, and assert that its outcome is indeterminate."""
     op: Op = yield RunOp(f, value, node)
-    assert op.type == INFO, f"{f} at {node} ends with {op.type}, value {op.value!r}"
+    assert op.type == INFO, f"{f} at {node}: expected info, got {op.type} with value {op.value!r}"
 
 
 def inject(*actions: Action) -> ScenarioCoroutine:
-    """Actions that have to be done. Returns the proof of the last."""
+    """Inject actions, assert that all are applied, and return the evidence of the last one."""
     outcomes: list[ActionResult] = yield InjectActions(actions)
     for action, outcome in zip(actions, outcomes, strict=True):
         assert outcome.applied, f"{action} was skipped: {outcome.reason}"
@@ -147,22 +159,24 @@ def restart(node: str) -> ScenarioCoroutine:
 def send_numbers(
     source: str, target: str, numbers: range, *, min_received: int = 0
 ) -> ScenarioCoroutine:
-    """Send numbers from node to node. Returns what the target has heard, once it is so many, and a
-    little later, when more would have come."""
+    """Send numbers from one node to another, and return all that the target has received.
+
+    Waits for `min_received` numbers, and then briefly for any unexpected extra ones.
+    """
     yield from expect_ok("tell", (target, list(numbers)), node=source)
     (third,) = {"n1", "n2", "n3"} - {source, target}
-    yield from expect_ok("relay", third, node=source)  # what was sent before has left, too
+    yield from expect_ok("relay", third, node=source)  # Ensures that the numbers have been sent.
     get_received = partial(expect_ok, "heard", node=target)
     yield from poll_until(lambda numbers: len(numbers) >= min_received, get_received)
     yield WaitFor(50 * MS)
     return (yield from get_received())
 
 
-# --- administration
+# Administrative operations
 
 
 def check_admin_op_blocks_next_action() -> ScenarioCoroutine:
-    """The next action comes after its completion; nothing of it is in the history."""
+    """Check that an admin operation completes before the next action, and is not recorded."""
     evidence = yield from inject(RunAdminOp(invoke("put", 5, node="n2")), KillNode("n2"))
     assert evidence == {"signal": 9}, evidence
     assert (yield from inject(RunAdminOp(invoke("echo", 7)))) == {"type": "ok", "value": 7}
@@ -174,8 +188,7 @@ def check_admin_op_blocks_next_action() -> ScenarioCoroutine:
 
 
 def check_unanswered_admin_op_times_out() -> ScenarioCoroutine:
-    """Within its client's own time limit; meanwhile the others go on, and afterwards there is
-    another client for the next."""
+    """Check that an admin operation times out without blocking other clients or later ones."""
     yield from inject(RunAdminOp(invoke("echo", node="n1")))
     yield from inject(DropLinks("a", ((CLIENTS, "n2"),)))
     yield GetNewOps()
@@ -197,7 +210,7 @@ def check_unanswered_admin_op_times_out() -> ScenarioCoroutine:
 
 
 def check_view_has_latest_membership() -> ScenarioCoroutine:
-    """Whichever node reported them, and even if it was killed since."""
+    """Check that the view has the latest membership, even if the node that reported it is down."""
     assert (yield GetView()).members == ()
     yield from expect_ok("members", (["n1", "n2"], 2), node="n1")
     yield from expect_ok("members", (["n3"], 1), node="n3")
@@ -208,12 +221,15 @@ def check_view_has_latest_membership() -> ScenarioCoroutine:
     yield from poll_until(lambda snapshot: snapshot.members == ("n2",), get_view)
 
 
-# --- clocks and disks
+# Clocks and disks
 
 
 def assert_clock_offset(offset: Nanos, tolerance: Nanos) -> ScenarioCoroutine:
-    """The clock of n1 is off by so much, and that of n2, asked before and after, is not. Clocks of
-    hosts that are compared over a network may be so many ns `tolerance`."""
+    """Assert that n1's clock is ahead of n2's by `offset`.
+
+    `tolerance` allows for the error in synchronizing the clocks of remote hosts. Both are in
+    nanoseconds.
+    """
     before = yield from expect_ok("clock", node="n2")
     reading = yield from expect_ok("clock", node="n1")
     after = yield from expect_ok("clock", node="n2")
@@ -221,8 +237,7 @@ def assert_clock_offset(offset: Nanos, tolerance: Nanos) -> ScenarioCoroutine:
 
 
 def check_clock_bump_and_reset(tolerance: Nanos = 0) -> ScenarioCoroutine:
-    """The clock is off by the amount asked for, forward or back, on that node alone, and also after
-    the node has started again."""
+    """Check that a bump shifts one node's clock in either direction, and survives a restart."""
     yield from assert_clock_offset(0, tolerance)
     for delta in (-100 * SECOND, 100 * SECOND):
         evidence = yield from inject(BumpClock("n1", delta))
@@ -235,7 +250,7 @@ def check_clock_bump_and_reset(tolerance: Nanos = 0) -> ScenarioCoroutine:
 
 
 def check_clock_strobe_oscillates(tolerance: Nanos = 0) -> ScenarioCoroutine:
-    """The clock jumps by turns, until it is reset."""
+    """Check that a strobed clock jumps back and forth until it is reset."""
     evidence = yield from inject(StrobeClock("n1", 60 * SECOND, 20 * MS))
     assert abs(evidence["moved_ms"] - 60_000) < 5, evidence
     readings: list[Nanos] = []
@@ -251,7 +266,7 @@ def check_clock_strobe_oscillates(tolerance: Nanos = 0) -> ScenarioCoroutine:
 
 
 def check_timers_ignore_clock_bumps() -> ScenarioCoroutine:
-    """A bump fires none early and holds none back."""
+    """Check that a clock bump makes timers fire neither early nor late."""
     get_alarms = partial(expect_ok, "alarms", node="n1")
     for delta in (-100 * SECOND, 100 * SECOND):
         before = yield from expect_ok("clock", node="n2")
@@ -266,7 +281,7 @@ def check_timers_ignore_clock_bumps() -> ScenarioCoroutine:
 
 
 def check_slow_disk_delays_writes() -> ScenarioCoroutine:
-    """Nothing else is slow, and only until the disk is mended; the delayed syncs are counted."""
+    """Check that a slow disk delays only that node's writes, and that delays are counted."""
 
     def time_puts() -> ScenarioCoroutine:
         yield GetNewOps()
@@ -287,7 +302,7 @@ def check_slow_disk_delays_writes() -> ScenarioCoroutine:
 
 
 def check_power_failure_loses_only_unsynced_writes() -> ScenarioCoroutine:
-    """A node also loses what it has acknowledged before it was synced."""
+    """Check that a power failure loses unsynced writes, even acknowledged ones, and no others."""
     yield from expect_ok("put", 1, node="n1")
     yield from inject(SlowDisk("n1", STUCK_SYNC_DELAY))
     early_ack = yield RunOp("hasty", 2, "n1")
@@ -304,8 +319,7 @@ def check_power_failure_loses_only_unsynced_writes() -> ScenarioCoroutine:
 
 
 def check_torn_write_is_discarded() -> ScenarioCoroutine:
-    """A part of what was not synced stays; a node that starts finds whole records only, and can
-    persist more."""
+    """Check that a node discards a torn record when it restarts, and can then write again."""
     yield from expect_ok("put", 1, node="n1")
     yield from inject(SlowDisk("n1", STUCK_SYNC_DELAY))
     yield RunOp("hasty", 2, "n1")
@@ -319,8 +333,10 @@ def check_torn_write_is_discarded() -> ScenarioCoroutine:
 
 
 def check_node_exits_on_full_disk() -> ScenarioCoroutine:
-    """The node acknowledges nothing that it could not write, is not blamed, and starts again when
-    there is room."""
+    """Check that a node with a full disk exits without acknowledging the failed write.
+
+    The exit must not count as a node failure, and the node must restart once the disk is healed.
+    """
     yield from expect_ok("put", 1, node="n1")
     yield from inject(FillDisk("n1"))
     yield from expect_ok("echo", node="n1")
@@ -335,7 +351,10 @@ def check_node_exits_on_full_disk() -> ScenarioCoroutine:
 
 
 def check_corrupt_record_prevents_start() -> ScenarioCoroutine:
-    """Until its disk is wiped; it is not blamed."""
+    """Check that a corrupt record keeps a node from starting until its disk is wiped.
+
+    This must not count as a node failure.
+    """
     yield from inject(KillNode("n1"), WipeNode("n1"))
     (on_empty_disk,) = yield InjectActions((CorruptRecord("n1"),))
     assert not on_empty_disk.applied and on_empty_disk.reason
@@ -352,7 +371,7 @@ def check_corrupt_record_prevents_start() -> ScenarioCoroutine:
 
 
 def check_corrupt_last_record_is_discarded() -> ScenarioCoroutine:
-    """Nothing tells the one from the other: it is gone, and the node starts."""
+    """Check that a corrupt last record is discarded, because it looks like a torn write."""
     for value in range(3):
         yield from expect_ok("put", value, node="n1")
     yield from inject(KillNode("n1"), CorruptRecord("n1", last=True), StartNode("n1"))
@@ -360,7 +379,7 @@ def check_corrupt_last_record_is_discarded() -> ScenarioCoroutine:
 
 
 def check_redundant_node_faults_are_skipped() -> ScenarioCoroutine:
-    """What makes no sense is skipped, with a reason, and changes nothing."""
+    """Check that inapplicable clock and disk faults are skipped, with a reason and no effect."""
     yield from inject(BumpClock("n1", SECOND), SlowDisk("n1", SLOW_SYNC_DELAY), FillDisk("n2"))
     yield from inject(KillNode("n3"), PauseNode("m1"))
     before = yield GetView()
@@ -369,13 +388,14 @@ def check_redundant_node_faults_are_skipped() -> ScenarioCoroutine:
     )
     inapplicable: tuple[Action, ...] = (
         BumpClock("n1", SECOND), StrobeClock("n1", SECOND, MS), ResetClock("n2"),
-        SlowDisk("n1", SLOW_SYNC_DELAY), HealDisk("n1", "full"), FillDisk("n2"), HealDisk("n2", "slow"),
-        BumpClock("n3", SECOND), BumpClock("m1", SECOND), PowerFailure("n3"), CorruptRecord("n1"),
+        SlowDisk("n1", SLOW_SYNC_DELAY), HealDisk("n1", "full"), FillDisk("n2"),
+        HealDisk("n2", "slow"), BumpClock("n3", SECOND), BumpClock("m1", SECOND),
+        PowerFailure("n3"), CorruptRecord("n1"),
         BumpClock("n9", SECOND), SlowDisk("n9", SLOW_SYNC_DELAY),
     )  # fmt: skip
     outcomes: list[ActionResult] = yield InjectActions(inapplicable)
     for action, outcome in zip(inapplicable, outcomes, strict=True):
-        assert not outcome.applied and outcome.reason, f"{action} was carried out"
+        assert not outcome.applied and outcome.reason, f"{action} should have been skipped"
     assert (yield GetView()) == before
     yield from inject(ResetClock("n1"), HealDisk("n1", "slow"), HealDisk("n2", "full"))
     yield from inject(StartNode("n3"), ResumeNode("m1"))
@@ -383,20 +403,20 @@ def check_redundant_node_faults_are_skipped() -> ScenarioCoroutine:
     assert not view.node_faults
 
 
-# --- links
+# Links
 
 received_by_n2 = partial(expect_ok, "heard", node="n2")
 ping_n2_from_n1 = partial(expect_ok, "relay", "n2", node="n1")
 
 
 def check_link_delivers_in_order() -> ScenarioCoroutine:
-    """Without a fault every message arrives, once and in order."""
+    """Check that a healthy link delivers every message exactly once and in order."""
     received = yield from send_numbers("n1", "n2", range(200), min_received=200)
     assert received == list(range(200)), received
 
 
 def check_partition_drops_messages() -> ScenarioCoroutine:
-    """While it is cut; the proof counts what was dropped, and the mended link delivers again."""
+    """Check that a cut link drops and counts messages, and delivers again once healed."""
     yield from send_numbers("n1", "n2", range(3), min_received=3)
     yield from inject(DropLinks("a", N1_TO_N2))
     received = yield from send_numbers("n1", "n2", range(3, 8))
@@ -408,12 +428,12 @@ def check_partition_drops_messages() -> ScenarioCoroutine:
 
 
 def check_one_way_partition_allows_reverse_traffic() -> ScenarioCoroutine:
-    """A link is directed, and other links are not touched."""
+    """Check that cutting a link affects neither the reverse direction nor other links."""
     yield from inject(DropLinks("a", N1_TO_N2))
     received = yield from send_numbers("n2", "n1", range(3), min_received=3)
     assert received == [0, 1, 2], received
     yield from expect_info("relay", "n2", node="n1")
-    yield from expect_info("relay", "n1", node="n2")  # the answer is what the cut drops
+    yield from expect_info("relay", "n1", node="n2")  # The cut drops the reply.
     assert (yield from expect_ok("relay", "n3", node="n1")) > 0
     evidence = yield from inject(HealLinks("a"))
     assert evidence == {"dropped": 2}, evidence
@@ -421,7 +441,7 @@ def check_one_way_partition_allows_reverse_traffic() -> ScenarioCoroutine:
 
 
 def check_manager_can_be_partitioned() -> ScenarioCoroutine:
-    """A manager is reached by its name, and its links can be cut."""
+    """Check that a manager is reachable by name, and that its links can be cut."""
     assert (yield from expect_ok("relay", "m1", node="n1")) > 0
     yield from inject(DropLinks("a", (("m1", "n1"),)))
     yield from expect_info("relay", "m1", node="n1")
@@ -430,8 +450,7 @@ def check_manager_can_be_partitioned() -> ScenarioCoroutine:
 
 
 def check_clients_can_be_partitioned() -> ScenarioCoroutine:
-    """A link is cut in either direction: a request that is lost does nothing, one whose answer is
-    lost takes effect."""
+    """Check that a dropped request has no effect, but one whose reply is dropped does."""
     yield from inject(DropLinks("in", ((CLIENTS, "n1"),)))
     yield from expect_info("put", "unheard", node="n1")
     yield from expect_ok("echo", node="n2")
@@ -443,7 +462,7 @@ def check_clients_can_be_partitioned() -> ScenarioCoroutine:
 
 
 def check_link_faults_heal_independently() -> ScenarioCoroutine:
-    """Several disturbances are in force on one link, each until it is mended."""
+    """Check that overlapping faults on one link each stay active until they are healed."""
     yield from inject(
         DropLinks("a", N1_TO_N2), DropLinks("b", N1_TO_N2), ShapeLinks("c", N1_TO_N2, duplicate=1.0)
     )
@@ -458,8 +477,7 @@ def check_link_faults_heal_independently() -> ScenarioCoroutine:
 
 
 def check_delay_increases_latency() -> ScenarioCoroutine:
-    """Measured by the clock of the node that waits for the answer; delays of several tags add
-    up."""
+    """Check that delay faults increase the round-trip time, and that their delays add up."""
     yield from poll_until(lambda elapsed: elapsed < 50 * MS, ping_n2_from_n1)
     yield from inject(
         ShapeLinks("a", N1_TO_N2, delay=60 * MS), ShapeLinks("b", N1_TO_N2, delay=50 * MS)
@@ -474,7 +492,7 @@ def check_delay_increases_latency() -> ScenarioCoroutine:
 
 
 def check_partition_drops_in_flight_messages() -> ScenarioCoroutine:
-    """A message that a slow link holds back is lost with all others if the link is cut by then."""
+    """Check that cutting a link drops the delayed messages that are still in flight."""
     yield from inject(ShapeLinks("slow", N1_TO_N2, delay=SECOND))
     yield [
         RunOp("tell", ("n2", [1, 2, 3]), "n1"),
@@ -487,7 +505,7 @@ def check_partition_drops_in_flight_messages() -> ScenarioCoroutine:
 
 
 def check_jitter_preserves_order() -> ScenarioCoroutine:
-    """A link whose delay varies still delivers in order, as a connection does."""
+    """Check that a link with jitter still delivers in order, as TCP does."""
     yield from inject(ShapeLinks("a", N1_TO_N2, delay=10 * MS, jitter=10 * MS))
     received = yield from send_numbers("n1", "n2", range(30), min_received=30)
     assert received == list(range(30)), received
@@ -496,7 +514,7 @@ def check_jitter_preserves_order() -> ScenarioCoroutine:
 
 
 def check_packet_loss_is_applied_and_counted() -> ScenarioCoroutine:
-    """About the share that was asked for, and the proof counts exactly what is missing."""
+    """Check that roughly the requested fraction of messages is lost, and counted exactly."""
     yield from inject(ShapeLinks("a", N1_TO_N2, loss=0.5))
     yield from send_numbers("n1", "n2", range(100))
     missing = (yield from inject(HealLinks("a")))["lost"]
@@ -506,7 +524,7 @@ def check_packet_loss_is_applied_and_counted() -> ScenarioCoroutine:
 
 
 def check_duplication_is_applied_and_counted() -> ScenarioCoroutine:
-    """Every message is doubled where the probability is one."""
+    """Check that every message is duplicated when the probability is 1."""
     yield from inject(ShapeLinks("a", N1_TO_N2, duplicate=1.0))
     received = yield from send_numbers("n1", "n2", range(20), min_received=40)
     assert sorted(received) == sorted([*range(20), *range(20)]), received
@@ -515,7 +533,7 @@ def check_duplication_is_applied_and_counted() -> ScenarioCoroutine:
 
 
 def check_reordering_is_applied_and_counted() -> ScenarioCoroutine:
-    """Some messages overtake others; none is lost."""
+    """Check that reordering changes the order of messages without losing any."""
     yield from inject(ShapeLinks("a", N1_TO_N2, reorder=0.3))
     received = yield from send_numbers("n1", "n2", range(100), min_received=100)
     assert sorted(received) == list(range(100)) != received, received
@@ -523,13 +541,13 @@ def check_reordering_is_applied_and_counted() -> ScenarioCoroutine:
     assert set(evidence) == {"reordered"} and 5 < evidence["reordered"] < 60, evidence
 
 
-# --- nodes
+# Nodes
 
 
 def check_acknowledged_writes_survive_kill() -> ScenarioCoroutine:
-    """Persisted records are there again in order; one whose fate is unknown may be, others not."""
+    """Check that acknowledged writes survive a kill, in order. Indeterminate ones may too."""
     acknowledged: set[int] = set()
-    for crash in range(5):  # each a little later, when other writes are under way
+    for crash in range(5):  # Each kill comes later, to hit different writes.
         values = range(10 * crash, 10 * crash + 4)
         kill = InjectActions((KillNode("n1"),), after=(100 + 300 * crash) * US)
         ops = yield [*(RunOp("put", value, "n1") for value in values), kill]
@@ -544,7 +562,7 @@ def check_acknowledged_writes_survive_kill() -> ScenarioCoroutine:
 
 
 def check_snapshot_replaces_earlier_records() -> ScenarioCoroutine:
-    """A restarted node is given the snapshot's record and those after it."""
+    """Check that a restarted node receives only the snapshot and the records after it."""
     yield from expect_ok("put", "old", node="n1")
     yield from expect_ok("shrink", "snapshot", node="n1")
     yield from expect_ok("put", "new", node="n1")
@@ -553,8 +571,7 @@ def check_snapshot_replaces_earlier_records() -> ScenarioCoroutine:
 
 
 def check_compaction_preserves_records() -> ScenarioCoroutine:
-    """One record stands for all before it, from some time on; nobody sees when, also where the node
-    is killed in between."""
+    """Check that a compaction never changes the recovered data, whenever the node is killed."""
     count = 0
     for pause in (0, 0, 20 * US, 200 * US, 2 * MS, 20 * MS):
         yield from expect_ok("put", count, node="n1")
@@ -570,7 +587,10 @@ def check_compaction_preserves_records() -> ScenarioCoroutine:
 
 
 def check_wiped_node_starts_empty(unit: str = "records", count: int = 2) -> ScenarioCoroutine:
-    """The node persists new records again; a second wipe finds nothing."""
+    """Check that a wiped node starts empty and can write again.
+
+    The wipe's evidence must be `{unit: count}` after two writes, and `{unit: 0}` for a second wipe.
+    """
     yield from inject(KillNode("n1"), WipeNode("n1"), StartNode("n1"))
     yield from expect_ok("put", 1, node="n1")
     yield from expect_ok("put", 2, node="n1")
@@ -587,7 +607,7 @@ def check_wiped_node_starts_empty(unit: str = "records", count: int = 2) -> Scen
 
 
 def check_kill_loses_volatile_state() -> ScenarioCoroutine:
-    """The node neither answers while it is down nor remembers afterwards."""
+    """Check that a killed node does not respond, and restarts without its in-memory state."""
     yield from send_numbers("n2", "n1", range(3), min_received=3)
     yield from inject(KillNode("n1"))
     yield from expect_info("echo", node="n1")
@@ -598,7 +618,7 @@ def check_kill_loses_volatile_state() -> ScenarioCoroutine:
 
 
 def check_timers_fire_once_when_due() -> ScenarioCoroutine:
-    """A timer set anew moves its time; a cancelled one never fires."""
+    """Check that timers fire once and never early, and can be rescheduled and canceled."""
     yield from expect_ok("alarm", 900 * MS, node="n1")
     yield from expect_ok("alarm", 60 * MS, node="n1")
     yield from expect_ok("alarm", 800 * MS, node="n1")
@@ -613,7 +633,7 @@ def check_timers_fire_once_when_due() -> ScenarioCoroutine:
 
 
 def check_kill_cancels_timers() -> ScenarioCoroutine:
-    """A timer belongs to an incarnation: none of a killed node's fires after its start."""
+    """Check that timers set before a kill do not fire after the restart."""
     yield from expect_ok("alarm", 150 * MS, node="n1")
     yield from expect_ok("alarm", 150 * MS, node="n2")
     yield from restart("n1")
@@ -623,8 +643,7 @@ def check_kill_cancels_timers() -> ScenarioCoroutine:
 
 
 def check_pause_defers_input_and_preserves_state() -> ScenarioCoroutine:
-    """The node answers nothing until it is resumed; then its messages arrive, in order, and its
-    timers fire."""
+    """Check that a paused node keeps its state, and handles messages and timers on resuming."""
     yield from expect_ok("put", 1, node="n1")
     yield from expect_ok("alarm", 700 * MS, node="n1")
     evidence = yield from inject(PauseNode("n1"))
@@ -645,7 +664,7 @@ def check_pause_defers_input_and_preserves_state() -> ScenarioCoroutine:
 
 
 def check_paused_node_can_be_killed() -> ScenarioCoroutine:
-    """A killed node is neither up nor paused."""
+    """Check that a paused node can be killed, and is then neither up nor paused."""
     yield from inject(PauseNode("n1"))
     evidence = yield from inject(KillNode("n1"))
     assert evidence == {"signal": 9}, evidence
@@ -657,7 +676,7 @@ def check_paused_node_can_be_killed() -> ScenarioCoroutine:
 
 
 def check_terminate_stops_node() -> ScenarioCoroutine:
-    """It has nothing to put in order first, and comes back from what it had persisted."""
+    """Check that a node can be stopped with SIGTERM and restarted."""
     evidence = yield from inject(TerminateNode("n1"))
     assert evidence == {"signal": 15}, evidence
     assert "n1" not in (yield GetView()).up
@@ -666,26 +685,30 @@ def check_terminate_stops_node() -> ScenarioCoroutine:
 
 
 def check_inapplicable_actions_are_skipped() -> ScenarioCoroutine:
-    """Each has a reason in its outcome, and changes nothing."""
+    """Check that inapplicable actions are skipped, with a reason and no effect."""
     yield from inject(KillNode("n1"), PauseNode("n2"), DropLinks("a", N1_TO_N2))
     inapplicable: tuple[Action, ...] = (
-        KillNode("n1"), PauseNode("n1"), ResumeNode("n1"), StartNode("n2"), PauseNode("n2"), ResumeNode("n3"),
-        StartNode("n9"), HealLinks("b"), DropLinks("a", N1_TO_N2), DropLinks("c", ()), DropLinks("d", (("n1", "n9"),)),
-        TerminateNode("n1"), TerminateNode("n2"), WipeNode("n2"), WipeNode("n9"), RunAdminOp(invoke("vanish")),
+        KillNode("n1"), PauseNode("n1"), ResumeNode("n1"), StartNode("n2"), PauseNode("n2"),
+        ResumeNode("n3"), StartNode("n9"), HealLinks("b"), DropLinks("a", N1_TO_N2),
+        DropLinks("c", ()), DropLinks("d", (("n1", "n9"),)), TerminateNode("n1"),
+        TerminateNode("n2"), WipeNode("n2"), WipeNode("n9"), RunAdminOp(invoke("vanish")),
     )  # fmt: skip
     before = yield GetView()
     outcomes = yield InjectActions(inapplicable)
     for action, outcome in zip(inapplicable, outcomes, strict=True):
-        assert not outcome.applied and outcome.reason, f"{action} was carried out"
+        assert not outcome.applied and outcome.reason, f"{action} should have been skipped"
     assert (yield GetView()) == before
     yield from inject(StartNode("n1"), ResumeNode("n2"), HealLinks("a"))
 
 
-# --- runs
+# Runs
 
 
 def invoke_after_info() -> ScenarioCoroutine:
-    """The next operation of a thread whose last one n1 did not answer; its process is another."""
+    """Make an operation time out, and return the completion of the thread's next operation.
+
+    Asserts that the next operation belongs to a new process.
+    """
     yield from inject(DropLinks("a", ((CLIENTS, "n1"),)))
     timed_out = yield RunOp("echo")
     yield from inject(HealLinks("a"))
@@ -695,7 +718,7 @@ def invoke_after_info() -> ScenarioCoroutine:
 
 
 def check_info_retires_process() -> ScenarioCoroutine:
-    """The next invocation of its thread comes from a new client; any other goes on with its own."""
+    """Check that a thread keeps its client until an indeterminate result, then gets a new one."""
     first, second = (yield RunOp("echo")), (yield RunOp("echo"))
     home, _, number = first.session.partition("/")
     assert second.session == f"{home}/{int(number) + 1}", (first, second)
@@ -704,8 +727,10 @@ def check_info_retires_process() -> ScenarioCoroutine:
 
 
 def check_pipelined_processes_share_client() -> ScenarioCoroutine:
-    """With a pipeline of two: threads 0 and 1 are one client, with two operations open at a time,
-    which goes on after an unknown outcome; the next two are another."""
+    """Check that with `pipeline=2`, each pair of threads shares one client.
+
+    The client must handle two operations at a time, and survive an indeterminate result.
+    """
     ops = yield [RunOp("echo", i) for i in range(4)]
     assert [op.session for op in ops] == ["n1/1", "n1/2", "n2/1", "n2/2"], ops
     assert [op.value for op in ops] == [0, 1, 2, 3], ops
@@ -714,7 +739,7 @@ def check_pipelined_processes_share_client() -> ScenarioCoroutine:
 
 
 def check_observations_are_recorded_in_order() -> ScenarioCoroutine:
-    """The order also holds around a completion that comes together with events."""
+    """Check that observations keep their order relative to a simultaneous completion."""
     yield RunOp("see", 7)
     ops = yield GetNewOps()
     events = [op.value if op.process == "watch" else op.type for op in ops]
@@ -728,15 +753,17 @@ def check_observations_are_recorded_in_order() -> ScenarioCoroutine:
 
 
 def check_threads_are_assigned_round_robin() -> ScenarioCoroutine:
-    """Thread i talks to node i mod n, never to a manager, and operations run side by side."""
+    """Check that thread i uses node i mod n, never a manager, and that threads run concurrently."""
     ops = yield [RunOp("echo", i) for i in range(5)]
     assert [op.node for op in ops] == ["n1", "n2", "n3", "n1", "n2"], ops
     assert [op.value for op in ops] == [0, 1, 2, 3, 4], ops
 
 
 def check_role_with_highest_epoch_wins() -> ScenarioCoroutine:
-    """The highest epoch counts, a node's older word does not, and a kill clears it. What nodes say
-    is in the history, too."""
+    """Check that the role with the highest epoch wins, and that a kill clears a node's role.
+
+    All role reports must also appear in the history.
+    """
     yield from expect_ok("role", ("leader", 1), node="n1")
     yield from expect_ok("role", ("leader", 3), node="n2")
     yield from expect_ok("role", ("follower", 2), node="n2")
@@ -761,8 +788,7 @@ def check_role_with_highest_epoch_wins() -> ScenarioCoroutine:
 
 
 def check_timestamps_are_relative_and_monotonic() -> ScenarioCoroutine:
-    """A driver reports ordered times since the start; a rest lasts at least as long as was
-    asked."""
+    """Check that timestamps start near 0 and never decrease, and that waits are not cut short."""
     yield from expect_ok("echo", 1, node="n1")
     yield WaitFor(80 * MS)
     yield from expect_ok("echo", 2, node="n1")
@@ -772,8 +798,10 @@ def check_timestamps_are_relative_and_monotonic() -> ScenarioCoroutine:
 
 
 def check_final_states_and_logs_are_saved(has_log: bool = True) -> ScenarioCoroutine:
-    """At the end there is a dump of every node that is up, with what it holds, and none of one that
-    is down; what a node noted is in <node>/node.log."""
+    """Check that the result has the state of each running node, and that node.log is written.
+
+    `has_log` is whether a node's state includes its replicated log.
+    """
     yield from expect_ok("role", ("leader", 41), node="n1")
     yield from expect_ok("put", "kept", node="n1")
     yield from expect_ok("put", "kept", node="n2")
@@ -849,13 +877,13 @@ CONFORMANCE_CHECKS: Mapping[str, tuple[ConformanceCheck, ...]] = {
     ),
 }
 
-# What is different where nodes are external programs, whichever driver runs them. None: it is not
-# promised.
+# Replacements for checks when the nodes are external programs, with any driver. None means that the
+# check does not apply.
 EXTERNAL_PROGRAM_OVERRIDES: Mapping[ConformanceCheck, ConformanceCheck | None] = {
     check_wiped_node_starts_empty: partial(check_wiped_node_starts_empty, "files", 1),
     check_final_states_and_logs_are_saved: partial(check_final_states_and_logs_are_saved, False),
-    check_corrupt_record_prevents_start: None,  # nobody else knows a program's records
+    check_corrupt_record_prevents_start: None,  # A program's record format is unknown.
     check_corrupt_last_record_is_discarded: None,
-    check_role_with_highest_epoch_wins: None,  # programs are asked for their roles, and their last word counts
-    check_view_has_latest_membership: None,  # nobody asks them
+    check_role_with_highest_epoch_wins: None,  # Roles are polled, and the latest response wins.
+    check_view_has_latest_membership: None,  # Membership is not polled.
 }

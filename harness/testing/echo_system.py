@@ -1,26 +1,28 @@
-"""Echo: a tiny system that does what it is told, to find out what a driver really does.
+"""A minimal system whose operations expose a driver's behavior to the conformance checks.
 
-Each operation is one request to one node (`op.node`, or the client's home):
+Each operation is one request to one node: `op.node`, or else the client's home node.
 
-| f | value | reply |
-|---|---|---|
-| echo | anything | the same |
-| put | anything | None, once it is persisted |
-| hasty | anything | None at once, and persisted after that: a node that lies |
-| clock | | what this node's clock shows |
-| shrink | anything | None, once a snapshot of this one value has replaced all that was put |
-| list | | what this incarnation was started with, and was told to put since |
-| tell | (peer, numbers) | None; the numbers are sent to the peer, a message each |
-| heard | | the numbers heard from peers, in order |
-| relay | peer | ns by this node's clock until the peer's answer; none without one |
-| alarm | ns | None; a timer named after the delay is set |
-| silence | ns | None; that timer is cancelled |
-| alarms | | (delay, ns it took) of every alarm of this incarnation that went off |
-| role | (name, epoch) | None; the node notes this role |
-| members | (names, epoch) | None; the node notes that these vote |
-| count | | how many requests this incarnation has had |
-| forget | | None, once this node is as one that never ran |
-| see | anything | that count; the client observes ["before", value], then ["after", value] |
+| f | Value | Effect | Reply |
+|---|---|---|---|
+| echo | any | | the value |
+| put | any | persists the value | None, after the sync |
+| hasty | any | persists the value | None, before the sync |
+| clock | | | the node's clock reading |
+| shrink | any | replaces all values with a snapshot of this one | None, after the sync |
+| compact | | compacts the log, keeping all values | None |
+| list | | | the recovered values, and those put since |
+| tell | (peer, numbers) | sends each number to the peer | None |
+| heard | | | the numbers received from peers, in order |
+| relay | peer | pings the peer | the round-trip time in ns, if the peer replies |
+| alarm | ns | sets a timer, named after its delay | None |
+| silence | ns | cancels that timer | None |
+| alarms | | | (delay, elapsed ns) of each timer that has fired |
+| role | (name, epoch) | reports this role | None |
+| members | (names, epoch) | reports this membership | None |
+| count | | | the number of requests since the node started |
+| forget | | resets the node's memory and disk | None |
+| see | any | the client observes ["before", value] and ["after", value] | as for count |
+| break | | violates the system's invariant | None |
 """
 
 from __future__ import annotations
@@ -58,7 +60,7 @@ from weaklink.harness.history.op import Op, info, observation, ok
 
 
 class EchoRequest(Struct, frozen=True, tag=True):
-    """From a client: its id is the client's own count."""
+    """A client's request. `id` is a per-client sequence number."""
 
     id: int
     f: str
@@ -66,20 +68,20 @@ class EchoRequest(Struct, frozen=True, tag=True):
 
 
 class EchoReply(Struct, frozen=True, tag=True):
-    """To a client: the answer to a request."""
+    """A node's reply to the request with the same `id`."""
 
     id: int
     value: Any = None
 
 
 class EchoNumber(Struct, frozen=True, tag=True):
-    """From node to node; nobody answers it."""
+    """A one-way message between nodes."""
 
     number: int
 
 
 class EchoPing(Struct, frozen=True, tag=True):
-    """From node to node: please answer."""
+    """A message that asks a peer for an EchoPong, on behalf of a client's request."""
 
     client: NodeId
     id: int
@@ -87,7 +89,7 @@ class EchoPing(Struct, frozen=True, tag=True):
 
 
 class EchoPong(Struct, frozen=True, tag=True):
-    """From node to node: the answer to There, with what was asked."""
+    """The reply to an EchoPing."""
 
     ping: EchoPing
 
@@ -99,7 +101,7 @@ class EchoRecord(Struct, frozen=True, tag=True):
 
 
 class EchoSnapshot(Struct, frozen=True, tag=True):
-    """A record that stands for several values."""
+    """A record that replaces all earlier records."""
 
     values: list[Any]
 
@@ -111,7 +113,7 @@ class EchoNode:
         self.reset()
 
     def reset(self) -> None:
-        """Forget all, like a node that never ran."""
+        """Reset all in-memory state."""
         self.values: list[Any] = []
         self.received: list[int] = []
         self.alarms: list[tuple[Nanos, Nanos]] = []
@@ -145,7 +147,7 @@ class EchoNode:
     def _handle_request(
         self, source: NodeId, request: EchoRequest, now: Nanos
     ) -> tuple[list[Effect], Any]:
-        """Do what a request asks; returns effects and the reply (Ellipsis: it comes later)."""
+        """Return a request's effects and reply value. Ellipsis suppresses the automatic reply."""
         value = request.value
         match request.f:
             case "echo":
@@ -199,13 +201,16 @@ class EchoNode:
 
 
 class EchoClient:
-    """A client: one request, one reply, or info when time is up; as many at a time as there are
-    processes. Of a "see" it observes a line before the reply and one after it."""
+    """A client that sends one request per operation, and reports info on a timeout.
+
+    Several processes can share it. For "see", it records one observation before the completion and
+    one after.
+    """
 
     def __init__(self, home: NodeId, timeout: Nanos) -> None:
         self.home = home
         self.timeout = timeout
-        self.pending: dict[str, tuple[int, Op]] = {}  # by time limit, which each process has one of
+        self.pending: dict[str, tuple[int, Op]] = {}  # (request ID, op), by timer name.
         self.last_id = 0
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
@@ -240,7 +245,7 @@ class EchoClient:
 
 
 class EchoInvariants:
-    """Broken once a node was told to break."""
+    """An invariant that is violated once a node has received a "break" request."""
 
     def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
         for name, machine in state_machines.items():

@@ -1,14 +1,14 @@
-"""A story: a generator function that drives a driver step by step, with exact control.
+"""Scenarios: generator functions that control a driver one step at a time.
 
-    def story():
-        done = yield Do("put", 5, node="n1")            # -> the completion
-        first, second = yield [Do("echo", 1), Do("echo", 2)]   # at the same time
-        outcomes = yield Act(Kill("n1"))                # -> the driver's outcomes
-        yield Rest(200 * MS)
-        told = yield Over()                             # -> what came of it all
+    def scenario():
+        completion = yield RunOp("put", 5, node="n1")
+        first, second = yield [RunOp("echo", 1), RunOp("echo", 2)]  # concurrently
+        results = yield InjectActions((KillNode("n1"),))
+        yield WaitFor(200 * MS)
+        scenario_result = yield EndRun()
 
-Each Do runs on a thread of its own, by its place in the list; a process that got an info retires.
-A list may end with one Act.
+The steps in a list run concurrently, each on the thread given by its index. The last one may be an
+InjectActions. A process retires after an info completion.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from weaklink.harness.history.op import INFO, NEMESIS, Op, info, invoke
 
 
 class RunOp(Struct, frozen=True):
-    """Run a client operation; answered by its completion."""
+    """A step that runs a client operation. The scenario receives its completion."""
 
     f: str
     value: Any = None
@@ -50,29 +50,31 @@ class RunOp(Struct, frozen=True):
 
 
 class InjectActions(Struct, frozen=True):
-    """Carry out actions, by one nemesis op, `after` so many ns; answered by the list of
-    outcomes."""
+    """A step that applies actions in one nemesis operation, after a delay in nanoseconds.
+
+    The scenario receives a list with the ActionResult of each action.
+    """
 
     actions: tuple[Action, ...]
     after: Nanos = 0
 
 
 class GetView(Struct, frozen=True):
-    """Answered by the View that a nemesis is shown."""
+    """A step that gives the scenario the ClusterView that a nemesis would see."""
 
 
 class WaitFor(Struct, frozen=True):
-    """Let this many ns pass."""
+    """A step that waits for `duration` nanoseconds."""
 
     duration: Nanos
 
 
 class GetNewOps(Struct, frozen=True):
-    """Answered by the ops that were reported since the last one, or since the start."""
+    """A step that gives the scenario the operations recorded since the previous such step."""
 
 
 class EndRun(Struct, frozen=True):
-    """End the run; answered by its outcome (`ScenarioResult`). Nothing may follow."""
+    """A final step that ends the run. The scenario receives the ScenarioResult."""
 
 
 ScenarioStep = (
@@ -82,8 +84,7 @@ Scenario = Callable[[], Generator[ScenarioStep, Any, None]]
 
 
 class ScenarioResult(Struct, frozen=True):
-    """The outcome of a story: every op with the time it was reported, the driver's ending, and the
-    run's folder."""
+    """The timestamped operations, the driver's result and the run directory of a scenario."""
 
     ops: list[Op]
     driver_result: DriverResult
@@ -91,8 +92,11 @@ class ScenarioResult(Struct, frozen=True):
 
 
 class _ScriptedNemesis:
-    """A nemesis whose ops carry their actions, and whose completions carry view and outcomes; as
-    pickles, since a driver may have it in another process."""
+    """A nemesis that applies the actions carried by each operation.
+
+    Its completions carry the cluster view and the results. Both directions are pickled, because a
+    driver may run the nemesis in another process.
+    """
 
     required_operations: frozenset[str] = frozenset()
 
@@ -110,7 +114,7 @@ class _ScriptedNemesis:
 
 
 class _ScenarioInterpreter:
-    """Steps of a story: one command or list of commands at a time."""
+    """An interpreter that turns each step of a scenario into driver commands."""
 
     def __init__(self, scenario: Scenario, concurrency: int) -> None:
         self.coroutine = scenario()
@@ -120,7 +124,7 @@ class _ScenarioInterpreter:
         self.step: ScenarioStep = WaitFor(0)
         self.results: list[Any] = []
         self.pending_count = 0
-        self.reported_count = 0  # ops that the story was told of
+        self.reported_count = 0  # Operations already returned by GetNewOps.
 
     def start(self, now: Nanos) -> Sequence[DriverCommand]:
         return self._resume(None, now)
@@ -149,7 +153,7 @@ class _ScenarioInterpreter:
         result = op if thread >= 0 else view if isinstance(self.step, GetView) else value
         if not isinstance(self.step, Sequence):
             return self._resume(result, now)
-        self.results[thread] = result  # an Act of a list is its last item
+        self.results[thread] = result  # The nemesis (-1) is always last in a list.
         self.pending_count -= 1
         return self._resume(self.results, now) if not self.pending_count else ()
 
@@ -212,9 +216,24 @@ def run_scenario(
     hosts: str | tuple[str, ...] = "local",
     required_actions: frozenset[type] = frozenset(),
 ) -> ScenarioResult:
-    """Run a story on this driver, with three nodes; raises what the story's own assertions raise. A
-    system that is not given by name can only be simulated. `required_actions` are the actions that the driver
-    has to be made ready for."""
+    """Run a scenario on a driver, with a cluster of three nodes.
+
+    Assertion errors from the scenario propagate to the caller.
+
+    Args:
+        driver: The driver under test.
+        scenario: The generator function to run.
+        system: A system's name, or an instance. An instance can only be simulated.
+        seed: The run's seed.
+        concurrency: The number of client threads.
+        directory: The run's directory, if it needs one.
+        system_options: The options of a system that is given by name.
+        options: The driver's options.
+        pipeline: The number of threads that share each client.
+        costs: The nodes' service times.
+        hosts: Where the nodes run, as in a plan.
+        required_actions: The action types that the driver must prepare for.
+    """
     from weaklink.harness.runner.components import build_system
 
     name = system if isinstance(system, str) else system.name

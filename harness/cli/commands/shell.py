@@ -284,7 +284,7 @@ class InteractiveShell:
         self._current = self._system.nodes.index(node)
         view = self._cluster.view()
         if not self._command_set.has_sessions:
-            return f"you talk to {node}" + ("" if node in view.up else ", which is down")
+            return f"using {node}" + ("" if node in view.up else ", which is down")
         if self._clients[self._current].node != node and node in view.up:
             self._send_request(self._current, ShellRequest(CONNECT, node))
         client = self._clients[self._current]

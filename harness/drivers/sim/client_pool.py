@@ -19,13 +19,16 @@ MIN_LATENCY = 1 * US  # If operations could complete in zero time, simulated tim
 class SimClientPool:
     """Creates clients on demand, runs operations on them, and retires them.
 
-    The pool also holds the administrator: a client through which the nemesis sends operations,
-    such as membership changes. Those are not part of the history.
+    The pool also holds the admin client, through which the nemesis sends operations such as
+    membership changes. Those are not part of the history.
 
     Args:
+        config: The run's configuration.
+        sim: The simulator in which the clients run.
+        nodes: The nodes that clients connect to.
         on_completed: Receives the completion of each workload operation.
-        on_observed: Receives what workload clients observe besides completions.
-        on_administered: Receives the completion of each administrative operation.
+        on_observed: Receives the observations of workload clients, such as watch events.
+        on_admin_completed: Receives the completion of each administrative operation.
     """
 
     def __init__(
@@ -55,7 +58,7 @@ class SimClientPool:
         if client is None:
             client = self._by_process[op.process] = self._assign_client(thread, op.process)
         assert op.process not in client.pending_ops, (
-            f"{client.name} has {client.pending_ops[op.process]!r} open"
+            f"{client.name} already has a pending operation: {client.pending_ops[op.process]!r}"
         )
         assert client.state_machine is not None
         sim = self._sim
@@ -63,7 +66,7 @@ class SimClientPool:
         sim.apply_effects(client, client.state_machine.invoke(op, sim.local_time(client)))
 
     def invoke_admin(self, op: Op, home: NodeId) -> None:
-        """Start an administrative operation. A new administrator connects to `home` first."""
+        """Start an administrative operation. A new admin client connects to `home` first."""
         client = self._admin_client
         if client is None:
             self._admin_count += 1
@@ -78,8 +81,10 @@ class SimClientPool:
         )
 
     def on_complete(self, client: SimClient, op: Op) -> None:
-        """Handle a client's Complete effect."""
-        assert op.process in client.pending_ops, f"{client.name} completes what is not open: {op!r}"
+        """Handle a client's CompleteOp effect."""
+        assert op.process in client.pending_ops, (
+            f"{client.name} completed an operation that is not pending: {op!r}"
+        )
         sim = self._sim
         if client is self._admin_client:
             sim.schedule(sim.now + MIN_LATENCY, self._finish_admin_op, client, op)
@@ -89,12 +94,12 @@ class SimClientPool:
             self._finish(client, op)
 
     def on_observe(self, client: SimClient, op: Op) -> None:
-        """Handle a client's Observe effect."""
+        """Handle a client's RecordObservation effect."""
         if client is not self._admin_client:
             self._on_observed(op)
 
     def _assign_client(self, thread: int, process: Any) -> SimClient:
-        """Return the client of a new process: the one that its threads share, or a new one."""
+        """Return the client for a new process: its thread group's shared client, or a new one."""
         pipeline, system = self._config.pipeline, self._config.system
         group = thread - thread % pipeline
         client = self._by_group.get(group)
@@ -117,7 +122,9 @@ class SimClientPool:
         return client
 
     def _finish(self, client: SimClient, op: Op) -> None:
-        assert op.process in client.pending_ops, f"{client.name} completes what is not open: {op!r}"
+        assert op.process in client.pending_ops, (
+            f"{client.name} completed an operation that is not pending: {op!r}"
+        )
         del client.pending_ops[op.process]
         if op.type == INFO:
             self._retire(client, op.process)

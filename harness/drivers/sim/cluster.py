@@ -1,5 +1,4 @@
-"""The simulated cluster: nodes that can be started, killed, paused and resumed, clients, and the
-network between them: directed links, and what disturbs them."""
+"""The state of a simulated cluster: nodes, clients, timers, links, disks and clocks."""
 
 from __future__ import annotations
 
@@ -32,9 +31,15 @@ DiskWrite = Persist | PersistSnapshot | CompactWal
 
 
 class SimTimer:
-    """A named timer. `deadline` is -1 when it is not set, `queued_at` the time of its event in the
-    queue, or -1. Putting the deadline off leaves the event where it is: when that comes, it is
-    queued again. So a time limit set and cancelled for each operation costs almost nothing."""
+    """A named timer that is rescheduled lazily.
+
+    Postponing or canceling the timer leaves its event in the queue. When the event fires early, it
+    is queued again. This makes a timeout that is set and canceled for each operation nearly free.
+
+    Attributes:
+        deadline: When the timer expires, or -1 if it is not set.
+        queued_at: The time of the timer's event in the queue, or -1 if there is none.
+    """
 
     __slots__ = ("deadline", "name", "queued_at")
 
@@ -45,11 +50,14 @@ class SimTimer:
 
 
 class SimEndpoint:
-    """Who can send and be sent to: a node or a client.
+    """A node or a client: anything that sends and receives messages.
 
-    `blocked` is true while inputs wait in `inbox`: the node is paused, at work (see Node) or waits
-    for its disk. One that is `idle` has nothing to do, but takes its inputs from there all the
-    same, since they take time.
+    Attributes:
+        inbox: Deferred inputs, as `(source, message)` or `(None, timer)`.
+        blocked: Whether inputs go to `inbox`, because the node is paused, is waiting for its disk,
+            or has service times.
+        idle: Whether a node with service times is free. It is still `blocked`, so that each input
+            goes through `inbox` and is charged its service time.
     """
 
     __slots__ = (
@@ -76,21 +84,23 @@ class SimEndpoint:
         self.timers: dict[str, SimTimer] = {}
         self.inbox: deque[tuple[NodeId | None, Any]] = deque()
         self.blocked = self.idle = False
-        self.last_input_seq = 0  # the queue's sequence number when the last input was handled
+        self.last_input_seq = 0  # The event sequence number when the last input was handled.
 
     def cancel_timers(self) -> None:
-        """None of the timers set so far will fire."""
         for timer in self.timers.values():
             timer.deadline = -1
         self.timers = {}
 
 
 class ServiceState:
-    """A node at work: its messages cost time, one after another.
+    """The state of a node that handles messages one at a time, each with a service time.
 
-    `ends_at` is when the present one will be done, -1 for none; `remaining` what remains of it while the
-    node is paused; `generation` counts the ends that were set, since only the last one counts. `busy_time` is
-    the time spent so far, `max_queue_length` the longest queue that was met.
+    Attributes:
+        ends_at: When the current message is finished, or -1 if there is none.
+        remaining: The current message's remaining service time while the node is paused.
+        generation: Identifies the latest completion event. Earlier ones are ignored.
+        busy_time: The total service time so far.
+        max_queue_length: The largest number of queued inputs, including the one in service.
     """
 
     __slots__ = (
@@ -111,15 +121,21 @@ class ServiceState:
         self.max_queue_length = 0
 
     def abort(self) -> None:
-        """What was being done is lost."""
+        """Discard the work in progress."""
         self.ends_at = -1
 
 
 class SimNode(SimEndpoint):
-    """A node or manager. `state_machine` is None while it is down; `pending_effects` are the effects that wait for the
-    disk, or for the end of the work on the input that asked for them; `incarnation` counts its
-    starts; it has `exited` where it could not write. `service` is the part that its messages' costs
-    have in it; None where they have none."""
+    """A simulated node or manager.
+
+    Attributes:
+        state_machine: None while the node is down.
+        pending_effects: Effects that wait for a disk sync, or for the end of the current input's
+            service time.
+        incarnation: The number of times that the node has started.
+        exited: Whether the node exited because its disk was full.
+        service: None if the node has no service times.
+    """
 
     __slots__ = ("disk", "exited", "incarnation", "paused", "pending_effects", "service", "syncing")
 
@@ -136,7 +152,7 @@ class SimNode(SimEndpoint):
         self.service: ServiceState | None = None
 
     def stop(self) -> None:
-        """The process is gone, and with it its inputs, timers and unfinished effects."""
+        """Stop the node, and discard its queued inputs, timers and pending effects."""
         self.state_machine = None
         self.pending_effects = None
         self.paused = self.syncing = self.blocked = self.idle = False
@@ -147,8 +163,10 @@ class SimNode(SimEndpoint):
 
 
 class SimClient(SimEndpoint):
-    """The client of one process, or of several that share it; `pending_ops` are their operations, and
-    when (simulated ns) each was invoked."""
+    """A simulated client, used by one process or shared by several.
+
+    `pending_ops` maps each process to its open operation and the simulated time of the invocation.
+    """
 
     __slots__ = ("pending_ops",)
 
@@ -160,8 +178,12 @@ class SimClient(SimEndpoint):
 
 
 class SimLink:
-    """One directed connection. `last_arrival` is the latest arrival so far: no message overtakes another,
-    as in TCP. `trace_id` stands for it in the trace."""
+    """A directed connection between two endpoints.
+
+    Attributes:
+        last_arrival: The latest arrival time so far. It keeps delivery in order, as in TCP.
+        trace_id: Identifies the target in the trace hash.
+    """
 
     __slots__ = ("last_arrival", "rules", "source", "target", "trace_id")
 
@@ -174,7 +196,7 @@ class SimLink:
 
 
 class SimNetwork(LinkFaults):
-    """All links: a base delay plus jitter (uniform), and what disturbs them."""
+    """A network with a base latency, uniform jitter and injectable link faults."""
 
     def __init__(self, rng: Random, latency: Nanos, jitter: Nanos) -> None:
         super().__init__()
@@ -183,7 +205,7 @@ class SimNetwork(LinkFaults):
         self.random = rng.random
 
     def connect(self, source: SimEndpoint, target: SimEndpoint) -> SimLink:
-        """A new connection."""
+        """Create a link from `source` to `target`."""
         endpoints = (
             source.name if source.is_node else CLIENTS,
             target.name if target.is_node else CLIENTS,
@@ -191,7 +213,10 @@ class SimNetwork(LinkFaults):
         return SimLink(source.name, target, self.rules_for(*endpoints))
 
     def arrival_times(self, link: SimLink, now: Nanos) -> list[Nanos]:
-        """When a message sent now over a link that is not plain arrives: once, twice or never."""
+        """Return the arrival time of each copy of a message sent now, applying link faults.
+
+        The list is empty if the message is dropped.
+        """
         rules = link.rules
         if rules.drop_faults:
             rules.count_dropped()
@@ -206,14 +231,20 @@ class SimNetwork(LinkFaults):
 
 
 class SimDisk:
-    """A write-ahead file. `records` are durable; what was written since waits for a sync.
+    """A node's simulated write-ahead log.
 
-    A crash keeps a prefix of what was not synced, since a reader stops at the first record whose
-    checksum is wrong: the next one may be torn, which is only told apart in the node's log. A
-    snapshot goes to a new file that is renamed, so that it is there whole or not at all.
+    A crash keeps a prefix of the unsynced writes, because recovery stops at the first record with a
+    bad checksum. A torn record is therefore equivalent to a lost one, and is only reported
+    differently. A snapshot is atomic, as if it were written to a new file that is then renamed.
 
-    Each sync takes `sync_delay` longer (`slowed_syncs` counts them); while it is `full` nothing can be written
-    (`rejected_writes` counts what was to be). `damaged_index` is the place of a record that cannot be read.
+    Attributes:
+        records: The durable records.
+        unsynced: The writes since the last sync.
+        sync_delay: Extra time that each sync takes.
+        slowed_syncs: The number of syncs that were delayed.
+        full: Whether writes fail.
+        rejected_writes: The number of writes that failed because the disk was full.
+        damaged_index: The index of a corrupt record, if there is one.
     """
 
     __slots__ = (
@@ -239,8 +270,11 @@ class SimDisk:
         self.unsynced.append(effect)
 
     def load(self) -> tuple[WalRecord, ...]:
-        """The records. A damaged one that is the last is taken for torn, and dropped; raises
-        InfrastructureError where others follow it."""
+        """Return the durable records. A corrupt last record is treated as torn and dropped.
+
+        Raises:
+            InfrastructureError: If any other record is corrupt.
+        """
         damaged, last = self.damaged_index, len(self.records) - 1
         if damaged is not None and damaged < last:
             raise InfrastructureError(
@@ -253,20 +287,24 @@ class SimDisk:
         return tuple(self.records)
 
     def clear(self) -> int:
-        """Take all that there is; how many records that were."""
+        """Erase all records, and return how many there were."""
         count = len(self.records)
         self.records.clear()
         self.damaged_index = None
         return count
 
     def sync(self) -> None:
-        """Make durable all that was written."""
+        """Make all writes durable."""
         for effect in self.unsynced:
             self._apply(effect)
         self.unsynced.clear()
 
     def crash(self, rng: Random) -> dict[str, int]:
-        """Lose, tear or keep what was not synced. Returns how many of each there were."""
+        """Keep a random prefix of the unsynced writes, and discard the rest.
+
+        Returns:
+            The counts of "kept", "torn" and "lost" writes. Empty if all writes were synced.
+        """
         written = self.unsynced
         if not written:
             return {}
@@ -279,9 +317,12 @@ class SimDisk:
         return {"kept": kept, "torn": torn, "lost": lost - torn}
 
     def lose_unsynced(self, rng: Random, *, torn: bool) -> dict[str, int]:
-        """Lose all that was not synced; or, if `torn`, keep a part that ends within a record.
-        Returns how many records were lost, and whether one was torn. (A compaction says nothing
-        new: nothing is lost with it.)"""
+        """Discard the unsynced writes. If `torn`, keep a random prefix that ends inside a record.
+
+        Returns:
+            The count of "lost" records, and "torn": 1 if a record was torn. Compactions do not
+                count as lost, because they contain no new data.
+        """
         written = self.unsynced
         kept = rng.randrange(len(written)) if torn and written else 0
         is_torn = torn and kept < len(written) and isinstance(written[kept], Persist)
@@ -298,10 +339,10 @@ class SimDisk:
 
 
 class SimClock(Struct, frozen=True):
-    """A node's clock. At true time t it shows t + `offset` + (t - `since`) * `drift`.
+    """A node's clock, which reads `t + offset + (t - since) * drift` at true time `t`.
 
-    `drift` is the share of a second it gains each second (1e-4 is 100 parts per million). With a
-    `period` it strobes: it is `delta` ahead of that in every second period.
+    `drift` is a fraction: 1e-4 means that the clock gains 100 parts per million. If `period` is not
+    0, the clock strobes: it is ahead by a further `delta` in every other period.
     """
 
     offset: Nanos = 0
@@ -311,10 +352,10 @@ class SimClock(Struct, frozen=True):
     period: Nanos = 0
 
     def read(self, true_time: Nanos) -> Nanos:
-        """The time that the clock shows at this true time."""
+        """Return the clock's reading at `true_time`."""
         ahead = self.delta if self.period and (true_time // self.period) % 2 else 0
         return true_time + self.offset + ahead + round((true_time - self.since) * self.drift)
 
     def to_true_duration(self, delay: Nanos) -> Nanos:
-        """The true time (ns) in which the clock moves on by `delay`."""
+        """Return the true time, in nanoseconds, that this clock needs to advance by `delay`."""
         return round(delay / (1.0 + self.drift))

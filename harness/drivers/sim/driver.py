@@ -67,7 +67,7 @@ _DRIVER_MODULES = ("weaklink.harness.drivers.sim.", "weaklink.harness.faults.inj
 
 
 class SimDriver:
-    """Runs one test in the simulator. Writes nothing unless `setup.folder` is given."""
+    """Runs one test in the simulator. Writes no files unless `config.directory` is set."""
 
     kind = DriverKind.SIM
     supported_actions = ALL_ACTIONS - EXTERNAL_SYSTEM_ACTIONS
@@ -116,7 +116,7 @@ class SimRun:
         self._invariant_checks = 0
         self._commands: list[DriverCommand | None] = []  # None ends the run.
         self._final_dumps: dict[NodeId, NodeState] = {}
-        self._wake_id = 0  # Only the latest Wake command takes effect.
+        self._wake_id = 0  # Only the latest WakeCommand takes effect.
         self._injection: Generator[Sequence[Action], Sequence[ActionResult], Op] | None = None
         self._nemesis_rng = random_stream(config.seed, "nemesis")
         self._streams = streams = RandomStreams(config.seed)
@@ -144,7 +144,7 @@ class SimRun:
         return self._sim.now - self._options.warmup
 
     def drive(self, on_status: Callable[[DriverStatus], None]) -> DriverResult:
-        """Run until the cluster has settled after Stop, or until an invariant is violated."""
+        """Run until the cooldown after StopCommand has passed, or an invariant is violated."""
         cluster, violation = self.cluster, None
         try:
             for node in cluster.nodes:
@@ -210,12 +210,13 @@ class SimRun:
             sim.run(check_at - sim.event_count, commands)
             if commands and self._execute_commands():
                 return
-            assert sim.queue, "nothing is left to happen, and the interpreter has not stopped"
+            assert sim.queue, "the event queue is empty, but the interpreter has not stopped"
             if sim.now != last_advance[0]:
                 last_advance = (sim.now, sim.event_count)
             elif sim.event_count - last_advance[1] > _LIVELOCK_EVENTS:
                 raise InvariantViolationError(
-                    f"time stands still: again and again {sim.describe_next_event()}",
+                    "livelock: simulated time does not advance, because "
+                    f"{sim.describe_next_event()} keeps recurring",
                     code=ErrorCode.TIMER_LIVELOCK,
                 )
             if sim.event_count >= check_at:
@@ -286,7 +287,9 @@ class SimRun:
     # Nemesis operations
 
     def _inject(self, op: Op) -> None:
-        assert self._injection is None, f"{op} comes before the last one is done"
+        assert self._injection is None, (
+            f"{op} started before the previous nemesis operation completed"
+        )
         self._injection = run_nemesis_op(
             op, self._config.nemesis, self.cluster.view(), self._nemesis_rng
         )
@@ -329,7 +332,7 @@ def _describe_crash(node: NodeId, error: BaseException) -> ErrorInfo:
     name = type(error).__name__
     function = f"{frame.f_globals.get('__name__')}.{frame.f_code.co_qualname}"
     output = "".join(str(error).splitlines()[:1])
-    message = f"{node} ended by itself with {name} in {function}, line {line}"
+    message = f"{node} exited unexpectedly with {name} in {function}, line {line}"
     fields = ErrorFields(
         node=node, exception=stable_exception_name(error), function=function, output=output
     )

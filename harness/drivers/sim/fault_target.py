@@ -38,7 +38,7 @@ from weaklink.harness.history.node_state import NodeId, NodeState
 
 
 class SimCluster:
-    """The simulated nodes. Implements `Breakable`, the interface through which faults act."""
+    """The simulated nodes. Implements `FaultTarget`, the interface through which faults act."""
 
     def __init__(
         self,

@@ -11,9 +11,10 @@ from weaklink.harness.history.node_state import NodeId
 
 
 class SimNodeLogs:
-    """Records what each node reported and which faults it met, for <folder>/<node>/node.log.
+    """Records each node's reports and faults for <directory>/<node>/node.log.
 
-    Without a folder, nothing is recorded. `clock` returns the time since the start of the run.
+    If `directory` is None, nothing is recorded. `clock` returns the time since the start of the
+    run.
     """
 
     def __init__(self, directory: Path | None, clock: Callable[[], Nanos]) -> None:
@@ -22,7 +23,7 @@ class SimNodeLogs:
         self._lines: dict[NodeId, list[str]] = {}
 
     def record(self, node: NodeId, event: str, data: Mapping[str, Any]) -> None:
-        """Add a line with the time in seconds, the event, and `key=value` for each datum."""
+        """Add a log line with the time in seconds, the event, and `data` as `key=value` pairs."""
         if self._directory is None:
             return
         details = "".join(f" {key}={value}" for key, value in data.items())

@@ -16,7 +16,10 @@ class RandomStreams:
         self._streams: dict[str, tuple[Random, int]] = {}  # Each with its first draw.
 
     def create(self, owner: str, name: str = "") -> Random:
-        """Return a new stream that replaces the owner's previous one. `name` defaults to it."""
+        """Return a new stream that replaces the owner's previous one.
+
+        The stream's seed is derived from `name`, which defaults to `owner`.
+        """
         name = name or owner
         rng = random_stream(self._seed, name)
         self._streams[owner] = rng, random_stream(self._seed, name).getrandbits(64)

@@ -1,5 +1,8 @@
-"""What a system of the user's own sends and persists, as real processes would have it: encoded and
-decoded. So nodes share nothing. What no process could do with its effects is named."""
+"""Validate a custom system's effects, and pass its messages and records through serialization.
+
+Encoding and decoding each value, as real processes would, keeps simulated nodes from sharing
+objects. An effect that the live driver could not execute is reported as a violation.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,11 @@ EffectRoundTrip = Callable[[NodeId, Iterable[Effect] | None], Iterable[Effect]]
 
 
 def make_effect_round_trip(system: StateMachineSystem) -> EffectRoundTrip | None:
-    """None for a bundled system, which keeps to the rules: it runs a sixth faster without."""
+    """Return a function that validates a node's effects and copies their payloads.
+
+    Bundled systems get None: their effects are known to be valid, and they run a sixth faster
+    without this.
+    """
     if system.is_bundled:
         return None
     encode = msgpack.Encoder().encode
@@ -52,14 +59,14 @@ def make_effect_round_trip(system: StateMachineSystem) -> EffectRoundTrip | None
         ):
             problem = f"{node_id} sets the timer {effect.name!r} to {effect.delay!r}"
             raise InvariantViolationError(
-                f"{problem}: expected whole ns from 0 on, such as SECOND // 10",
+                f"{problem}: expected a non-negative integer of nanoseconds, such as SECOND // 10",
                 code=ErrorCode.INVALID_EFFECT,
                 node=node_id,
             )
         if not isinstance(effect, Effect):
             problem = f"{node_id} returned a {type(effect).__name__} among its effects"
             raise InvariantViolationError(
-                f"{problem}: expected Send, Persist, SetTimer and the like",
+                f"{problem}: expected an effect such as Send, Persist or SetTimer",
                 code=ErrorCode.INVALID_EFFECT,
                 node=node_id,
             )
@@ -68,8 +75,11 @@ def make_effect_round_trip(system: StateMachineSystem) -> EffectRoundTrip | None
     def round_trip_value(node_id: NodeId, verb: str, decoder: Any, value: Any) -> Any:
         try:
             return decoder.decode(encode(value))
-        except Exception as error:  # whatever it is, a node that is a process would end of it
-            problem = f"{node_id} {verb} a {type(value).__name__} that its type does not allow"
+        except Exception as error:  # Any exception here would crash a real node.
+            problem = (
+                f"{node_id} {verb} a {type(value).__name__} that does not match the system's "
+                "declared type"
+            )
             raise InvariantViolationError(
                 f"{problem}: {error}", code=ErrorCode.INVALID_EFFECT, node=node_id
             ) from error

@@ -1,10 +1,12 @@
-"""The simulator: a queue of events in time order, and the effects of pure cores carried out.
+"""A discrete-event simulator that executes the effects of pure state machines.
 
-An event is (time, sequence, act, a, b): at its time `act(a, b)` is called. Equal times go by
-sequence, so a run depends on its seed alone. A node that persists waits for its disk: further
-inputs queue until the rest of its effects are carried out, hence in order, and a crash may fall
-before any of them. A node whose messages have costs takes one at a time: it decides when the work
-on one begins, and what it decided leaves when that ends.
+An event is a tuple `(time, seq, callback, a, b)`, and is handled by calling `callback(a, b)`. Ties
+are broken by sequence number, so a run depends only on its seed.
+
+A node that persists a record blocks until its disk has synced. Its remaining effects run before any
+queued input, and a crash can fall between any two effects. A node with service times handles one
+message at a time: its state machine runs when the service starts, and the effects are applied when
+it ends.
 """
 
 from __future__ import annotations
@@ -49,9 +51,17 @@ SimEvent = tuple[Nanos, int, Callable[[Any, Any], None], Any, Any]
 
 
 class StateMachineSimulator:
-    """Time, the queue, and the endpoints. `on_complete`, `on_report` and `on_observe` are told of Complete,
-    Note and Observe; `on_disk_full` of a node whose disk is full, and which must end. What nodes
-    receive, send and persist goes to `triggers`, where a fault waits for such a moment."""
+    """The simulated time, the event queue, and the endpoints that events are delivered to.
+
+    Attributes:
+        on_complete: Called for each CompleteOp effect.
+        on_report: Called for each ReportState effect.
+        on_observe: Called for each RecordObservation effect.
+        on_disk_full: Called when a node writes to a full disk. It must stop the node.
+        round_trip: Validates and copies effects; see serialization.py.
+        triggers: Notified of what nodes receive, send and persist. None if no fault waits for such
+            an event.
+    """
 
     __slots__ = (
         "_hash",
@@ -89,7 +99,7 @@ class StateMachineSimulator:
         self.network = network
         self.disk_rng = disk_rng
         self.fsync_time = fsync_time
-        self.bound_deliver = self.deliver  # bound once
+        self.bound_deliver = self.deliver  # Bound once, for speed and for `is` comparisons.
         self.on_complete = on_complete
         self.on_report = on_report
         self.on_observe = on_observe
@@ -110,12 +120,12 @@ class StateMachineSimulator:
     def schedule(
         self, time: Nanos, callback: Callable[[Any, Any], None], a: Any = None, b: Any = None
     ) -> None:
-        """Call `act(a, b)` at this time."""
+        """Schedule `callback(a, b)` for the given simulated time."""
         self.seq += 1
         heappush(self.queue, (time, self.seq, callback, a, b))
 
     def run(self, max_events: int, pending_commands: list[Any]) -> None:
-        """Handle at most `max_events` events, until there is something in `pending_commands` or none is left."""
+        """Handle up to `max_events` events, stopping early if `pending_commands` is not empty."""
         queue, pop = self.queue, heappop
         remaining = max_events
         while queue and remaining:
@@ -130,7 +140,7 @@ class StateMachineSimulator:
             self._flush_trace()
 
     def describe_next_event(self) -> str:
-        """What comes next, in words."""
+        """Describe the next event for an error message."""
         _, _, callback, subject, payload = self.queue[0]
         if callback == self.fire_timer:
             return f"the timer {payload.name!r} of {subject.name}"
@@ -139,7 +149,7 @@ class StateMachineSimulator:
         )
 
     def trace_hash(self) -> str:
-        """A hash over (time, who) of every input that any core was given."""
+        """Return a hash of the time and recipient of each message and timer handled so far."""
         self._flush_trace()
         return self._hash.hexdigest()
 
@@ -150,7 +160,7 @@ class StateMachineSimulator:
     # Inputs
 
     def deliver(self, link: SimLink, message: Message) -> None:
-        """Hand a message that has come to the end of its link to its target."""
+        """Deliver a message to the link's target, unless the link is cut or the target is down."""
         if link.rules.drop_faults:
             link.rules.count_dropped()
             return
@@ -169,13 +179,13 @@ class StateMachineSimulator:
             self.triggers.on_typed_event(target.name, RECEIVES, type(message).__name__)
         clock = target.clock
         effects = machine.receive(link.source, message, now if clock is None else clock.read(now))
-        if effects or self.round_trip:  # which finds what is no list of effects
+        if effects or self.round_trip:  # `round_trip` rejects a return value of None.
             self.apply_effects(target, effects)
 
     def fire_timer(self, target: SimEndpoint, timer: SimTimer) -> None:
-        """The event of a timer has come; its deadline may have moved on or gone meanwhile."""
+        """Handle a timer's event. The timer may have been postponed or canceled since."""
         if timer.queued_at != self.now:
-            return  # an earlier event took its place
+            return  # Superseded by an earlier event.
         timer.queued_at = -1
         deadline = timer.deadline
         if deadline > self.now:
@@ -202,12 +212,12 @@ class StateMachineSimulator:
         self._discard_idle_timer(target, timer)
 
     def _discard_idle_timer(self, target: SimEndpoint, timer: SimTimer) -> None:
-        """Forget a timer that is not set and has no event."""
+        """Remove a timer that is not set and has no queued event."""
         if timer.deadline < 0 and timer.queued_at < 0 and target.timers.get(timer.name) is timer:
             del target.timers[timer.name]
 
     def unblock(self, node: SimNode) -> None:
-        """Go on with what waited: the rest of the effects, then the inbox."""
+        """Apply a node's pending effects and process its inbox, unless it still has to wait."""
         service = node.service
         if (
             node.paused
@@ -245,13 +255,12 @@ class StateMachineSimulator:
         else:
             self._start_service(node, node.service, message, list(effects))
 
-    # Work, where messages have costs
+    # Service times
 
     def _start_service(
         self, node: SimNode, service: ServiceState, message: Message, effects: list[Effect]
     ) -> None:
-        """The node has decided what follows from a message; that leaves when the time is over that
-        the message takes, and what is sent for it."""
+        """Hold back a message's effects for the time needed to receive it and send the replies."""
         sent = (effect.message for effect in effects if type(effect) is Send)
         duration = service.service_time.receive_time(message) + service.service_time.send_time(sent)
         service.max_queue_length = max(service.max_queue_length, len(node.inbox) + 1)
@@ -271,12 +280,12 @@ class StateMachineSimulator:
     def _on_service_end(self, node: SimNode, generation: int) -> None:
         service = node.service
         if service is None or service.generation != generation or service.ends_at < 0:
-            return  # it was killed or paused meanwhile
+            return  # The node was killed or paused in the meantime.
         service.ends_at = -1
         self.unblock(node)
 
     def pause(self, node: SimNode) -> None:
-        """Stop the node's process: it handles nothing, and its work stops."""
+        """Suspend a node. Its inputs are queued, and its current service time is frozen."""
         node.paused = node.blocked = True
         node.idle = False
         service = node.service
@@ -285,7 +294,7 @@ class StateMachineSimulator:
             service.generation += 1
 
     def resume(self, node: SimNode) -> None:
-        """Let a paused node go on where it was."""
+        """Resume a paused node."""
         node.paused = False
         service = node.service
         if service and service.ends_at >= 0:
@@ -293,18 +302,18 @@ class StateMachineSimulator:
         self.unblock(node)
 
     def start_node(self, node: SimNode, effects: Iterable[Effect]) -> None:
-        """A node has started: carry out what it asks for first, which costs nothing."""
+        """Apply the effects of a node's startup, which takes no service time."""
         self.apply_effects(node, effects)
         self.unblock(node)
 
     def local_time(self, target: SimEndpoint) -> Nanos:
-        """The time on this endpoint's clock."""
+        """Return the current reading of an endpoint's clock."""
         return self.now if target.clock is None else target.clock.read(self.now)
 
     # Effects
 
     def apply_effects(self, endpoint: SimEndpoint, effects: Iterable[Effect]) -> None:
-        """Carry out effects in order, up to one that has to wait for the disk."""
+        """Apply effects in order, and defer those that must wait for a disk sync."""
         if self.round_trip:
             effects = self.round_trip(endpoint.name, effects)
         if self.triggers and endpoint.is_node:
@@ -321,7 +330,7 @@ class StateMachineSimulator:
                 if link is None or not link.rules.is_healthy:
                     self._send(endpoint, effect.to, effect.message)
                     continue
-                network = self.network  # in line, since most effects come this way
+                network = self.network  # Inlined from `_send`, because this is the hot path.
                 arrival = self.now + network.latency + int(network.random() * network.jitter)
                 if arrival < link.last_arrival:
                     arrival = link.last_arrival
@@ -348,19 +357,19 @@ class StateMachineSimulator:
                 )
                 if self._exit_if_disk_full(endpoint):
                     return
-                endpoint.disk.write(effect)  # durable with the next record that is synced
+                endpoint.disk.write(effect)  # Becomes durable with the next sync.
             else:
                 self._persist(endpoint, effect, remaining)
                 if endpoint.blocked or endpoint.state_machine is None:
                     return
 
     def _send(self, endpoint: SimEndpoint, to: NodeId, message: Message) -> None:
-        """Send a message over a link that is new or disturbed."""
+        """Send a message over a link that is new or has active faults."""
         link = endpoint.links.get(to)
         if link is None:
             target = self.endpoints.get(to)
             if target is None:
-                return  # a client that has retired
+                return  # The client has retired.
             link = endpoint.links[to] = self.network.connect(endpoint, target)
         self.message_count += 1
         for arrival in self.network.arrival_times(link, self.now):
@@ -384,7 +393,7 @@ class StateMachineSimulator:
     def _persist(
         self, endpoint: SimEndpoint, first: DiskWrite, remaining: Iterator[Effect]
     ) -> None:
-        """Write this record and those right after it, and block the node until they are synced."""
+        """Write `first` and any directly following records, and block the node until they sync."""
         assert isinstance(endpoint, SimNode), (
             f"{endpoint.name} is a client, and has no disk: {first!r}"
         )
@@ -408,7 +417,7 @@ class StateMachineSimulator:
         self.schedule(self.now + duration, self._on_synced, endpoint, endpoint.incarnation)
 
     def _exit_if_disk_full(self, node: SimNode) -> bool:
-        """Whether the node cannot write, and hence has ended: it must not go on as if it had."""
+        """Stop the node if its disk is full, and return whether it was stopped."""
         if not node.disk.full:
             return False
         node.disk.rejected_writes += 1
@@ -423,8 +432,11 @@ class StateMachineSimulator:
         self.unblock(node)
 
     def drop_last_sends(self, node: SimNode, rng: Random) -> int:
-        """A crash may fall between any two effects: drop some of the last messages of the last
-        input's effects, if they have not arrived yet. Returns how many were dropped."""
+        """Simulate a crash between two effects, and return the number of messages dropped.
+
+        Of the messages that the node sent for its last input and that are still in flight, a random
+        suffix is dropped.
+        """
         in_flight = [
             e for e in self.queue if e[1] > node.last_input_seq and e[2] is self.bound_deliver
         ]
@@ -439,7 +451,7 @@ class StateMachineSimulator:
 
 
 def _effects_before_sync(effects: Iterable[Effect]) -> Iterator[Effect]:
-    """The effects that a node carries out before it has to wait for its disk."""
+    """Yield the effects that a node applies before it first waits for a disk sync."""
     needs_sync = False
     for effect in effects:
         if needs_sync and not isinstance(effect, DiskWrite):

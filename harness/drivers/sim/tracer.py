@@ -1,6 +1,6 @@
-"""A simulated run once more, with a look at each step of its cores shortly before the failure.
+"""Replay a failed simulated run, and record the state machines' steps before the failure.
 
-The same seed gives the same run, so the first run pays nothing for this.
+The same seed reproduces the run, so the first run needs no tracing overhead.
 """
 
 from __future__ import annotations
@@ -48,17 +48,17 @@ from weaklink.harness.store.causal_trace import (
     select_operation_steps,
 )
 
-TRACED_EVENTS = 8_000  # about so many before the failure are watched
-MAX_FIELD_DEPTH = 4  # levels of a core's parts whose fields are compared
-MAX_COMPARED_ITEMS = 12  # items of a collection that are compared one by one
-MAX_FLIGHT_TIME = 50 * MS  # a message that takes longer counts as not received
-MAX_IN_FLIGHT = 200  # messages on one link whose senders are remembered
+TRACED_EVENTS = 8_000  # Roughly how many events before the failure are traced.
+MAX_FIELD_DEPTH = 4  # How deeply nested fields are compared.
+MAX_COMPARED_ITEMS = 12  # Larger collections are compared by length only.
+MAX_FLIGHT_TIME = 50 * MS  # A message that takes longer counts as not received.
+MAX_IN_FLIGHT = 200  # Per link: how many messages have their sender remembered.
 
-FieldSnapshot = dict[str, Any]  # by their paths: "raft.log.base"
+FieldSnapshot = dict[str, Any]  # Values by field path, such as ".raft.log.base".
 
 
 class _StopTracing(BaseException):
-    """Ends the run; no core may catch it."""
+    """Ends the replay. It is a BaseException so that state machines do not catch it."""
 
 
 def replay_with_trace(
@@ -68,9 +68,18 @@ def replay_with_trace(
     calls: Sequence[Call],
     observations: Sequence[Op],
 ) -> CausalTrace | None:
-    """Run a test again whose `first_run` run broke an invariant, or else had these contradicting
-    operations, on which these `observations` lines bear. Returns the steps that led there; None where the
-    invariant held this time."""
+    """Replay a failed run, and return the steps that led to the failure.
+
+    Args:
+        config: The configuration of the first run.
+        interpreter: A fresh interpreter for the same plan and seed.
+        first_run: The result of the first run.
+        calls: The operations of the anomaly. Used if the first run violated no invariant.
+        observations: The observations that are relevant to those operations.
+
+    Returns:
+        The trace, or None if the first run's invariant violation did not recur.
+    """
     end = first_run.metrics["simulated_end"]
     lookback = (end + 1) * TRACED_EVENTS // max(first_run.metrics["events"], 1)
     windows = [(end - lookback, end)]
@@ -84,7 +93,7 @@ def replay_with_trace(
         violation = tracer.run.drive(lambda status: None).violation
     except _StopTracing:
         violation = None
-    except (Exception, SystemExit):  # what a core raised in the first run, too
+    except (Exception, SystemExit):  # A state machine raised this in the first run too.
         if not first_run.violation:
             raise
         violation = first_run.violation
@@ -93,7 +102,7 @@ def replay_with_trace(
         return None
     if violation and traced:
         chosen = select_invariant_steps(traced, tracer.suspect, violation.message)
-        for step in traced:  # it may have ended sooner, since it was checked more often
+        for step in traced:  # More frequent checks may have ended the replay sooner.
             step.is_near_end |= step.time > traced[-1].time - MAX_FLIGHT_TIME
     else:
         chosen = select_operation_steps(traced, calls, observations)
@@ -101,8 +110,14 @@ def replay_with_trace(
 
 
 class _TracingSystem(DelegatingSystem):
-    """Stands in for a system and its invariants. Within `spans` of time it keeps the `steps` of all
-    cores, and checks the invariants after each. `suspect` is the last step that they saw."""
+    """A wrapper around a system and its invariant checker that traces the state machines.
+
+    Within the time `windows`, it records every step and checks the invariants after each one.
+
+    Attributes:
+        steps: The recorded steps.
+        suspect: The index of the step that was checked last or that raised an exception.
+    """
 
     def __init__(
         self,
@@ -117,17 +132,17 @@ class _TracingSystem(DelegatingSystem):
         self._windows, self._end = windows, max(end for _, end in windows)
         self.steps: list[RecordedStep] = []
         self.suspect = 0
-        self._unchecked: dict[NodeId, int] = {}  # the last step of each node
-        self._machines: dict[NodeId, Any] = {}  # the last incarnation of each
-        # after its last step, if that was watched
+        self._unchecked: dict[NodeId, int] = {}  # Each node's latest step, if not yet checked.
+        self._machines: dict[NodeId, Any] = {}  # Each node's latest incarnation.
+        # Each node's fields after its latest step, if that step was traced.
         self._snapshots: dict[NodeId, FieldSnapshot] = {}
-        self._in_flight: dict[tuple[NodeId, NodeId], deque[tuple[int, int]]] = {}  # step and effect
+        # For each link, the (step index, effect index) of recent Send effects.
+        self._in_flight: dict[tuple[NodeId, NodeId], deque[tuple[int, int]]] = {}
         self._function_names: dict[CodeType, str] = {}
         traced_config = replace(config, system=self, wrap_client=self._trace_client, directory=None)
         self.run = SimRun(traced_config, interpreter)
 
     def node(self, node_id: NodeId, rng: Random) -> _TracedMachine:
-        """See System."""
         return _TracedMachine(self, node_id, self.inner.node(node_id, rng))
 
     def _trace_client(
@@ -138,12 +153,15 @@ class _TracingSystem(DelegatingSystem):
         )
 
     def invariants(self) -> InvariantChecker:
-        """See System."""
         return self
 
     def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
-        """See Invariants. A node that waits for its disk is not among the cores, so several steps
-        may be new at once. They are added one by one: the latest first, since it did not wait."""
+        """Check the invariants, and set `suspect` to the step that may have violated them.
+
+        Nodes that wait for their disks are omitted from `state_machines`, so several unchecked
+        steps can be new together. Their nodes are added one at a time, starting with the latest
+        step, because that one did not wait.
+        """
         unchecked = sorted(state_machines.keys() & self._unchecked, key=self._unchecked.__getitem__)
         while True:
             if unchecked:
@@ -160,7 +178,10 @@ class _TracingSystem(DelegatingSystem):
     def run_step(
         self, wrapper: _TracedMachine, step: RecordedStep, now: Nanos, call: Callable[[], Any]
     ) -> Any:
-        """Call a core, and return its effects. Restarts are always watched."""
+        """Run one step of a state machine, and return its effects.
+
+        The step is recorded if it falls within a window or starts a node.
+        """
         node_id, step.time = wrapper.node_id, self.run.time()
         if step.time > self._end:
             self.run.check_invariants()
@@ -176,7 +197,7 @@ class _TracingSystem(DelegatingSystem):
         step.is_near_end = not any(
             start <= step.time <= end - MAX_FLIGHT_TIME for start, end in self._windows
         )
-        # a client's fields only repeat its op
+        # A client's fields only repeat its operation.
         machine = wrapper.machine if node_id in self.run.cluster.nodes else None
         before = self._snapshots.get(node_id) or _snapshot_fields(
             previous if step.kind == START else machine
@@ -200,8 +221,11 @@ class _TracingSystem(DelegatingSystem):
         return effects
 
     def _find_sending_step(self, step: RecordedStep) -> int | None:
-        """The step that sent this one's message. Bundled systems get the very object that was sent;
-        others get a copy, which is taken for that of the oldest equal message still on its way."""
+        """Return the index of the step that sent this step's message, or None if unknown.
+
+        Bundled systems receive the same object that was sent. Other systems receive a copy, which
+        is matched with the oldest equal message that is still in flight.
+        """
         link = self._in_flight.get((step.source, step.node), ())
         sent = [(i, index, cast(Send, self.steps[i].effects[index]).message) for i, index in link]
         matches = [(i, index) for i, index, message in sent if message is step.input]
@@ -215,7 +239,7 @@ class _TracingSystem(DelegatingSystem):
         return i
 
     def _call_with_profiler(self, step: RecordedStep, call: Callable[[], Any]) -> Any:
-        """Call a core, and note its effects and the functions that it runs."""
+        """Call a state machine, and record its effects and the functions it calls in `step`."""
         called: dict[str, None] = {}
         names = self._function_names
 
@@ -232,7 +256,7 @@ class _TracingSystem(DelegatingSystem):
         sys.setprofile(record_call)
         try:
             effects = call()
-            if isinstance(effects, Iterable):  # the driver says what is wrong with others
+            if isinstance(effects, Iterable):  # The driver reports any other return value.
                 effects = step.effects = list(effects)
             return effects
         finally:
@@ -241,32 +265,27 @@ class _TracingSystem(DelegatingSystem):
 
 
 class _TracedMachine:
-    """A node's or a client's core, called through the tracer."""
+    """A wrapper that routes the calls to a node's or client's state machine through the tracer."""
 
     def __init__(self, tracer: _TracingSystem, node_id: NodeId, machine: Any) -> None:
         self._tracer, self.node_id, self.machine = tracer, node_id, machine
 
     def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
-        """See Core."""
         return self._call(START, records, now, lambda: self.machine.start(records, now))
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
-        """See ClientCore."""
         return self._call(INVOKE, op, now, lambda: self.machine.invoke(op, now))
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
-        """See Core."""
         machine = self.machine
         return self._call(
             MESSAGE, message, now, lambda: machine.receive(source, message, now), source
         )
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """See Core."""
         return self._call(TIMER, name, now, lambda: self.machine.on_timer(name, now))
 
     def dump(self) -> NodeState | None:
-        """See Core."""
         return cast(NodeStateMachine, self.machine).dump()
 
     def _call(
@@ -277,7 +296,7 @@ class _TracedMachine:
 
 
 def _system_function_name(frame: FrameType) -> str:
-    """What a function of the system is called; "" for properties, and for other people's code."""
+    """Return the name of a frame's function, or "" for library code and trivial functions."""
     code, module = frame.f_code, str(frame.f_globals.get("__name__"))
     is_library = module.startswith("weaklink.harness.") or "site-packages" in code.co_filename
     is_library = is_library and not module.startswith(("weaklink.systems.", "weaklink.workloads."))
@@ -291,8 +310,10 @@ def _system_function_name(frame: FrameType) -> str:
 
 
 def _snapshot_fields(machine: Any) -> FieldSnapshot:
-    """What a core holds, as far as it can be compared cheaply. Of a long collection that is its
-    length."""
+    """Return a state machine's fields by path, in a form that is cheap to compare.
+
+    Lists and large collections are represented by their length.
+    """
     fields: FieldSnapshot = {}
     visited = {id(machine)}
     queue = deque([("", machine, 0)] if machine is not None else [])
@@ -332,7 +353,7 @@ def _list_attributes(obj: Any) -> Iterable[tuple[Any, Any]]:
 def _diff_fields(
     before: FieldSnapshot, after: FieldSnapshot, now: Nanos
 ) -> dict[str, tuple[Any, Any]]:
-    """The fields that differ, with both values; but not those that only note the time."""
+    """Return `(old, new)` for each changed field, except those that were just set to `now`."""
     changes = {}
     for name in {**before, **after}:
         old, new = before.get(name), after.get(name)

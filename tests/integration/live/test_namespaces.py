@@ -254,8 +254,8 @@ def test_missing_nft_falls_back_to_proxy_unless_plan_requires_nft(
     with pytest.raises(InfrastructureError) as error:
         run_in_namespaces(empty_scenario, tmp_path / "b")
     assert str(error.value) == (
-        "hosts: namespaces: cannot inject network faults: namespace n1: there is no program "
-        "'nft' here: apt-get install nftables"
+        "hosts: namespaces: cannot inject network faults: namespace n1: program "
+        "'nft' was not found: apt-get install nftables"
     )
 
 
@@ -292,7 +292,7 @@ def test_missing_ip_error_has_install_hint(tmp_path: Path, monkeypatch: pytest.M
     with pytest.raises(InfrastructureError) as error:
         run_in_namespaces(empty_scenario, tmp_path / "run")
     assert str(error.value) == (
-        "hosts: namespaces: there is no program 'ip': apt-get install iproute2"
+        "hosts: namespaces: program 'ip' was not found: apt-get install iproute2"
     )
 
 
@@ -322,8 +322,8 @@ def test_unprivileged_user_gets_root_required_error() -> None:
         env={**os.environ, "PYTHONPATH": str(ROOT / "src")},
     )
     assert process.stdout == (
-        "hosts: namespaces: the kernel lets only root make networks here (`weaklink doctor` says "
-        "more)\n"
+        "hosts: namespaces: only root can create network namespaces here (run `weaklink doctor` "
+        "for details)\n"
     )
 
 

@@ -75,7 +75,7 @@ def test_stale_read_is_flagged_and_fixed_by_sync(run_token: str) -> None:
     stale, timed_out, fresh = transcript[7][1], transcript[8][1], transcript[11][1]
     assert stale.startswith("old "), output
     assert re.search(r"n3, zxid 1:\d+; STALE: /config was changed at zxid \d+:\d+", stale)
-    assert timed_out.startswith("timed out\n  links are cut, [n3] | [n1 n2]"), output
+    assert timed_out.startswith("timed out\n  partition [n3] | [n1 n2] is active"), output
     assert fresh.startswith("new "), output
     assert "STALE" not in fresh
     assert re.search(r"n3    get /config +STALE: old", transcript[12][1])
@@ -144,8 +144,8 @@ def test_write_is_readable_at_another_node_after_kill(system: str, run_token: st
     assert [response for _, response in transcript] == [
         "done",
         "",
-        "not done: x is 5",
-        "n1 killed\nyou talk to n2",
+        "failed: x is 5",
+        "n1 killed\nusing n2",
         "",
         "5",
     ]
@@ -158,8 +158,8 @@ def test_database_node_can_be_partitioned(run_token: str) -> None:
     code, output = run_shell("use n3", "write x 1", "partition n3", system="redis")
     rejected, partitioned = (response for _, response in parse_transcript(output)[1:])
     assert code == 0, output
-    assert rejected.startswith("refused: this node does not lead")
-    assert rejected.endswith("\n  n1 leads: `use n1`")
+    assert rejected.startswith("rejected: this node is not the leader")
+    assert rejected.endswith("\n  n1 is the leader: `use n1`")
     assert partitioned == "[n3] | [n1 n2 m1 m2 m3]: clients still reach every node"
     assert wait_for_leaked_processes(run_token, 0) == []
 
@@ -172,7 +172,10 @@ def test_partitioned_program_returns_stale_value(
     lines = ("write x 1", "use n3", "partition n3", "write x 2", "use n1", "read x")
     code, output = run_shell(*lines, system=KVD_PLAN)
     assert code == 0, output
-    assert parse_transcript(output)[-1][1] == "1   STALE: x was set to 2, and n1 does not know"
+    assert (
+        parse_transcript(output)[-1][1]
+        == "1   STALE: x was set to 2, but n1 has not seen that write"
+    )
     assert wait_for_leaked_processes(run_token, 0) == []
 
 

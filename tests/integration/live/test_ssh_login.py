@@ -111,8 +111,8 @@ def test_missing_sftp_error_explains_the_fix(sshd: SshTestServers) -> None:
         sshd.stop_host(3)
         sshd.start_server(3)
     assert message == (
-        "its SSH server has no sftp, which files are sent by: add `Subsystem sftp internal-sftp`"
-        " to its sshd_config"
+        "the SSH server does not provide SFTP, which is needed to upload files: "
+        "add `Subsystem sftp internal-sftp` to its sshd_config"
     )
 
 
@@ -132,8 +132,8 @@ def test_rejected_key_is_reported(sshd: SshTestServers) -> None:
     wrong_key = sshd.home / "wrong"
     run_checked("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(wrong_key))
     message = login_error(sshd.hosts[0], SshOptions(identity=str(wrong_key)))
-    assert message.startswith(f"root was not let in with {wrong_key} SHA256:")
-    assert message.endswith("put the public half of one into ~/.ssh/authorized_keys there")
+    assert message.startswith(f"authentication as root failed with {wrong_key} SHA256:")
+    assert message.endswith("add one of these public keys to ~/.ssh/authorized_keys on the host")
 
 
 def test_passphrase_protected_key_requires_ssh_agent(
@@ -165,10 +165,9 @@ def test_unknown_host_is_rejected_unless_explicitly_accepted(sshd: SshTestServer
     message = login_error(sshd.hosts[0])
     assert message.startswith("its host key ssh-ed25519 SHA256:")
     assert (
-        f"is not known: compare it with the host's own, then ssh-keyscan {sshd.addresses[0]}"
-        in message
+        f"is not known: verify the fingerprint, then run ssh-keyscan {sshd.addresses[0]}" in message
     )
-    assert f">> {known_hosts} (or say accept_unknown_hosts: true" in message
+    assert f">> {known_hosts} (or set accept_unknown_hosts: true" in message
     assert fetch_host_ip(sshd.hosts[0], SshOptions(accept_unknown_hosts=True)) == sshd.addresses[0]
     assert known_hosts.read_text() == ""  # believed once is not known
 
@@ -199,7 +198,7 @@ def test_ssh_config_is_honored(sshd: SshTestServers) -> None:
     config.write_text("\n".join([*lines, f"  IdentityFile {key}", ""]))
     assert fetch_host_ip("ssh://first") == sshd.addresses[0]
     config.write_text("\n".join([*lines, "  ProxyJump elsewhere", ""]))
-    assert "reaches it by proxyjump, which is not supported" in login_error("ssh://first")
+    assert "sets proxyjump for this host, which is not supported" in login_error("ssh://first")
 
 
 def test_unreachable_host_and_closed_port_give_different_errors(
@@ -210,17 +209,17 @@ def test_unreachable_host_and_closed_port_give_different_errors(
     message = login_error(f"{sshd.hosts[0]}:23")
     assert (
         message
-        == f"nobody listens at {sshd.addresses[0]}:23: check the port, and that sshd runs there"
+        == f"connection to {sshd.addresses[0]}:23 refused: check the port, and that sshd is running"
     )
-    assert "no IPv4 address of 'no-such-host.invalid' is known" in login_error(
+    assert "cannot resolve 'no-such-host.invalid' to an IPv4 address" in login_error(
         "ssh://no-such-host.invalid"
     )
 
 
 def test_missing_python_error_has_install_hint(sshd: SshTestServers) -> None:
     message = login_error(sshd.hosts[0], SshOptions(python="/nowhere/python"))
-    assert message.startswith("there is no /nowhere/python: install python3.")
-    assert message.endswith("or name another by `python` in the plan's options")
+    assert message.startswith("/nowhere/python was not found: install python3.")
+    assert message.endswith("or set `python` in the plan's driver_options")
 
 
 @pytest.mark.parametrize(
@@ -238,7 +237,7 @@ def test_incompatible_python_is_reported(sshd: SshTestServers, patch: str, expec
     python.write_text(FAKE_PYTHON_SCRIPT.format(how=patch))
     python.chmod(0o755)
     message = login_error(sshd.hosts[0], SshOptions(python=str(python)))
-    assert message.startswith(f"its Python does not fit: {python} ") and expected in message
+    assert message.startswith(f"no compatible Python: {python} ") and expected in message
 
 
 def test_unwritable_cache_falls_back_to_temp_directory(sshd: SshTestServers) -> None:

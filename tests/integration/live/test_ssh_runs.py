@@ -105,9 +105,9 @@ def test_remote_plan_has_expected_verdict(name: str, sshd: SshTestServers, tmp_p
 @pytest.mark.parametrize(
     ("victim", "reason"),
     [
-        ("host", "the connection ended"),
-        ("agent", "the agent there has ended"),
-        ("server", "the connection ended"),
+        ("host", "the connection closed"),
+        ("agent", "the remote agent exited"),
+        ("server", "the connection closed"),
     ],
 )
 def test_lost_host_ends_the_run_with_one_error_and_its_history_is_kept(
@@ -120,7 +120,9 @@ def test_lost_host_ends_the_run_with_one_error_and_its_history_is_kept(
         lambda: sshd.kill_processes(2, server=victim != "agent", agent=victim != "server"),
     )
     assert message.startswith(f"{host} was lost: {reason}, at ")
-    assert message.endswith(" s after it was opened; there ran n2, m2, z3") and "\n" not in message
+    assert (
+        message.endswith(" s after connecting; it was running n2, m2, z3") and "\n" not in message
+    )
     assert (run_dir / "history.jsonl").read_text().count('"type":"ok"') > 20
     logs = {p.parent.name for p in run_dir.rglob("node.log")}
     assert logs >= {"n1", "n2", "n3"}  # of n2 what it had written until then
@@ -162,7 +164,7 @@ def test_unresponsive_host_is_declared_lost_after_timeout(
 
     try:
         message, _ = run_with_host_failure(sshd, tmp_path, disconnect)
-        assert message.startswith(f"{sshd.hosts[1]} has said nothing for 15 s, at ")
+        assert message.startswith(f"{sshd.hosts[1]} has not responded for 15 s, at ")
         assert sshd.wait_for_leftovers(os.environ["WEAKLINK_RUN"], 20) == {}
     finally:
         run_checked("ip", "-n", namespace, "link", "set", "eth0", "up")

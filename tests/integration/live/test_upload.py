@@ -78,5 +78,5 @@ def test_archive_name_is_derived_from_content(
 
 
 def test_missing_custom_system_module_is_a_user_error() -> None:
-    with pytest.raises(UserError, match="no module named 'no_such_module'; PYTHONPATH says"):
+    with pytest.raises(UserError, match="no module named 'no_such_module'; add its directory to"):
         ssh_upload.build_agent_archives("no_such_module:Factory")

@@ -62,7 +62,7 @@ def test_node_crash_is_a_violation_unless_raised_by_seeded_bug_code(
     system = replace(plan.system, name=f"{__name__}:Crashing", options={})
     trial = search.run_trial(replace(plan, system=system), 1, 0, 0)
     assert trial.accused_by == "invariants"
-    assert "n1 ended by itself with KeyError in " in trial.cause
+    assert "n1 exited unexpectedly with KeyError in " in trial.cause
     assert "Broken.start, line " in trial.cause and ": 'a node broke'" in trial.cause
     exec("def start(self, *_): raise KeyError", namespace := {"__name__": "bench.bugs.toy"})
     monkeypatch.setattr(Broken, "start", namespace["start"])

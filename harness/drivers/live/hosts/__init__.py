@@ -1,1 +1,1 @@
-"""Hosts: where a run's processes live, on this machine, in a namespace, or elsewhere by SSH."""
+"""Hosts on which a run's processes execute: local, network namespace, SSH or simulated."""

@@ -1,8 +1,8 @@
-"""What the controller and the agent on a remote host tell one another, over one channel, and
-the controller's end of that.
+"""The protocol between the controller and the agent on a remote host, and its client side.
 
-Every request has a number and is answered once, by Answer or Refused; requests do not wait for one
-another. What goes through a process's control pipe is passed on as it is.
+All messages share one channel. Each request has an ID and gets exactly one AgentResponse or
+AgentErrorResponse. Requests are handled concurrently. Messages on a process's control pipe are
+forwarded without being decoded.
 """
 
 from __future__ import annotations
@@ -25,15 +25,19 @@ from weaklink.harness.drivers.live.hosts.host import ProcessSpec
 
 T = TypeVar("T")
 
-MAGIC = b"\nweaklink agent\n"  # the agent's first word: what a login shell says before is no matter
-HEARTBEAT_INTERVAL_S = 1.0  # seconds between two beats of either side
-HEARTBEAT_TIMEOUT_S = 15.0  # seconds without a word after which the other side is taken to be gone
-READ_CHUNK_BYTES = 64 << 10  # bytes that are read at a time
-MAX_STDERR_BYTES = 1 << 20  # bytes of complaints that are kept
+# The agent's first output. Anything before it comes from the login shell.
+MAGIC = b"\nweaklink agent\n"
+HEARTBEAT_INTERVAL_S = 1.0
+HEARTBEAT_TIMEOUT_S = 15.0  # After this much silence, the peer is considered lost.
+READ_CHUNK_BYTES = 64 << 10
+MAX_STDERR_BYTES = 1 << 20
 
 
 class StartProcess(Struct, frozen=True, tag=True):
-    """Start a process, which is called `process_id` from now on; answered with its pid."""
+    """A request to start a process. The response is its pid.
+
+    Later messages refer to the process by `process_id`.
+    """
 
     request_id: int
     process_id: int
@@ -42,28 +46,30 @@ class StartProcess(Struct, frozen=True, tag=True):
 
 
 class PipeData(Struct, frozen=True, tag=True):
-    """A value for a process's control pipe, either way; not answered."""
+    """A message to or from a process's control pipe. It has no response."""
 
     process_id: int
     value: msgspec.Raw
 
 
 class ClosePipe(Struct, frozen=True, tag=True):
-    """Close a process's control pipe; not answered."""
+    """A command to close a process's control pipe. It has no response."""
 
     process_id: int
 
 
 class SignalProcess(Struct, frozen=True, tag=True):
-    """Send a signal to a process's group; not answered."""
+    """A command to signal a process's group. It has no response."""
 
     process_id: int
     signal: int
 
 
 class SetProcessState(Struct, frozen=True, tag=True):
-    """Have a process and all its descendants be "stopped", "running" or "gone"; answered with
-    nothing once all are."""
+    """A request to put a process tree in the state STOPPED, RUNNING or KILLED.
+
+    The response is empty, and is sent when every process has reached the state.
+    """
 
     request_id: int
     process_id: int
@@ -71,14 +77,14 @@ class SetProcessState(Struct, frozen=True, tag=True):
 
 
 class ReapProcess(Struct, frozen=True, tag=True):
-    """Kill a process if it is there, and forget it; answered with how it ended."""
+    """A request to kill a process if necessary and release it. The response is its exit code."""
 
     request_id: int
     process_id: int
 
 
 class RunHostCommand(Struct, frozen=True, tag=True):
-    """Run a short command; answered with (code, output, complaints)."""
+    """A request to run a short command. The response is `(exit_code, stdout, stderr)`."""
 
     request_id: int
     command: tuple[str, ...]
@@ -87,7 +93,7 @@ class RunHostCommand(Struct, frozen=True, tag=True):
 
 
 class CallFunction(Struct, frozen=True, tag=True):
-    """Call a function, "module:name"; answered with its result."""
+    """A request to call a function, given as "module:name". The response is its return value."""
 
     request_id: int
     function: str
@@ -95,44 +101,48 @@ class CallFunction(Struct, frozen=True, tag=True):
 
 
 class RegisterCleanup(Struct, frozen=True, tag=True):
-    """Run this command at the end, however that comes; not answered."""
+    """A command to register a cleanup; see `Host.register_cleanup`. It has no response."""
 
     command: tuple[str, ...]
 
 
 class CloseAgent(Struct, frozen=True, tag=True):
-    """End all that was started, undo all that was done; answered when that is so."""
+    """A request to kill all processes and run all cleanups. The response confirms completion."""
 
     request_id: int
 
 
 class AgentHeartbeat(Struct, frozen=True, tag=True):
-    """I am here; not answered."""
+    """A liveness message, sent periodically in both directions. It has no response."""
 
 
 class AgentHello(Struct, frozen=True, tag=True):
-    """From the agent, first: of the connection the controller's address and the port of the SSH
-    server, as this host sees them ("" and 0 if it cannot say)."""
+    """The agent's first message, which describes the SSH connection as the remote host sees it.
+
+    Attributes:
+        controller_address: The controller's IP address, or "" if unknown.
+        ssh_port: The SSH server's port, or 0 if unknown.
+    """
 
     controller_address: str
     ssh_port: int
 
 
 class AgentProcessExited(Struct, frozen=True, tag=True):
-    """From the agent: a process has ended; it is still to be reaped."""
+    """A notification that a process has exited. The controller must still reap it."""
 
     process_id: int
 
 
 class AgentResponse(Struct, frozen=True, tag=True):
-    """From the agent: the result of a request."""
+    """The result of a successful request."""
 
     request_id: int
     value: msgspec.Raw
 
 
 class AgentErrorResponse(Struct, frozen=True, tag=True):
-    """From the agent: a request failed. `timed_out` means that it timed out."""
+    """The error of a failed request."""
 
     request_id: int
     error: ErrorInfo
@@ -158,8 +168,13 @@ FromAgent = (
 
 
 class AgentClient:
-    """One agent. `told` is given what is no answer (Feed, Ended); `lost` is told, once, why the
-    agent is out of reach, unless that is what was wanted."""
+    """The controller's connection to one agent.
+
+    Args:
+        name: The host's name in error messages.
+        on_event: Called with each PipeData and AgentProcessExited message.
+        on_lost: Called once, with the reason, when the connection is lost.
+    """
 
     def __init__(
         self, name: str, on_event: Callable[[Any], None], on_lost: Callable[[str], None]
@@ -172,21 +187,28 @@ class AgentClient:
         self._last_request_id = 0
         self._last_received_at = time.monotonic()
         self._heartbeat_task: asyncio.Task[None] | None = None
-        self.lost_reason = ""  # why the agent is out of reach
+        self.lost_reason = ""  # Empty until the connection is lost.
         self.hello: asyncio.Future[AgentHello] = self._loop.create_future()
         self.channel = ControlChannel(FromAgent, self._on_message, lambda: None)
 
     def start_heartbeat(self) -> None:
-        """Begin to beat, and to listen for beats."""
+        """Start sending heartbeats and monitoring the agent's heartbeats."""
         self._heartbeat_task = self._loop.create_task(self._heartbeat_loop())
 
     def send(self, message: Any) -> None:
-        """Send an order that has no answer."""
+        """Send a message that has no response."""
         self.channel.send(message)
 
     async def request(self, make_request: Callable[[int], Any]) -> Any:
-        """The answer to a request, which is made from its number. Raises InfrastructureError where
-        it is refused or the agent is gone, TimeoutError where time was up there."""
+        """Send a request and return the agent's response.
+
+        Args:
+            make_request: Builds the request from its ID.
+
+        Raises:
+            InfrastructureError: If the request fails or the connection is lost.
+            TimeoutError: If the request timed out on the remote host.
+        """
         if self.lost_reason:
             raise InfrastructureError(self.lost_reason, code=ErrorCode.AGENT_LOST, host=self._name)
         self._last_request_id += 1
@@ -199,8 +221,11 @@ class AgentClient:
             del self._pending[request_id]
 
     async def call(self, function: Callable[..., T], *args: Any) -> T:
-        """The result of a function there, which the agent imports by its name. Raises
-        InfrastructureError."""
+        """Call a module-level function on the remote host and return its result.
+
+        Raises:
+            InfrastructureError: If the call fails or the connection is lost.
+        """
         name = f"{function.__module__}:{function.__qualname__}"
         encoded_args = tuple(msgspec.Raw(msgspec.msgpack.encode(arg)) for arg in args)
         result: T = await self.request(
@@ -209,7 +234,7 @@ class AgentClient:
         return result
 
     def mark_lost(self, reason: str) -> None:
-        """Give up the agent: all requests that wait for it fail, and `lost` is told."""
+        """Mark the connection as lost, fail all pending requests, and call `on_lost`."""
         if self.lost_reason:
             return
         self.lost_reason = reason
@@ -219,11 +244,10 @@ class AgentClient:
                 future.set_exception(
                     InfrastructureError(reason, code=ErrorCode.AGENT_LOST, host=self._name)
                 )
-        self.hello.exception()  # perhaps nobody waits for it any more
+        self.hello.exception()  # Prevents asyncio's "never retrieved" warning.
         self._on_lost(reason)
 
     def stop_heartbeat(self) -> None:
-        """Stop beating."""
         if self._heartbeat_task is not None:
             self._heartbeat_task.cancel()
 
@@ -232,7 +256,7 @@ class AgentClient:
             self.channel.send(AgentHeartbeat())
             await asyncio.sleep(HEARTBEAT_INTERVAL_S)
             if time.monotonic() - self._last_received_at > HEARTBEAT_TIMEOUT_S:
-                self.mark_lost(f"{self._name} has said nothing for {HEARTBEAT_TIMEOUT_S:.0f} s")
+                self.mark_lost(f"{self._name} has not responded for {HEARTBEAT_TIMEOUT_S:.0f} s")
 
     def _on_message(self, message: Any) -> None:
         self._last_received_at = time.monotonic()
@@ -268,10 +292,16 @@ class AgentClient:
 
 
 class SshChannelTransport:
-    """A line to a program on a remote host: an SSH channel in threads, a transport to asyncio.
+    """An adapter that uses threads to present a blocking SSH channel as an asyncio transport.
 
-    Bytes go both ways. What comes before `magic`, a login shell's greetings, is dropped. `received`
-    and then, once, `ended` with what the program complained of, are called in the loop."""
+    Both callbacks run in the event loop.
+
+    Args:
+        channel: The Paramiko channel of the remote program.
+        magic: Output up to and including this marker, such as a login banner, is discarded.
+        on_data: Called with each chunk of the program's standard output.
+        on_close: Called once, with the program's standard error, when the channel closes.
+    """
 
     def __init__(
         self,
@@ -295,11 +325,11 @@ class SshChannelTransport:
             thread.start()
 
     def write(self, data: bytes) -> None:
-        """Send these bytes."""
+        """Queue data for the remote program's standard input."""
         self._outbox.put(data)
 
     def close(self) -> None:
-        """End it; returns when its threads are over."""
+        """Close the channel, and wait up to a second for each I/O thread to finish."""
         self._outbox.put(None)
         with suppress(Exception):
             self._channel.close()
@@ -308,7 +338,7 @@ class SshChannelTransport:
 
     def _read_stdout(self) -> None:
         started, preamble = False, b""
-        with suppress(Exception):  # whatever it is, the line has ended
+        with suppress(Exception):  # Any error means that the channel is closed.
             while data := self._channel.recv(READ_CHUNK_BYTES):
                 if not started:
                     preamble += data
@@ -325,10 +355,10 @@ class SshChannelTransport:
                 self._stderr = (self._stderr + data)[-MAX_STDERR_BYTES:]
 
     def _write_stdin(self) -> None:
-        with suppress(Exception):  # the reader will find out
+        with suppress(Exception):  # The reader thread reports the closed channel.
             while (data := self._outbox.get()) is not None:
                 self._channel.sendall(data)
 
     def _call_in_loop(self, callback: Callable[[Any], None], argument: Any) -> None:
-        with suppress(RuntimeError):  # the loop is over
+        with suppress(RuntimeError):  # The event loop is closed.
             self._loop.call_soon_threadsafe(callback, argument)

@@ -88,7 +88,7 @@ def _inherit_only(descriptors: Sequence[int]) -> None:
     """
     for descriptor in map(int, os.listdir("/dev/fd")):
         if descriptor > 2 and descriptor not in descriptors:
-            with suppress(OSError):  # the one that listed the directory
+            with suppress(OSError):  # The descriptor that listed the directory is closed.
                 os.set_inheritable(descriptor, False)
 
 

@@ -1,8 +1,8 @@
-"""A host: where processes of a run are started, and their files are. The contract of its kinds.
+"""The interfaces of hosts, which run a test's processes and hold their files.
 
-A run's `HostGroup` know which host each node and manager lives on, and the controller's own. Whatever
-is started, whatever is asked of a machine or its files, goes through a `Host`, so that a node may
-live in this machine's network, in a namespace of its own, or on another machine.
+A `HostGroup` maps each node and manager to its host, and also has the controller's host. All access
+to a machine's processes and files goes through a `Host`, so a node can run on the local network, in
+a network namespace, or on a remote machine.
 """
 
 from __future__ import annotations
@@ -20,22 +20,29 @@ from weaklink.harness.history.node_state import NodeId
 
 T = TypeVar("T")
 
-SIGNAL_TIMEOUT_S = 5.0  # seconds for a signal to have its effect
-STOPPED, RUNNING, KILLED = "stopped", "running", "gone"  # what processes can be made
+SIGNAL_TIMEOUT_S = 5.0  # How long a signal may need to take effect.
+STOPPED, RUNNING, KILLED = "stopped", "running", "gone"  # See ProcessHandle.set_state.
 
 
 class ProcessSpec(Struct, frozen=True, kw_only=True):
-    """A process to be started. Paths are the host's own; what lies in `directory` and the log (which
-    is appended to) are made where they are missing.
+    """The description of a process to start. All paths refer to the target host.
 
-    Either `argv`, the whole command, or `module`, one of ours
-    ("weaklink.harness.drivers.live.node_main"), which is run by the host's Python with `name` and,
-    if it is controlled, the number of its control pipe. `environment` is added to the host's. `cwd`
-    is the controller's, or the host's choice, if
-    "". `stdio` are the file descriptors that it reads from and writes to, on this machine alone;
-    else it reads nothing, and writes to the log. One that `mounts_filesystem` a file system has the rights for
-    it that the controller has. One that `is_native_server` is no Python, and stands beside a simulated
-    world.
+    Exactly one of `argv` and `module` must be set.
+
+    Attributes:
+        name: The name of the node or helper process.
+        directory: The process's directory, which is created if necessary.
+        log_path: The file that output is appended to.
+        argv: The complete command line.
+        module: A Weaklink module to run with the host's Python. Its arguments are `name` and, if
+            there is a control pipe, the pipe's file descriptor.
+        environment: Variables to add to the host's base environment.
+        cwd: The working directory. "" selects that of the controller or the host's agent.
+        stdio: File descriptors for standard input and output, on local hosts only. None means empty
+            input, and output to the log.
+        mounts_filesystem: Whether the process inherits the controller's capability to mount.
+        is_native_server: Whether the process is a native server attached to a simulation.
+        as_nobody: Whether the process drops root, which requires a user namespace.
     """
 
     name: NodeId
@@ -48,11 +55,11 @@ class ProcessSpec(Struct, frozen=True, kw_only=True):
     stdio: tuple[int, int] | None = None
     mounts_filesystem: bool = False
     is_native_server: bool = False
-    as_nobody: bool = False  # as root, `argv` needs a user namespace
+    as_nobody: bool = False
 
 
 class ControlPipe(Struct, frozen=True):
-    """The controller's end of a control pipe: the type of its messages, and who takes them."""
+    """The message type and handler for the controller's end of a control pipe."""
 
     message_type: Any
     on_message: Callable[[Any], None]
@@ -67,55 +74,60 @@ class CommandResult(Struct, frozen=True):
 
     @property
     def text(self) -> str:
-        """The command's errors, or else its output, as text for people."""
+        """Standard error, or standard output if that is empty, truncated for display."""
         return truncate_middle(
             (self.stderr.strip() or self.stdout.strip()).decode(errors="replace"), 2_000
         )
 
     @property
     def first_line(self) -> str:
-        """The first line that the command wrote, or its exit code where it wrote nothing."""
+        """The first line of `text`, or the exit code if there was no output."""
         return (self.text.splitlines() or [f"exit code {self.exit_code}"])[0]
 
 
 class ProcessHandle(Protocol):
-    """A process that was started on a host, in a session of its own, with all its descendants."""
+    """A process on a host, together with its descendants. It runs in a new session."""
 
-    pid: int  # on its host
-    exited: asyncio.Event  # it has ended, or its host is out of reach for good
+    pid: int  # The pid on the process's host.
+    exited: asyncio.Event  # Set when the process exits or its host is lost.
 
     @property
     def channel(self) -> ControlChannel:
-        """The controller's end of its control pipe; only of one started with a Pipe."""
+        """The controller's end of the control pipe, if the process was started with one."""
         ...
 
     def signal(self, signum: int) -> None:
-        """Send a signal to its group; to nobody if it has ended."""
+        """Send a signal to the process group. Do nothing if the process has been reaped."""
         ...
 
     async def set_state(self, state: str) -> str | None:
-        """Have it and all its descendants be STOPPED, RUNNING or GONE; returns once the machine
-        says that every one is. A host that chose a point of its work for the end says which.
-        Raises TimeoutError."""
+        """Put the process tree in the state STOPPED, RUNNING or KILLED, and wait until it is.
+
+        Returns:
+            A description of the kill point, if the host chose where in the process's work to kill
+                it.
+
+        Raises:
+            TimeoutError: If a process does not reach the state in time.
+        """
         ...
 
     async def reap(self) -> int:
-        """Kill all that is still there, wait for its end, and return how it ended (-9: SIGKILL)."""
+        """Kill what remains of the process tree, and return the exit code (-9 for SIGKILL)."""
         ...
 
     async def peak_memory_mb(self) -> float:
-        """The process's largest resident memory so far, in MB (10^6 bytes); 0 where the machine
-        cannot say."""
+        """Return the process's peak resident memory in MB (10^6 bytes), or 0 if unknown."""
         ...
 
 
 class LocalCallMixin:
-    """What hosts have in common whose files are this machine's."""
+    """The implementation of `Host.call` for hosts that share the controller's file system."""
 
     name: str
 
     async def call(self, function: Callable[..., T], *args: Any) -> T:
-        """See Host."""
+        """Call the function in this process, and convert OSError to InfrastructureError."""
         try:
             return function(*args)
         except OSError as error:
@@ -128,13 +140,16 @@ class LocalCallMixin:
 
 
 class Host(Protocol):
-    """A place where nodes run. `name` is what messages call it: "local", "namespace n1",
-    "ssh://root@10.77.0.1:22".
+    """A machine or network namespace on which nodes run.
 
-    Nodes listen at `address` (IPv4), where other hosts and the clients reach them; the controller
-    is at `controller_address`, as this host sees it. `clock_offset` is how far the monotonic clock here is ahead
-    of the controller's, in ns. `protected_port` is a port that no fault may cut off (0: none): the
-    controller's own way to this host.
+    Attributes:
+        name: The name in messages, such as "local", "namespace n1" or "ssh://root@10.77.0.1:22".
+        address: The IPv4 address at which clients and other hosts reach this host's nodes.
+        controller_address: The controller's address as seen from this host.
+        clock_offset: How far this host's monotonic clock is ahead of the controller's, in
+            nanoseconds.
+        protected_port: The port through which the controller manages this host, which faults must
+            not block. 0 if there is none.
     """
 
     name: str
@@ -144,35 +159,51 @@ class Host(Protocol):
     protected_port: int
 
     def node_directory(self, node: NodeId) -> str:
-        """The folder of a node on this host."""
+        """Return the path of a node's directory on this host."""
         ...
 
     async def start(self, spec: ProcessSpec, pipe: ControlPipe | None = None) -> ProcessHandle:
-        """Start a process; with a pipe it is a controlled one, which ends when the pipe closes.
-        Raises InfrastructureError."""
+        """Start a process.
+
+        If `pipe` is given, the process gets a control pipe and exits when that closes.
+
+        Raises:
+            InfrastructureError: If the process cannot be started.
+        """
         ...
 
     async def run(
         self, command: Sequence[str], *, input: bytes = b"", timeout_s: float = 10.0
     ) -> CommandResult:
-        """Run a short command to its end. Raises InfrastructureError where there is no such
-        program, or it takes longer than `timeout_s` seconds."""
+        """Run a short command and wait for it to finish.
+
+        Raises:
+            InfrastructureError: If the program is missing or takes longer than `timeout_s` seconds.
+        """
         ...
 
     async def call(self, function: Callable[..., T], *args: Any) -> T:
-        """The result of a function of a module (files.tail) on that host. Arguments and result are
-        plain data; a path is a str. Raises InfrastructureError where it raises OSError or
-        InfrastructureError."""
+        """Call a module-level function on this host and return its result.
+
+        The arguments and the result must be plain data. Pass paths as strings.
+
+        Raises:
+            InfrastructureError: If the function raises OSError or InfrastructureError.
+        """
         ...
 
     def register_cleanup(self, command: Sequence[str]) -> None:
-        """Have this run at the end, however that comes: when the host is closed, or when the
-        controller is gone. The last comes first, and all after the end of every process."""
+        """Register a command to run when the host is closed or the controller dies.
+
+        Cleanup commands run in reverse order of registration, after all processes have been killed.
+        """
         ...
 
     async def close(self) -> None:
-        """End it: every process started here has ended, every rule, namespace, mount and file
-        made here is gone. May be called of one that never opened, and twice."""
+        """Kill all processes, and remove the run's firewall rules, namespaces, mounts and files.
+
+        It is safe to call this twice, or on a host that was never opened.
+        """
         ...
 
 
@@ -197,9 +228,15 @@ class HostCapabilities(Struct, frozen=True, kw_only=True):
 
 
 class HostGroup(Protocol):
-    """All hosts of a run. `kind` is "local", "namespaces" or "ssh"; `token` is the run's short name
-    in that of whatever it makes on them; `controller_host` is the controller's host, whose address is where
-    nodes reach the controller; `by_node` says where each node and manager lives."""
+    """All hosts of a run.
+
+    Attributes:
+        kind: "local", "namespaces", "ssh" or "simulated".
+        capabilities: What the hosts provide.
+        token: A short run ID, used in the names of resources that the run creates on hosts.
+        controller_host: The controller's host. Nodes reach the controller at its address.
+        by_node: The host of each node and manager.
+    """
 
     kind: str
     capabilities: HostCapabilities
@@ -208,14 +245,18 @@ class HostGroup(Protocol):
     by_node: Mapping[NodeId, Host]
 
     async def open(self) -> None:
-        """Make all hosts ready. Raises InfrastructureError."""
+        """Prepare all hosts for use.
+
+        Raises:
+            InfrastructureError: If a host cannot be used.
+        """
         ...
 
     async def close(self) -> None:
-        """Fetch the logs, then close all hosts; nothing is left running."""
+        """Fetch the logs, and then close all hosts. No process is left running."""
         ...
 
 
 def distinct_hosts(hosts: HostGroup) -> list[Host]:
-    """The hosts that nodes live on, each once, in the order of the nodes."""
+    """Return the nodes' hosts without duplicates, in node order."""
     return list({id(host): host for host in hosts.by_node.values()}.values())

@@ -1,4 +1,4 @@
-"""Calls of Linux that Python lacks, or that some builds of it lack: conda's has no pidfds."""
+"""Linux system calls that some or all Python builds lack, such as pidfds in conda's build."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ import ctypes
 import os
 
 LIBC = ctypes.CDLL(None, use_errno=True)
-PIDFD_SEND_SIGNAL, PIDFD_OPEN = 424, 434  # on every architecture
+PIDFD_SEND_SIGNAL, PIDFD_OPEN = 424, 434  # The same on every architecture.
 
 
 def call_libc(name: str, *args: object) -> int:
-    """What a function of the C library returns. Raises OSError."""
+    """Call a C library function and return its result. Raise OSError if that is negative."""
     result: int = getattr(LIBC, name)(*args)
     if result < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), name)
@@ -18,10 +18,10 @@ def call_libc(name: str, *args: object) -> int:
 
 
 def pidfd_open(pid: int) -> int:
-    """A file that stands for a process, and is readable once that has ended. Raises OSError."""
+    """Return a file descriptor that becomes readable when the process exits."""
     return call_libc("syscall", PIDFD_OPEN, pid, 0)
 
 
 def pidfd_send_signal(pidfd: int, signum: int) -> None:
-    """Send a signal to the process of a pidfd. Raises ProcessLookupError if it is gone."""
+    """Send a signal through a pidfd. Raise ProcessLookupError if the process no longer exists."""
     call_libc("syscall", PIDFD_SEND_SIGNAL, pidfd, signum, None, 0)

@@ -1,5 +1,8 @@
-"""This machine as a host: processes in sessions of their own, with a control pipe, under a reaper
-that ends them if the controller cannot."""
+"""The local machine as a host.
+
+Each process runs in a new session, optionally with a control pipe. A reaper process kills them all
+if the controller dies.
+"""
 
 from __future__ import annotations
 
@@ -51,15 +54,15 @@ from weaklink.harness.history.node_state import NodeId
 
 T = TypeVar("T")
 
-RUN_TOKEN_VARIABLE = "WEAKLINK_RUN"  # in every process's environment: which run it belongs to
-# seconds between looks at a process, where the machine sets no event for its end
+RUN_TOKEN_VARIABLE = "WEAKLINK_RUN"  # Identifies the run in each process's environment.
+# Used only where pidfds are unavailable.
 EXIT_POLL_INTERVAL_S = 0.02
-ABORT_POLL_INTERVAL_S = 0.1  # seconds between checks whether a running command has been aborted
-REAPER_RESTART_DELAY_S = 0.1  # seconds, at least, between one reaper and the next
+ABORT_POLL_INTERVAL_S = 0.1
+REAPER_RESTART_DELAY_S = 0.1
 
 
 class LocalHost(LocalCallMixin):
-    """This machine, or a `netns_fd` of its own on it: then its addresses are others."""
+    """The local machine, or a network namespace on it if `netns_fd` is set."""
 
     clock_offset = 0
     protected_port = 0
@@ -67,7 +70,7 @@ class LocalHost(LocalCallMixin):
     def __init__(self, directory: Path, reaper: RunReaper, *, name: str = "local") -> None:
         self.name = name
         self.address = self.controller_address = LOOPBACK
-        self.netns_fd: int | None = None  # an open file (unshare.py)
+        self.netns_fd: int | None = None  # From unshare.create_netns.
         self._directory = directory
         self._reaper = reaper
         self._processes: list[LocalProcess] = []
@@ -76,14 +79,13 @@ class LocalHost(LocalCallMixin):
         self._closed = False
 
     def node_directory(self, node: NodeId) -> str:
-        """A folder in the run's own; its whole path, since nodes work in folders of their own."""
+        """Return an absolute path, because nodes run in different working directories."""
         return str(self._directory.absolute() / node)
 
     async def start(self, spec: ProcessSpec, pipe: ControlPipe | None = None) -> LocalProcess:
-        """Start a process. Raises InfrastructureError."""
         if self._closed:
             raise InfrastructureError(
-                f"{self.name}: the run is over", code=ErrorCode.RUN_CLOSED, host=self.name
+                f"{self.name}: the run has already ended", code=ErrorCode.RUN_CLOSED, host=self.name
             )
         if spec.as_nobody:
             check_can_drop_root(spec.name)
@@ -144,23 +146,23 @@ class LocalHost(LocalCallMixin):
     async def run(
         self, command: Sequence[str], *, input: bytes = b"", timeout_s: float = 10.0
     ) -> CommandResult:
-        """Run a command until it ends or the host is closed. Raises InfrastructureError."""
+        """Run a command until it finishes or the host is closed; see `Host.run`."""
         abort = threading.Event()
         future = asyncio.ensure_future(
             asyncio.to_thread(self._run_blocking, command, input, timeout_s, abort)
         )
         self._commands[future] = abort
         future.add_done_callback(self._commands.pop)
-        return await asyncio.shield(future)  # a cancelled one is still awaited, by `close`
+        return await asyncio.shield(future)  # If cancelled, `close` still waits for it.
 
     def _run_blocking(
         self, command: Sequence[str], input: bytes, timeout_s: float, abort: threading.Event
     ) -> CommandResult:
-        """Run a command, which ends with the controller."""
+        """Run a command in the calling thread. The reaper kills it if the controller dies."""
         environment = self._reaper.environment | python_path_variables(command)
         if shutil.which(command[0], path=environment.get("PATH")) is None:
             raise InfrastructureError(
-                f"{self.name}: there is no program {command[0]!r} here",
+                f"{self.name}: program {command[0]!r} was not found",
                 code=ErrorCode.DEPENDENCY_MISSING,
                 host=self.name,
                 program=command[0],
@@ -188,7 +190,7 @@ class LocalHost(LocalCallMixin):
                 os.killpg(process.pid, signal.SIGKILL)
                 text = " ".join(command)
                 raise InfrastructureError(
-                    f"{self.name}: `{text}` was not done in {timeout_s:.0f} s",
+                    f"{self.name}: `{text}` did not finish within {timeout_s:.0f} s",
                     code=ErrorCode.COMMAND_TIMEOUT,
                     host=self.name,
                     program=command[0],
@@ -199,12 +201,11 @@ class LocalHost(LocalCallMixin):
         return CommandResult(process.returncode, stdout, stderr)
 
     def register_cleanup(self, command: Sequence[str]) -> None:
-        """Have this run at the end, however that comes."""
         self._cleanup_commands.append(list(command))
         self._reaper.register_cleanup(command)
 
     async def close(self) -> None:
-        """End every process that was started here, in whatever state it is."""
+        """Abort running commands, kill all processes, and run the cleanup commands."""
         self._closed = True
         for abort in self._commands.values():
             abort.set()
@@ -248,8 +249,11 @@ def _communicate(
 
 
 class LocalHosts:
-    """All nodes on this machine, at its loopback address. `fallback_reason` they have no network of their own,
-    where they should."""
+    """A host group in which all nodes share this machine's loopback address.
+
+    Attributes:
+        fallback_reason: Why network namespaces are not used, if they were preferred. Otherwise "".
+    """
 
     kind = "local"
     capabilities = HostCapabilities()
@@ -263,31 +267,33 @@ class LocalHosts:
         self.by_node: Mapping[NodeId, Host] = dict.fromkeys(names, self.controller_host)
 
     async def open(self) -> None:
-        """Nothing to open."""
+        """Do nothing, because the local machine needs no setup."""
 
     async def close(self) -> None:
-        """End every process."""
         await self.controller_host.close()
 
 
 class LocalProcess:
-    """A process of this machine, and this end of its control pipe; `mark` is in its environment, by
-    which its descendants are known (harness.drivers.live.hosts.process_tree)."""
+    """A local process and the controller's end of its control pipe.
+
+    Its descendants are identified by the `mark` that they inherit; see process_tree.py.
+    """
 
     def __init__(self, process: subprocess.Popen[bytes], mark: str, reaper: RunReaper) -> None:
         self._process = process
         self._reaper = reaper
         self._channel: control_channel.ControlChannel | None = None
         self._exit_watcher: int | asyncio.Task[None] = -1
-        self._is_tree_killed = False  # with all its descendants
+        self._is_tree_killed = False
         self.pid = process.pid
         self.root: process_tree.TreeRoot = (process.pid, mark)
         self.exited = asyncio.Event()
-        # It waits for our first word, and ends if our end closes before: told the reaper in time.
+        # This is early enough: the process waits for the controller's first message, and exits if
+        # the pipe closes before that.
         reaper.watch(self.root)
 
     async def connect(self, pipe: ControlPipe | None, parent_end: socket.socket | None) -> None:
-        """Open the control pipe, and wait for its end."""
+        """Start watching for the process's exit, and connect its control pipe if it has one."""
         loop = asyncio.get_running_loop()
         if hasattr(os, "pidfd_open"):
             self._exit_watcher = os.pidfd_open(self.pid)
@@ -304,11 +310,10 @@ class LocalProcess:
     @property
     def channel(self) -> control_channel.ControlChannel:
         """The controller's end of the process's control pipe."""
-        assert self._channel is not None, "it has no control pipe"
+        assert self._channel is not None, "the process has no control pipe"
         return self._channel
 
     def signal(self, signum: int) -> None:
-        """Send a signal to its group; to nobody if it has ended."""
         if self._process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self.pid, signum)
@@ -319,7 +324,6 @@ class LocalProcess:
         return self._process.returncode is not None
 
     async def set_state(self, state: str) -> None:
-        """Have it and all its descendants be STOPPED, RUNNING or GONE."""
         transition = {
             STOPPED: process_tree.stop_trees,
             RUNNING: process_tree.resume_trees,
@@ -329,13 +333,13 @@ class LocalProcess:
         self._is_tree_killed = state == KILLED
 
     async def reap(self) -> int:
-        """Kill all that is still there, wait for its end, and return how it ended (-9: SIGKILL)."""
         if not self._is_tree_killed and not self.is_reaped:
-            self._reaper.kill([self.root])  # in one go: nobody is to start its node again meanwhile
+            # Block the event loop, so that no other task restarts the node in the meantime.
+            self._reaper.kill([self.root])
         return self.release()
 
     def release(self) -> int:
-        """Take leave of one whose processes are all gone; how it ended."""
+        """Release a process whose tree has been killed, and return its exit code."""
         self._is_tree_killed = True
         exit_code = self._process.wait(SIGNAL_TIMEOUT_S)
         self._reaper.unwatch(self.pid)
@@ -345,8 +349,6 @@ class LocalProcess:
         return exit_code
 
     async def peak_memory_mb(self) -> float:
-        """The process's largest resident memory so far, in MB (10^6 bytes); 0 where the machine
-        cannot say."""
         return read_peak_memory_mb(self.pid)
 
     def _on_exit(self) -> None:
@@ -360,7 +362,7 @@ class LocalProcess:
 
     async def _poll_for_exit(self) -> None:
         flags = os.WEXITED | os.WNOWAIT | os.WNOHANG
-        while not self._has_exited(flags):  # noqa: ASYNC110 nor for this, where there is no pidfd
+        while not self._has_exited(flags):  # noqa: ASYNC110 there is no event without a pidfd
             await asyncio.sleep(EXIT_POLL_INTERVAL_S)
         self.exited.set()
 
@@ -369,8 +371,7 @@ class LocalProcess:
 
 
 def read_peak_memory_mb(pid: int) -> float:
-    """The largest resident memory of a process so far in MB (10^6 bytes); 0 where the machine
-    cannot say."""
+    """Return a process's peak resident memory in MB (10^6 bytes), or 0 if unknown."""
     with contextlib.suppress(OSError, StopIteration):
         lines = Path(f"/proc/{pid}/status").read_text().splitlines()
         line = next(line for line in lines if line.startswith("VmHWM:"))
@@ -379,12 +380,14 @@ def read_peak_memory_mb(pid: int) -> float:
 
 
 class ReaperProcess:
-    """The process that ends all others if the controller cannot: see reaper.py. If it is killed,
-    another takes its place and receives the same instructions.
+    """A handle to the reaper, which kills a run's processes if the controller dies.
+
+    See reaper.py. If the reaper itself is killed, it is restarted and receives the same
+    instructions.
 
     Attributes:
-        mark: When the reaper is closed or the controller dies, every process that has this mark
-            is killed with its descendants; see process_tree.py.
+        mark: When the reaper is closed or the controller dies, every process that has this mark is
+            killed with its descendants; see process_tree.py.
     """
 
     def __init__(self, *, removes_shared_memory: bool = False) -> None:
@@ -392,7 +395,7 @@ class ReaperProcess:
         self._flags = ["--shared-memory"] if removes_shared_memory else []
         self._reaper_environment = child_environment(variables=_python_variables())
         self._sent_lines: list[bytes] = []
-        self._lock = threading.Lock()  # who tells it something, and who puts another in its place
+        self._lock = threading.Lock()  # Guards the pipe while the reaper is replaced.
         self._closed = False
         self._spawn()
         self._supervisor = threading.Thread(target=self._supervise, daemon=True)
@@ -402,7 +405,6 @@ class ReaperProcess:
             self._send(b"=%s\n" % segment.encode())
 
     def _spawn(self) -> None:
-        """Start the process."""
         read_fd, write_fd = os.pipe()
         try:
             self._process = subprocess.Popen(
@@ -421,13 +423,13 @@ class ReaperProcess:
         self._pipe = write_fd
 
     def _supervise(self) -> None:
-        """Have a reaper at all times, until `close`."""
+        """Restart the reaper whenever it exits, until `close` is called."""
         while True:
             self._process.wait()
             with self._lock:
                 if self._closed:
                     return
-                with contextlib.suppress(OSError):  # no room for a process now: tried again
+                with contextlib.suppress(OSError):  # Out of resources; retry after the delay.
                     old_pipe = self._pipe
                     self._spawn()
                     os.close(old_pipe)
@@ -436,7 +438,7 @@ class ReaperProcess:
             time.sleep(REAPER_RESTART_DELAY_S)
 
     def watch(self, root: process_tree.TreeRoot) -> None:
-        """End this process and its descendants when the controller is gone."""
+        """Tell the reaper to kill this process tree if the controller dies."""
         self._send(b"+%d %s\n" % (root[0], root[1].encode()))
 
     def kill(self, roots: Sequence[process_tree.TreeRoot]) -> None:
@@ -449,22 +451,22 @@ class ReaperProcess:
             self._send(b"*%s\n" % segment.encode())
 
     def unwatch(self, pid: int) -> None:
-        """No longer end this process: it has ended, and its number may come to mean another."""
+        """Stop watching a process that has exited, because its pid may be reused."""
         self._send(b"-%d\n" % pid)
 
     def register_cleanup(self, command: Sequence[str]) -> None:
-        """Run this when the controller is gone, after all processes and later ones."""
+        """Register a command to run if the controller dies; see `Host.register_cleanup`."""
         self._send(b"!%s\n" % json.dumps(list(command)).encode())
 
     def cancel_cleanup(self, command: Sequence[str]) -> None:
-        """Drop a command from what is to be undone: it is done, or no longer needed."""
+        """Unregister a cleanup command that has already run or is no longer needed."""
         self._send(b"~%s\n" % json.dumps(list(command)).encode())
 
     def _send(self, line: bytes) -> None:
         with self._lock:
             self._sent_lines.append(line)
             if not self._closed:
-                with contextlib.suppress(BrokenPipeError):  # the next one is told
+                with contextlib.suppress(BrokenPipeError):  # Resent after the restart.
                     os.write(self._pipe, line)
 
     def close(self) -> None:
@@ -496,7 +498,7 @@ class RunReaper(ReaperProcess):
 
     @property
     def token(self) -> str:
-        """The run's short name, four letters or digits, for what it makes on hosts."""
+        """A run ID of up to four letters or digits, for naming resources on hosts."""
         alphanumeric = "".join(
             c for c in self.environment[RUN_TOKEN_VARIABLE].lower() if c.isascii() and c.isalnum()
         )

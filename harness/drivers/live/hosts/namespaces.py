@@ -1,8 +1,8 @@
-"""A network for each node on this machine, with an address of its own; all meet at a bridge.
+"""Give each local node a network namespace with a separate address, connected by a bridge.
 
-Nothing of it touches the machine's own network: the run's thread leaves that first, so that the
-bridge and the controller's end are in a network which nobody else has. What is made here needs no
-names, and is gone when the run's last process and thread are.
+The machine's network is not modified. The run's thread first moves to a private namespace, which
+holds the bridge and the controller's address. The namespaces are anonymous, so the kernel removes
+them when the run's last process and thread exit.
 """
 
 from __future__ import annotations
@@ -28,30 +28,32 @@ from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
 from weaklink.harness.drivers.live.network import loopback_nat
 from weaklink.harness.history.node_state import NodeId
 
-CONTROLLER_HOST_NUMBER = 254  # the controller's number in the network
-# how addresses begin at which the controller reaches nodes past all faults
+CONTROLLER_HOST_NUMBER = 254  # The last octet of the controller's addresses.
+# The controller reaches nodes at these addresses without being affected by faults.
 MANAGEMENT_SUBNET_PREFIX = "169.254.77"
-# The kernel backs off for up to two minutes from a peer that does not answer; a link that is mended
-# is to be found again soon. Not every kernel has the word.
+# TCP backs off for up to two minutes when a peer is unreachable. Limit that, so that connections
+# recover soon after a link is healed. Not every kernel has this sysctl.
 MAX_RTO_SYSCTL = Path("/proc/sys/net/ipv4/tcp_rto_max_ms"), "1000"
 
 
 def namespaces_unavailable_reason() -> str:
-    """Why this process cannot make networks, in words that say what would help; "" if it can."""
+    """Return why this process cannot create network namespaces, with a remedy, or "" if it can."""
     if not unshare.has_admin_capability():
-        return "the kernel lets only root make networks here (`weaklink doctor` says more)"
+        return "only root can create network namespaces here (run `weaklink doctor` for details)"
     if which("ip") is None:
-        return "there is no program 'ip': apt-get install iproute2"
+        return "program 'ip' was not found: apt-get install iproute2"
     return ""
 
 
 def loopback_nat_unavailable_reason() -> str:
-    """Why nodes in networks of their own could not do all that they can where they share this
-    machine's; "" if they can."""
+    """Return why loopback NAT is unavailable, or "" if it is available.
+
+    Loopback NAT lets nodes in separate namespaces behave as if they shared the local network.
+    """
     if reason := namespaces_unavailable_reason():
         return reason
     if which("nft") is None:
-        return "there is no program 'nft': apt-get install nftables"
+        return "program 'nft' was not found: apt-get install nftables"
     table = loopback_nat.format_nat_table(["127.0.0.1"], {1: ("127.0.0.1", 1)})
 
     def try_nat() -> subprocess.CompletedProcess[str]:
@@ -68,7 +70,7 @@ def loopback_nat_unavailable_reason() -> str:
             )
 
     try:
-        with ThreadPoolExecutor(1) as pool:  # whose thread does not come back
+        with ThreadPoolExecutor(1) as pool:  # The thread cannot return to the host network.
             result = pool.submit(try_nat).result()
     except OSError as error:
         return f"{error.filename}: {error.strerror}"
@@ -76,8 +78,10 @@ def loopback_nat_unavailable_reason() -> str:
 
 
 class NamespaceHosts:
-    """Every node in a network of its own on this machine. `open` must be called in the thread of
-    the run, which never comes back to the machine's network."""
+    """A host group that runs each node in a separate network namespace on this machine.
+
+    `open` must be called in the run's thread, which then permanently leaves the machine's network.
+    """
 
     kind = "namespaces"
     capabilities = HostCapabilities()
@@ -98,14 +102,14 @@ class NamespaceHosts:
         self.by_node: Mapping[NodeId, Host] = dict(self._node_hosts)
 
     async def open(self) -> None:
-        """Make the networks, the bridge and the cables. Raises InfrastructureError."""
+        """Create the namespaces, the bridge and the veth pairs, or raise InfrastructureError."""
         if reason := namespaces_unavailable_reason():
             raise InfrastructureError(
                 f"hosts: namespaces: {reason}", code=ErrorCode.NETWORK_SETUP_FAILED
             )
         if len(self._node_hosts) >= CONTROLLER_HOST_NUMBER:
             raise InfrastructureError(
-                f"hosts: namespaces: {len(self._node_hosts)} nodes are more than a /24 has",
+                f"hosts: namespaces: {len(self._node_hosts)} nodes do not fit in a /24 subnet",
                 code=ErrorCode.NETWORK_SETUP_FAILED,
             )
         self._controller.address = self._controller.controller_address = str(
@@ -147,11 +151,11 @@ class NamespaceHosts:
 
     @property
     def netns_fds(self) -> list[int | None]:
-        """The controller's and the nodes' networks (unshare.within)."""
+        """The arguments of `unshare.in_netns` for the controller (None) and each node."""
         return [None, *(node.netns_fd for node in self._node_hosts.values())]
 
     async def close(self) -> None:
-        """End every process, and let go of the networks."""
+        """Kill all processes and release the namespaces."""
         await asyncio.gather(
             self._controller.close(), *(node.close() for node in self._node_hosts.values())
         )
@@ -172,7 +176,7 @@ class NamespaceHosts:
         await self._run_ip_batch(node, lines)
 
     async def _run_ip_batch(self, host: LocalHost, lines: Sequence[str]) -> None:
-        """Run these lines of `ip`. Raises InfrastructureError at the first that fails."""
+        """Run `ip` commands in one batch. Raise InfrastructureError at the first failure."""
         text = "".join(f"{line}\n" for line in lines)
         result = await host.run(["ip", "-batch", "-"], input=text.encode())
         if result.exit_code:
@@ -183,7 +187,7 @@ class NamespaceHosts:
             )
 
 
-if __name__ == "__main__":  # in a process that has one thread so far
+if __name__ == "__main__":  # Entering a user namespace requires a single-threaded process.
     unshare.enter_user_namespace()
     sys.stdout.write(
         loopback_nat_unavailable_reason() if sys.argv[1:] else namespaces_unavailable_reason()

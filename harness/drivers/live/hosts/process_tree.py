@@ -1,15 +1,16 @@
-"""A node's processes: the one that was started and all its descendants, wherever they have gone.
+"""Find, stop, resume and kill a process together with all its descendants.
 
-Programs of others give their children sessions and groups of their own (PostgreSQL does), or let
-them outlive their parents. So nobody is signalled by group: a node's processes are looked up anew,
-again and again, until none of them is found that is not as it should be.
+Signaling a process group is not enough: some programs, such as PostgreSQL, start children in new
+sessions, and children may outlive their parents. Instead, the process table is scanned repeatedly
+until every process in the tree is in the desired state.
 
-A process is a descendant if its parent is one, or another of its session is, or if it has the mark
-that the node was started with: in its environment, or as the name of a file in memory that is open.
-A daemon leaves its parents and its session, and some wipe their environment (Redis does). That
-misses only one that has closed all files as well.
+A process belongs to the tree if its parent does, if another process in its session does, or if it
+has the tree's *mark*. The mark is a unique string that descendants inherit both as an environment
+variable and as the name of an open memfd. Both are needed, because a daemon leaves its parent and
+session, and some (Redis) overwrite their environment. Only a daemon that also closes all its files
+is missed.
 
-Needs no more than the standard library, and of that little: the reaper imports it.
+The reaper imports this module, so it uses only a few standard library modules.
 """
 
 from __future__ import annotations
@@ -22,20 +23,20 @@ from collections.abc import Collection, Container, Iterable, Iterator
 
 from weaklink.harness.drivers.live.hosts.shared_memory import mapped_segments
 
-MARK_VARIABLE = "WEAKLINK_NODE"  # a variable of a node's processes; its value is that node's alone
-STOP_TIMEOUT_S = 5.0  # seconds for all to be as they should be
-# for all to be gone: who waits for a slow disk cannot end before that has answered
+MARK_VARIABLE = "WEAKLINK_NODE"  # The environment variable that holds the mark.
+STOP_TIMEOUT_S = 5.0  # Also applies to resuming.
+# Generous, because a process that is blocked on a slow disk cannot exit until its I/O completes.
 KILL_TIMEOUT_S = 60.0
-# the same before they are killed: one that waits for another's disk stops only then
+# Short, because a process that is blocked on I/O served by a stopped process never stops.
 STOP_BEFORE_KILL_TIMEOUT_S = 0.5
-POLL_INTERVAL_S = 0.001  # seconds between looks
+POLL_INTERVAL_S = 0.001
 
-TreeRoot = tuple[int, str]  # the process that was started, and its mark
-NO_PID = -1  # in a root whose processes are known only by their mark
+TreeRoot = tuple[int, str]  # (pid, mark) of the process that was started
+NO_PID = -1  # The pid of a root whose processes are identified only by their mark.
 
 
 class ProcessTableEntry:
-    """A process, as the machine's process table has it."""
+    """A row of the operating system's process table."""
 
     __slots__ = ("is_stopped", "parent", "pid", "session")
 
@@ -45,8 +46,12 @@ class ProcessTableEntry:
 
 
 def stop_trees(roots: Collection[TreeRoot]) -> None:
-    """Stop every process of these. Returns once all their threads stand still. Raises TimeoutError
-    where some do not, or where a root has ended; then all processes go on."""
+    """Stop these process trees with SIGSTOP, and wait until all their threads have stopped.
+
+    Raises:
+        TimeoutError: If a process does not stop, or a root has exited. All processes are then
+            resumed.
+    """
     try:
         if not {pid for pid, _ in roots} <= _stop_all(_TreeScanner(roots)).keys():
             raise TimeoutError
@@ -56,7 +61,7 @@ def stop_trees(roots: Collection[TreeRoot]) -> None:
 
 
 def resume_trees(roots: Collection[TreeRoot]) -> None:
-    """Resume every stopped process of these. Raises TimeoutError."""
+    """Resume all stopped processes in these trees, or raise TimeoutError."""
     scanner, deadline = _TreeScanner(roots), time.monotonic() + STOP_TIMEOUT_S
     while stopped := [process.pid for process in scanner.scan().values() if process.is_stopped]:
         _send_signal(signal.SIGCONT, stopped)
@@ -68,8 +73,9 @@ def kill_trees(roots: Collection[TreeRoot], excluded_session: int | None = None)
 
     Args:
         roots: The trees.
-        excluded_session: The controller's session, which may include the user's shell. The controller
-            holds a mark while it starts a process, but its session is never part of a tree.
+        excluded_session: The controller's session, which may include the user's shell. The
+            controller holds a mark while it starts a process, but its session is never part of a
+            tree.
 
     Returns:
         The shared memory segments that the processes had mapped.
@@ -78,7 +84,7 @@ def kill_trees(roots: Collection[TreeRoot], excluded_session: int | None = None)
         TimeoutError: If a process does not end.
     """
     scanner, deadline = _TreeScanner(roots, excluded_session), time.monotonic() + KILL_TIMEOUT_S
-    with contextlib.suppress(TimeoutError):  # a child of one killed first might not be found
+    with contextlib.suppress(TimeoutError):  # Stop first, or orphaned children might be missed.
         _stop_all(scanner, STOP_BEFORE_KILL_TIMEOUT_S)
     alive = scanner.scan()
     segments = mapped_segments(alive)
@@ -92,11 +98,14 @@ def kill_trees(roots: Collection[TreeRoot], excluded_session: int | None = None)
 def _stop_all(
     scanner: _TreeScanner, timeout_s: float = STOP_TIMEOUT_S
 ) -> dict[int, ProcessTableEntry]:
-    """Stop all of these, and return them. Raises TimeoutError after so many seconds.
+    """Stop all processes that the scanner finds, and return them by pid.
 
-    A parent goes first: it cannot stop while a child that it shares its memory with (vfork) has yet
-    to begin its program. While one look is taken a process may fork that is found stopped later in
-    it, and the child is missed: so it takes two looks that find the same, all still.
+    Parents are stopped before their children, because a parent in vfork cannot stop until its child
+    has called exec. During a scan, a process may fork and then stop, so that its child is missed.
+    Two consecutive scans must therefore find the same processes, all stopped.
+
+    Raises:
+        TimeoutError: After `timeout_s` seconds.
     """
     deadline = time.monotonic() + timeout_s
     previous_pids: set[int] | None = None
@@ -119,7 +128,11 @@ def _stop_all(
 
 @contextlib.contextmanager
 def open_mark(mark: str) -> Iterator[tuple[int, ...]]:
-    """The file that a node's first process is to have open; none where files have no memory."""
+    """Open a memfd named after the mark, for a child process to inherit.
+
+    Yields:
+        A tuple for `pass_fds`. It is empty on platforms without memfd.
+    """
     from weaklink.harness.drivers.live.hosts import libc
 
     if not hasattr(libc.LIBC, "memfd_create"):
@@ -133,17 +146,20 @@ def open_mark(mark: str) -> Iterator[tuple[int, ...]]:
 
 
 class _TreeScanner:
-    """The roots and their descendants. One that was found stays found, whatever becomes of its
-    parents; a stranger stays one, and is not looked at again: a machine may have thousands."""
+    """Finds the processes that belong to the given trees.
+
+    A process remains a member even if its parent exits. Unrelated processes are remembered and
+    skipped in later scans, because a machine may have thousands.
+    """
 
     def __init__(self, roots: Collection[TreeRoot], excluded_session: int | None = None) -> None:
         self._excluded_session = excluded_session
         self._marks = [f"{MARK_VARIABLE}={mark}".encode() for _, mark in roots if mark]
-        self._member_ids = {pid for pid, _ in roots}  # processes, and their sessions
+        self._member_ids = {pid for pid, _ in roots}  # Both pids and session IDs.
         self._unrelated_pids = {os.getpid()}
 
     def scan(self) -> dict[int, ProcessTableEntry]:
-        """The family's processes that have not ended, by pid."""
+        """Return the live processes of the trees, by pid."""
         table = _read_process_table(self._unrelated_pids)
         table = {
             pid: entry for pid, entry in table.items() if entry.session != self._excluded_session
@@ -173,7 +189,7 @@ class _TreeScanner:
 
 
 def _all_threads_stopped(pid: int) -> bool:
-    """Whether no thread of a process runs: its first may stop before the others."""
+    """Return whether all threads have stopped. The main thread may stop before the others."""
     try:
         threads = os.listdir(f"/proc/{pid}/task")
     except OSError:
@@ -183,7 +199,7 @@ def _all_threads_stopped(pid: int) -> bool:
 
 
 def _read_process_table(excluded: Container[int] = ()) -> dict[int, ProcessTableEntry]:
-    """All processes of this machine that have not ended, without the `excluded`, by pid."""
+    """Return all live processes by pid, except the `excluded` pids."""
     if not os.path.exists("/proc/self/stat"):
         return {
             pid: process for pid, process in _read_table_from_ps().items() if pid not in excluded
@@ -194,7 +210,7 @@ def _read_process_table(excluded: Container[int] = ()) -> dict[int, ProcessTable
 
 
 def _read_process_entry(pid: int) -> ProcessTableEntry | None:
-    """A process as /proc shows it; None where it has ended."""
+    """Read a process's entry from /proc. Return None if the process has exited."""
     fields = _read_proc_file(f"/proc/{pid}/stat").rpartition(b") ")[2].decode().split()
     if not fields or fields[0] in "ZX":
         return None
@@ -202,7 +218,7 @@ def _read_process_entry(pid: int) -> ProcessTableEntry | None:
 
 
 def _read_table_from_ps() -> dict[int, ProcessTableEntry]:
-    """All processes by `ps`, where there is no /proc; process groups stand for sessions."""
+    """Read the process table with `ps`, using process groups in place of sessions."""
     import subprocess
 
     command = ["ps", "-A", "-o", "pid=,ppid=,pgid=,state="]
@@ -216,7 +232,7 @@ def _read_table_from_ps() -> dict[int, ProcessTableEntry]:
 
 
 def _read_proc_file(path: str) -> bytes:
-    """The contents of a file of /proc; empty where the process is gone or another user's."""
+    """Read a file in /proc. Return b"" if the process has exited or belongs to another user."""
     try:
         with open(path, "rb", 0) as file:
             return file.read()
@@ -225,10 +241,10 @@ def _read_proc_file(path: str) -> bytes:
 
 
 def _list_open_files(pid: int) -> Iterator[bytes]:
-    """The names of the files that a process has open; none where it is gone or another's."""
+    """Yield the paths of a process's open files, or nothing if they cannot be read."""
     with contextlib.suppress(OSError):
         for fd in os.listdir(f"/proc/{pid}/fd"):
-            with contextlib.suppress(OSError):  # closed meanwhile
+            with contextlib.suppress(OSError):  # The file was just closed.
                 yield os.readlink(f"/proc/{pid}/fd/{fd}".encode())
 
 
@@ -236,7 +252,7 @@ def _send_signal(signum: int, pids: Iterable[int]) -> None:
     for pid in pids:
         try:
             os.kill(pid, signum)
-        except OSError:  # it has just ended
+        except OSError:  # The process has just exited.
             continue
 
 

@@ -1,6 +1,6 @@
-"""The reaper: a process that ends every node and proxy when their controller is gone.
+"""The reaper: a process that kills all nodes and proxies when their controller dies.
 
-It reads lines from a pipe whose other end only the controller holds:
+It reads instructions from a pipe whose write end only the controller holds:
 
     +PID MARK    kill this process and its descendants
     -PID         cancel that
@@ -9,10 +9,11 @@ It reads lines from a pipe whose other end only the controller holds:
     =SEGMENT     this shared memory existed before the run: never remove it
     *SEGMENT     a killed process had this shared memory mapped: remove it
 
-Its arguments are the controller's pid and session, and `--shared-memory` if it is to remove any.
+Its arguments are the controller's pid and session ID. `--shared-memory` enables the removal of
+shared memory.
 
-It acts at the end of that input, however the controller died. It is started by path, not as a
-module: it needs little more than the standard library and must be up in a few milliseconds.
+It executes the instructions when the pipe closes, which happens however the controller exits. It
+must start within a few milliseconds, so it is run by path and imports very little.
 """
 
 from __future__ import annotations
@@ -22,12 +23,12 @@ import select
 import signal
 import sys
 
-PARENT_POLL_INTERVAL_S = 0.5  # seconds between looks at the parent
-COMMAND_TIMEOUT_S = 5  # seconds for a command
+PARENT_POLL_INTERVAL_S = 0.5
+COMMAND_TIMEOUT_S = 5
 
 
 def main() -> None:
-    """Watch standard input until its end, then kill and undo."""
+    """Wait for the controller to exit, and then clean up after it."""
     for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(signum, signal.SIG_IGN)
     # Import now: the file may be gone by the time the controller exits.
@@ -39,7 +40,7 @@ def main() -> None:
         try:
             cleanup.mapped |= process_tree.kill_trees(list(cleanup.roots.items()), int(session))
         except TimeoutError:
-            pass  # one that the machine does not let go of, even so
+            pass  # Nothing more can be done about a process that survives SIGKILL.
     if "--shared-memory" in flags and (leaked := cleanup.mapped - cleanup.preexisting):
         shared_memory.remove_segments(leaked)
     if cleanup.commands:
@@ -78,8 +79,8 @@ def read_until_controller_exits(controller_pid: int) -> PendingCleanup:
     cleanup = PendingCleanup()
     partial_line = b""
     while True:
-        # A fork of the controller could hold the pipe open: hence the look at the parent as well.
-        # What it wrote before it died is still read.
+        # A fork of the controller could hold the pipe open, so check the parent pid too. Any input
+        # that the controller wrote before it died is still read.
         orphaned = os.getppid() != controller_pid
         if not select.select([0], [], [], 0 if orphaned else PARENT_POLL_INTERVAL_S)[0]:
             if orphaned:
@@ -94,8 +95,8 @@ def read_until_controller_exits(controller_pid: int) -> PendingCleanup:
 
 
 def run_cleanup_commands(commands: list[bytes]) -> None:
-    """Run these commands, even where one fails."""
-    import json  # not needed by most, who end long before they are up
+    """Run JSON-encoded commands in order, ignoring failures."""
+    import json  # Imported late, because most reapers never need them.
     import subprocess
 
     for command in commands:

@@ -1,10 +1,10 @@
-"""The agent: the remote end of a run, one process on each host for as long as the run lasts.
+"""The agent that manages a run's processes on a remote host.
 
-It does what the controller asks through its standard input, and answers through its standard
-output. When that input ends, or nothing comes for a while, the controller is gone: the agent ends
-everything that it started, undoes what it was told to undo, and goes; its reaper does so where the
-agent itself is killed. Started by harness.drivers.live.hosts.ssh as
-`python -P -m weaklink.harness.drivers.live.hosts.remote_agent NAME FOLDER`.
+It reads the controller's requests from standard input and writes responses to standard output. When
+the input closes or the heartbeats stop, it kills all processes that it started, runs the cleanup
+commands, and exits. If the agent itself is killed, its reaper cleans up.
+
+ssh.py starts it as `python -P -m weaklink.harness.drivers.live.hosts.remote_agent NAME DIRECTORY`.
 """
 
 from __future__ import annotations
@@ -36,12 +36,12 @@ LOG_FILE_NAME = "agent.log"
 
 
 class HostAgent:
-    """The processes on this host, and the controller's requests about them."""
+    """Executes the controller's requests on this host."""
 
     def __init__(self, name: str, directory: Path) -> None:
         self._directory = directory
         self._reaper = RunReaper()
-        # Whoever is killed may be in the middle of making a file.
+        # Retry once, because a process that is being killed may still create a file.
         self._cleanup_command = (
             "sh",
             "-c",
@@ -54,18 +54,21 @@ class HostAgent:
         self._tasks: set[asyncio.Task[None]] = set()
         self._last_received_at = time.monotonic()
         self._closed = False
-        self.disconnected = asyncio.Event()  # the controller is gone
+        self.disconnected = asyncio.Event()
         self.channel = ControlChannel(
             agent_protocol.ToAgent, self._on_request, self.disconnected.set
         )
 
     async def serve(self) -> None:
-        """Answer until the controller is gone; then leave nothing."""
+        """Serve requests until the controller disconnects, and then clean up."""
         self.channel.send(_make_hello())
         while not self.disconnected.is_set():
             self.channel.send(agent_protocol.AgentHeartbeat())
             if time.monotonic() - self._last_received_at > agent_protocol.HEARTBEAT_TIMEOUT_S:
-                _log(f"no word from the controller in {agent_protocol.HEARTBEAT_TIMEOUT_S:.0f} s")
+                _log(
+                    "no heartbeat from the controller for "
+                    f"{agent_protocol.HEARTBEAT_TIMEOUT_S:.0f} s"
+                )
                 break
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(
@@ -74,7 +77,7 @@ class HostAgent:
         await self.close()
 
     async def close(self) -> None:
-        """End everything; nothing is left but this process when it returns."""
+        """Kill all child processes, run the cleanup commands, and remove the run's directory."""
         if self._closed:
             return
         self._closed = True
@@ -109,7 +112,7 @@ class HostAgent:
         task.add_done_callback(self._tasks.discard)
 
     async def _respond(self, request: Any) -> None:
-        """Carry out a request and say what came of it."""
+        """Execute a request, and send its result or error to the controller."""
         response: agent_protocol.AgentResponse | agent_protocol.AgentErrorResponse
         try:
             value = await self._execute(request)
@@ -117,7 +120,7 @@ class HostAgent:
                 request.request_id, msgspec.Raw(msgspec.msgpack.encode(value))
             )
         except TimeoutError:
-            info = ErrorInfo(ErrorCode.COMMAND_TIMEOUT, "time is up")
+            info = ErrorInfo(ErrorCode.COMMAND_TIMEOUT, "the request timed out")
             response = agent_protocol.AgentErrorResponse(request.request_id, info, timed_out=True)
         except InfrastructureError as error:
             response = agent_protocol.AgentErrorResponse(request.request_id, error.info)
@@ -126,7 +129,7 @@ class HostAgent:
             response = agent_protocol.AgentErrorResponse(request.request_id, info)
         except Exception as error:
             _log(traceback.format_exc())
-            info = ErrorInfo(ErrorCode.INTERNAL_ERROR, f"the agent broke: {error!r}")
+            info = ErrorInfo(ErrorCode.INTERNAL_ERROR, f"internal error in the agent: {error!r}")
             response = agent_protocol.AgentErrorResponse(request.request_id, info)
         self.channel.send(response)
 
@@ -153,7 +156,7 @@ class HostAgent:
 
     async def _start_process(self, request: agent_protocol.StartProcess) -> int:
         if self._closed:
-            raise InfrastructureError("the run is over", code=ErrorCode.RUN_CLOSED)
+            raise InfrastructureError("the run has already ended", code=ErrorCode.RUN_CLOSED)
         process_id = request.process_id
         pipe = ControlPipe(
             msgspec.Raw, lambda value: self.channel.send(agent_protocol.PipeData(process_id, value))
@@ -169,7 +172,7 @@ class HostAgent:
 
 
 class _StdinProtocol(asyncio.Protocol):
-    """Standard input: hands its data, and its end, to the channel."""
+    """Forwards data and EOF from standard input to the control channel."""
 
     def __init__(self, channel: ControlChannel) -> None:
         self.data_received = channel.data_received  # type: ignore[method-assign]
@@ -203,14 +206,14 @@ async def _main(name: str, directory: Path, output_fd: int) -> None:
 
 
 def main() -> None:
-    """Serve until the controller is gone."""
-    os.environ.pop("PYTHONPATH", None)  # it names our modules, which are not for a plan's commands
+    """Run the agent until the controller disconnects."""
+    os.environ.pop("PYTHONPATH", None)  # A plan's commands must not see the uploaded modules.
     directory = Path(sys.argv[2])
     directory.mkdir(mode=0o700)
     unshare.isolate_ipc(directory)
     output_fd, stderr_fd = os.dup(1), os.dup(2)
     log_fd = os.open(directory / LOG_FILE_NAME, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
-    os.dup2(log_fd, 1)  # whatever is printed must not get into the answers
+    os.dup2(log_fd, 1)  # Stray output must not corrupt the protocol.
     os.dup2(log_fd, 2)
     try:
         uvloop.new_event_loop().run_until_complete(_main(sys.argv[1], directory, output_fd))

@@ -1,8 +1,8 @@
-"""Hosts of a simulated world (harness/drivers/process_sim), for a controller that is a process of
-that world itself.
+"""Hosts of the process simulator (harness/drivers/process_sim).
 
-Whatever is asked of a host is asked of the world, by the line that every process there has. Files
-are real."""
+The controller is itself a simulated process. It forwards each host operation to the simulator, over
+the channel that every simulated process has. Files are accessed directly.
+"""
 
 from __future__ import annotations
 
@@ -42,14 +42,14 @@ from weaklink.harness.drivers.live.network.fabric import NetworkFabric
 from weaklink.harness.faults.injection import RoleTracker
 from weaklink.harness.history.node_state import NodeId
 
-# seconds that a node has left to send or to change its files, and to be killed then
+# How long a node may run to reach a kill point (a send or a file change) before it is killed.
 KILL_POINT_TIMEOUT_S = 0.5
 
 T = TypeVar("T")
 
 
 def call_simulator(*request: Any) -> Any:
-    """The world's answer. Raises InfrastructureError where it says why something cannot be done."""
+    """Send a request to the simulator, and return its response or raise its error."""
     from weaklink_guest import channel
 
     response = channel.request(*request)
@@ -59,7 +59,7 @@ def call_simulator(*request: Any) -> Any:
 
 
 class SimulatedHost(LocalCallMixin):
-    """One machine of the world."""
+    """A simulated machine."""
 
     clock_offset = protected_port = 0
 
@@ -68,14 +68,12 @@ class SimulatedHost(LocalCallMixin):
         self.address = self.controller_address = "127.0.0.1"
 
     def node_directory(self, node: NodeId) -> str:
-        """A folder in the run's own."""
         return str(self._directory.absolute() / node)
 
     async def start(
         self, spec: ProcessSpec, pipe: ControlPipe | None = None
     ) -> SimulatedProcessHandle:
-        """Start a program. Raises InfrastructureError."""
-        assert pipe is None and spec.argv, "only programs of others are simulated so"
+        assert pipe is None and spec.argv, "only external programs can run on a simulated host"
         await self.call(host_files.make_directory, spec.directory)
         log_command(f"simulated {self.name}", spec.argv)
         return SimulatedProcessHandle(
@@ -85,8 +83,10 @@ class SimulatedHost(LocalCallMixin):
     async def run(
         self, command: Sequence[str], *, input: bytes = b"", timeout_s: float = 10.0
     ) -> CommandResult:
-        """Run a command as a child of the controller: Python takes part in the world, anything
-        else has no network. Raises InfrastructureError."""
+        """Run a command as a child of the controller; see `Host.run`.
+
+        A Python program joins the simulation. Any other program has no network access.
+        """
         log_command(f"simulated {self.name}", command)
         try:
             child = await start_command(command, stdin=PIPE, stdout=PIPE, stderr=PIPE)
@@ -102,7 +102,7 @@ class SimulatedHost(LocalCallMixin):
                 output = await child.communicate(input)
         except TimeoutError:
             child.kill()
-            problem = f"`{' '.join(command)}` was not done in {timeout_s:.0f} s"
+            problem = f"`{' '.join(command)}` did not finish within {timeout_s:.0f} s"
             raise InfrastructureError(
                 f"{self.name}: {problem}",
                 code=ErrorCode.COMMAND_TIMEOUT,
@@ -112,14 +112,14 @@ class SimulatedHost(LocalCallMixin):
         return CommandResult(await child.wait(), *output)
 
     def register_cleanup(self, command: Sequence[str]) -> None:
-        """Nothing that is done here outlives the world."""
+        """Do nothing, because no effect on this host outlives the simulation."""
 
     async def close(self) -> None:
-        """The world ends all."""
+        """Do nothing, because the simulator kills all processes."""
 
 
 class SimulatedHosts:
-    """A machine for each node, and the clients' own."""
+    """A host group with one simulated machine per node, and one for the clients."""
 
     kind = "simulated"
     capabilities = HostCapabilities(
@@ -145,16 +145,21 @@ class SimulatedHosts:
         }
 
     async def open(self) -> None:
-        """The world is there."""
+        """Do nothing, because the simulator is already running."""
 
     def route_ports(self, ports: Mapping[int, NodeId]) -> None:
-        """At 127.0.0.1 these ports are those of these nodes, wherever somebody connects."""
+        """Route connections to these ports on 127.0.0.1, from any host, to the given nodes."""
         for port, node in ports.items():
             call_simulator("lead", port, node)
 
     def watch_triggers(self, node: NodeId, roles: RoleTracker) -> bool:
-        """Whether the world sees what this node logs and writes. It then tells `roles` of each
-        moment that a fault waits for, while the node stands still."""
+        """Ask the simulator to watch a node's log and file writes for fault triggers.
+
+        Each trigger is reported to `roles` while the node is suspended.
+
+        Returns:
+            Whether the simulator can observe this node.
+        """
         from weaklink_guest import sockets
 
         loop = asyncio.get_running_loop()
@@ -164,11 +169,11 @@ class SimulatedHosts:
         return bool(call_simulator("watch", node))
 
     async def close(self) -> None:
-        """The world ends all."""
+        """Do nothing, because the simulator kills all processes."""
 
 
 class SimulatedProcessHandle:
-    """A process of the world, by its number there."""
+    """A simulated process, identified by its simulated pid."""
 
     def __init__(self, host: str, pid: int) -> None:
         from weaklink_guest import sockets
@@ -182,16 +187,17 @@ class SimulatedProcessHandle:
 
     @property
     def channel(self) -> ControlChannel:
-        """There is none."""
+        """Not available: simulated programs have no control pipe."""
         raise AssertionError("programs have no control pipe")
 
     def signal(self, signum: int) -> None:
-        """Send a signal."""
         call_simulator("signal", self.pid, int(signum))
 
     async def set_state(self, state: str) -> str:
-        """Have its host stand still, or go on; or end it. Often the end comes between two requests
-        or two changes of its files, if it makes them soon."""
+        """Pause or resume the process's host, or kill the process; see `ProcessHandle.set_state`.
+
+        A kill is often delayed briefly, so that it lands between two requests or two file changes.
+        """
         if state == KILLED and call_simulator("doom", self.pid):
             with suppress(TimeoutError):
                 async with asyncio.timeout(KILL_POINT_TIMEOUT_S):
@@ -200,17 +206,16 @@ class SimulatedProcessHandle:
         return kill_point
 
     async def reap(self) -> int:
-        """End it, and say how it ended."""
         exit_code: int = call_simulator("reap", self.pid)
         return exit_code
 
     async def peak_memory_mb(self) -> float:
-        """Nobody measures it."""
+        """Return 0, because the simulator does not measure memory."""
         return 0.0
 
 
 class _ExitNotifier:
-    """Tells who waits for the ends of processes."""
+    """Calls the callback registered for a pid when that process exits."""
 
     def __init__(self) -> None:
         self.callbacks: dict[int, Callable[[], object]] = {}
@@ -221,19 +226,16 @@ class _ExitNotifier:
 
 
 class SimulatedFabric(NetworkFabric):
-    """The links of the world."""
+    """A network fabric that delegates faults to the simulator."""
 
     kind = "simulated"
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
-        """Put it in force."""
         call_simulator("disturb", msgspec.msgpack.encode(action))
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
-        """End it; its counts."""
         counts: dict[str, int] = call_simulator("mend", tag)
         return counts
 
     async def collect_traffic(self) -> dict[str, int]:
-        """What went over it."""
         return {"passed": call_simulator("passed")}

@@ -1,4 +1,4 @@
-"""Remote hosts over SSH: one agent on each, over one channel, for as long as the run lasts."""
+"""Remote hosts over SSH. Each host runs one agent, on one channel, for the duration of a run."""
 
 from __future__ import annotations
 
@@ -42,18 +42,18 @@ from weaklink.harness.plan.ssh_target import SshOptions, SshTarget, parse_ssh_ta
 
 T = TypeVar("T")
 
-# how a process is taken to have ended whose host is out of reach: its agent kills it
+# Reported for the processes of a lost host, because its agent kills them.
 KILLED_EXIT_CODE = -9
-# seconds for an agent to begin; a busy machine takes ten for a Python to import
+# Python's imports alone can take ten seconds on a busy machine.
 AGENT_START_TIMEOUT_S = 60.0
-CLOCK_SAMPLES = 8  # of the other clock; the quickest counts
-LOG_FETCH_INTERVAL_S = 0.2  # seconds between fetches of what nodes write, which gives it its time
+CLOCK_SAMPLES = 8  # The sample with the shortest round trip is used.
+LOG_FETCH_INTERVAL_S = 0.2  # Log lines are timestamped when they arrive.
 NODE_LOG_GLOBS = ("*/node.log", f"*/{antithesis_assertions.ASSERTION_FILE_GLOB}")
 ALL_LOG_GLOBS = ("**/*.log", NODE_LOG_GLOBS[1])
 
 
 class RemoteProcess:
-    """A process on a remote host, and this end of its control pipe."""
+    """A process on a remote host, and the controller's end of its control pipe."""
 
     def __init__(self, process_id: int, agent: AgentClient, pipe: ControlPipe | None) -> None:
         self._process_id = process_id
@@ -69,21 +69,19 @@ class RemoteProcess:
     @property
     def channel(self) -> ControlChannel:
         """The controller's end of the process's control pipe."""
-        assert self._channel is not None, "it has no control pipe"
+        assert self._channel is not None, "the process has no control pipe"
         return self._channel
 
     def signal(self, signum: int) -> None:
-        """Send a signal to its group; to nobody if it has ended."""
         self._agent.send(agent_protocol.SignalProcess(self._process_id, signum))
 
     async def set_state(self, state: str) -> None:
-        """Have it and all its descendants be STOPPED, RUNNING or GONE."""
         await self._agent.request(
             lambda n: agent_protocol.SetProcessState(n, self._process_id, state)
         )
 
     async def reap(self) -> int:
-        """Kill all that is still there, wait for its end, and return how it ended (-9: SIGKILL)."""
+        """Kill the process tree and return the exit code, which is -9 if the host was lost."""
         try:
             exit_code: int = await self._agent.request(
                 lambda n: agent_protocol.ReapProcess(n, self._process_id)
@@ -96,27 +94,25 @@ class RemoteProcess:
         return exit_code
 
     async def peak_memory_mb(self) -> float:
-        """The process's largest resident memory so far, in MB (10^6 bytes); 0 where the machine
-        cannot say."""
         if self._agent.lost_reason:
             return 0.0
         return await self._agent.call(read_peak_memory_mb, self.pid)
 
     def on_pipe_data(self, value: msgspec.Raw) -> None:
-        """Take a value that the process sent through its control pipe."""
+        """Deliver a message that the process sent through its control pipe."""
         if self._channel is not None:
             body = bytes(value)
             self._channel.data_received(len(body).to_bytes(4, "big") + body)
 
     def mark_exited(self) -> None:
-        """Note that the process has ended."""
+        """Record that the process has exited, and disconnect its control pipe."""
         if self._channel is not None:
             self._channel.connection_lost(None)
         self.exited.set()
 
 
 class _AgentPipeTransport(asyncio.Transport):
-    """The transport of a control pipe whose other end is behind an agent."""
+    """The transport of a control pipe that is tunneled through an agent."""
 
     def __init__(self, process_id: int, agent: AgentClient) -> None:
         super().__init__()
@@ -124,16 +120,16 @@ class _AgentPipeTransport(asyncio.Transport):
         self._agent = agent
 
     def write(self, data: Any) -> None:
-        """One frame: an agent is given what is in it."""
+        """Forward one frame to the agent, without its length prefix."""
         self._agent.send(agent_protocol.PipeData(self._process_id, msgspec.Raw(data[4:])))
 
     def close(self) -> None:
-        """Close the pipe there."""
+        """Close the pipe on the remote host."""
         self._agent.send(agent_protocol.ClosePipe(self._process_id))
 
 
 class SshHost:
-    """A machine that is reached by SSH."""
+    """A remote machine that is controlled through an agent over SSH."""
 
     def __init__(
         self,
@@ -158,7 +154,7 @@ class SshHost:
         self._closing = False
 
     async def connect(self, archives: Sequence[ssh_upload.CodeArchive]) -> None:
-        """Log in, send what is missing, start the agent. Raises InfrastructureError."""
+        """Log in, upload missing archives and start the agent, or raise InfrastructureError."""
         channel = await asyncio.to_thread(self._open_channel, archives)
         agent = self._agent
         self._agent_transport = SshChannelTransport(
@@ -168,7 +164,7 @@ class SshHost:
         try:
             hello = await asyncio.wait_for(asyncio.shield(agent.hello), AGENT_START_TIMEOUT_S)
         except TimeoutError:
-            reason = f"the agent there did not start in {AGENT_START_TIMEOUT_S:.0f} s"
+            reason = f"the remote agent did not start within {AGENT_START_TIMEOUT_S:.0f} s"
             raise InfrastructureError(
                 f"{self.name}: {reason}", code=ErrorCode.AGENT_START_FAILED, host=self.name
             ) from None
@@ -179,11 +175,9 @@ class SshHost:
         self._opened_at = time.monotonic()
 
     def node_directory(self, node: NodeId) -> str:
-        """A node's folder on this host, in the run's own."""
         return f"{self._remote_directory}/{node}"
 
     async def start(self, spec: ProcessSpec, pipe: ControlPipe | None = None) -> RemoteProcess:
-        """Start a process. Raises InfrastructureError."""
         self._last_process_id += 1
         process_id = self._last_process_id
         process = self._processes[process_id] = RemoteProcess(process_id, self._agent, pipe)
@@ -202,7 +196,6 @@ class SshHost:
     async def run(
         self, command: Sequence[str], *, input: bytes = b"", timeout_s: float = 10.0
     ) -> CommandResult:
-        """Run a short command to its end. Raises InfrastructureError."""
         argv = tuple(command)
         log_command(self.name, argv)
         return CommandResult(
@@ -212,16 +205,21 @@ class SshHost:
         )
 
     async def call(self, function: Callable[..., T], *args: Any) -> T:
-        """Call a function on this host. Raises InfrastructureError."""
         return await self._agent.call(function, *args)
 
     def register_cleanup(self, command: Sequence[str]) -> None:
-        """Have this run there at the end, however that comes."""
         self._agent.send(agent_protocol.RegisterCleanup(tuple(command)))
 
     async def fetch_logs(self, *, incremental: bool = False) -> None:
-        """Bring all logs there into the run's folder; with `incremental`, what nodes have added to
-        their own since the last time. Raises InfrastructureError."""
+        """Download this host's logs into the local run directory.
+
+        Args:
+            incremental: Fetch only what was appended to node logs and assertion files since the
+                last call.
+
+        Raises:
+            InfrastructureError: If the host is lost during the download.
+        """
         if not self._opened_at or self._agent.lost_reason:
             return
         for path, size in await self.call(
@@ -232,7 +230,7 @@ class SshHost:
             relative = PurePosixPath(path)
             if relative.is_absolute() or ".." in relative.parts:
                 continue
-            if len(relative.parts) == 1:  # the agent's own
+            if len(relative.parts) == 1:  # The agent's log.
                 relative = PurePosixPath(f"{relative.stem}-{self._target.host}{relative.suffix}")
             if size:
                 await self._download(
@@ -240,7 +238,7 @@ class SshHost:
                 )
 
     async def close(self) -> None:
-        """End all processes on this host."""
+        """Shut down the agent, which kills all processes on this host, and disconnect."""
         self._closing = True
         if self._agent_transport is not None and not self._agent.lost_reason:
             with suppress(InfrastructureError, TimeoutError):
@@ -258,7 +256,7 @@ class SshHost:
             process.mark_exited()
 
     def _open_channel(self, archives: Sequence[ssh_upload.CodeArchive]) -> paramiko.Channel:
-        """Everything that blocks: a channel on which the agent starts."""
+        """Log in, upload the archives, and return a channel that runs the agent. This blocks."""
         transport = log_in(resolve_host_config(self._target, self._ssh_options), self._ssh_options)
         self._transport = transport
         self.address = str(transport.getpeername()[0])
@@ -283,20 +281,22 @@ class SshHost:
             channel = transport.open_session(timeout=SSH_TIMEOUT_S)
             channel.exec_command(shlex.join(argv))
         except (paramiko.SSHException, OSError, EOFError) as error:
-            reason = error or "it hung up"
+            reason = error or "connection closed"
             raise InfrastructureError(
-                f"{self.name}: the agent there could not be started ({reason})",
+                f"{self.name}: the remote agent could not be started ({reason})",
                 code=ErrorCode.AGENT_START_FAILED,
                 host=self.name,
             ) from None
         finally:
-            if self._closing:  # meanwhile nobody wants it any more
+            if self._closing:  # `close` was called while this thread was connecting.
                 transport.close()
         return channel
 
     async def _measure_clock_offset(self) -> int:
-        """How far this host's monotonic clock is ahead of ours (ns), by the quickest of several
-        answers."""
+        """Return how far the remote monotonic clock is ahead of the local one, in nanoseconds.
+
+        The estimate comes from the sample with the shortest round trip.
+        """
         samples = []
         for _ in range(CLOCK_SAMPLES):
             before = time.monotonic_ns()
@@ -328,41 +328,44 @@ class SshHost:
             process.mark_exited()
 
     def _on_channel_closed(self, stderr: str) -> None:
-        """Note that the line has ended, with the agent's last words if it had any."""
+        """Mark the agent as lost. If it failed to start, report its last line of standard error."""
         if self._closing:
             self._agent.mark_lost("closed")
             return
         if not self._opened_at:
-            last_line = stderr.splitlines()[-1] if stderr else "it hung up"
+            last_line = stderr.splitlines()[-1] if stderr else "connection closed"
             self._agent.mark_lost(
-                f"{self.name}: the agent there did not start: {truncate_middle(last_line)}"
+                f"{self.name}: the remote agent did not start: {truncate_middle(last_line)}"
             )
             return
         assert self._transport is not None
         cause = (
-            "the agent there has ended" if self._transport.is_active() else "the connection ended"
+            "the remote agent exited" if self._transport.is_active() else "the connection closed"
         )
         self._agent.mark_lost(f"{self.name} was lost: {cause}")
 
     def _on_agent_lost(self, reason: str) -> None:
-        """Out of reach: all that ran there has ended, as far as anybody here can know."""
+        """Report the loss of this host, and treat all its processes as exited."""
         alive = [
             process.name for process in self._processes.values() if not process.exited.is_set()
         ]
-        # not the harness's own
+        # Exclude the harness's helper processes.
         nodes = [name for name in alive if name not in self._remote_directory]
         if not self._closing and self._opened_at:
             elapsed_s = time.monotonic() - self._opened_at
-            when = f"at {time.strftime('%H:%M:%S')}, {elapsed_s:.1f} s after it was opened"
+            when = f"at {time.strftime('%H:%M:%S')}, {elapsed_s:.1f} s after connecting"
             node_list = ", ".join(dict.fromkeys(nodes)) or "nothing"
-            self._on_lost(f"{reason}, {when}; there ran {node_list}")
+            self._on_lost(f"{reason}, {when}; it was running {node_list}")
         for process in self._processes.values():
             process.mark_exited()
 
 
 class SshHosts:
-    """All hosts of a run, one for each address; the nodes go round. `system` is what they
-    are to run; `failed` is done when a host is lost."""
+    """A host group with one SSH host per address. Nodes are assigned round-robin.
+
+    `system` names the system whose code is uploaded. `failed` receives an InfrastructureError when
+    a host is lost.
+    """
 
     kind = "ssh"
     capabilities = HostCapabilities()
@@ -397,8 +400,7 @@ class SshHosts:
         self._log_fetch_task: asyncio.Task[None] | None = None
 
     async def open(self) -> None:
-        """Log in on all hosts and start their agents. Raises InfrastructureError for the first that
-        cannot be used."""
+        """Connect to all hosts and start their agents. Raise the error of the first that fails."""
         archives = await asyncio.to_thread(ssh_upload.build_agent_archives, self._system)
         results = await asyncio.gather(
             *(host.connect(archives) for host in self._hosts), return_exceptions=True
@@ -414,14 +416,16 @@ class SshHosts:
             await self.fetch_new_logs()
 
     async def fetch_new_logs(self) -> None:
-        """Fetch what nodes have written to their logs and of their assertions. A host that is lost
-        says so elsewhere."""
+        """Fetch new log output and assertion records from all hosts.
+
+        Errors are ignored, because a lost host is reported through `failed`.
+        """
         async with self._fetch_lock:
             fetches = [host.fetch_logs(incremental=True) for host in self._hosts]
             await asyncio.gather(*fetches, return_exceptions=True)
 
     async def close(self) -> None:
-        """Fetch the logs of all hosts that can be reached, then end all agents."""
+        """Fetch the logs of all reachable hosts, and then shut down their agents."""
         if self._log_fetch_task:
             self._log_fetch_task.cancel()
         await asyncio.gather(*map(_fetch_logs_and_close, self._hosts))
@@ -430,10 +434,10 @@ class SshHosts:
     def _on_host_lost(self, reason: str) -> None:
         if not self._failed.done():
             self._failed.set_exception(InfrastructureError(reason, code=ErrorCode.AGENT_LOST))
-            self._failed.exception()  # perhaps nobody waits for it
+            self._failed.exception()  # Prevents asyncio's "never retrieved" warning.
 
 
 async def _fetch_logs_and_close(host: SshHost) -> None:
-    with suppress(InfrastructureError):  # it was lost in the middle of it, and is told as that
+    with suppress(InfrastructureError):  # A lost host is reported separately.
         await host.fetch_logs()
     await host.close()

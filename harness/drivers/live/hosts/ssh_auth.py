@@ -1,7 +1,7 @@
-"""Logging in on a remote host: its key is checked, ours is offered, no password is ever asked for.
+"""SSH login with host key verification and public key authentication. Passwords are never used.
 
-What ~/.ssh/config says of the host is kept to where it is simple (HostName, User, Port,
-IdentityFile, UserKnownHostsFile); a host behind a ProxyJump or ProxyCommand is refused.
+HostName, User, Port, IdentityFile and UserKnownHostsFile are read from ~/.ssh/config. Hosts that
+need ProxyJump or ProxyCommand are rejected.
 """
 
 from __future__ import annotations
@@ -21,20 +21,20 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.plan.ssh_target import SshOptions, SshTarget
 
-SSH_TIMEOUT_S = 10.0  # seconds for each of: to connect, to shake hands, to be let in
-_LOGGER_NAME = "weaklink.paramiko"  # says nothing: what goes wrong is raised, in one sentence
+SSH_TIMEOUT_S = 10.0  # Applies separately to connecting, the handshake and authentication.
+_LOGGER_NAME = "weaklink.paramiko"  # Silenced: failures are raised as exceptions instead.
 logging.getLogger(_LOGGER_NAME).addHandler(logging.NullHandler())
 logging.getLogger(_LOGGER_NAME).propagate = False
 
 
 class SshHostConfig(Struct, frozen=True):
-    """The address of a host, with what ~/.ssh/config says of it."""
+    """The connection settings of a host, from the plan and ~/.ssh/config."""
 
-    name: str  # as messages say it
+    name: str  # The name in messages.
     host: str
     port: int
     user: str
-    identity_files: tuple[Path, ...]  # those of its own; none: those that ssh would try
+    identity_files: tuple[Path, ...]  # Empty selects ssh's default files.
     known_hosts_files: tuple[Path, ...]
 
     @property
@@ -44,13 +44,17 @@ class SshHostConfig(Struct, frozen=True):
 
 
 def resolve_host_config(target: SshTarget, ssh_options: SshOptions) -> SshHostConfig:
-    """Where to log in. Raises InfrastructureError for a configuration that we cannot follow."""
+    """Merge the plan's SSH settings with ~/.ssh/config.
+
+    Raises:
+        InfrastructureError: If the configuration is invalid or uses a proxy.
+    """
     config = _read_ssh_config(target)
     for option in ("proxyjump", "proxycommand"):
         if config.get(option, "none").lower() != "none":
-            problem = f"~/.ssh/config reaches it by {option}, which is not supported"
+            problem = f"~/.ssh/config sets {option} for this host, which is not supported"
             raise InfrastructureError(
-                f"{target}: {problem}: name an address that can be reached directly",
+                f"{target}: {problem}: use an address that can be reached directly",
                 code=ErrorCode.SSH_CONFIG_UNSUPPORTED,
             )
     identities = [ssh_options.identity] if ssh_options.identity else config.get("identityfile", [])
@@ -68,8 +72,11 @@ def resolve_host_config(target: SshTarget, ssh_options: SshOptions) -> SshHostCo
 
 
 def log_in(host: SshHostConfig, ssh_options: SshOptions) -> paramiko.Transport:
-    """A connection on which commands can be run. Raises InfrastructureError: one sentence with the
-    cure."""
+    """Connect to a host, verify its key, and return the authenticated connection.
+
+    Raises:
+        InfrastructureError: If any step fails. The message suggests a remedy.
+    """
     transport = paramiko.Transport(_connect(host))
     try:
         transport.set_log_channel(_LOGGER_NAME)
@@ -79,9 +86,9 @@ def log_in(host: SshHostConfig, ssh_options: SshOptions) -> paramiko.Transport:
         try:
             transport.start_client(timeout=SSH_TIMEOUT_S)
         except (paramiko.SSHException, EOFError, OSError) as error:
-            problem = f"{host.host}:{host.port} does not answer as an SSH server does"
+            problem = f"the SSH handshake with {host.host}:{host.port} failed"
             raise InfrastructureError(
-                f"{host.name}: {problem} ({error or 'it hung up'})",
+                f"{host.name}: {problem} ({error or 'connection closed'})",
                 code=ErrorCode.SSH_CONNECT_FAILED,
                 host=host.name,
             ) from None
@@ -97,15 +104,15 @@ def log_in(host: SshHostConfig, ssh_options: SshOptions) -> paramiko.Transport:
 
 
 def _read_ssh_config(target: SshTarget) -> dict[str, Any]:
-    """The options of ~/.ssh/config for this host."""
+    """Return the options that ~/.ssh/config sets for this host."""
     path = Path("~/.ssh/config").expanduser()
     if not path.is_file():
         return {}
     try:
         return dict(paramiko.SSHConfig.from_path(str(path)).lookup(target.host))
-    except Exception as error:  # it has kinds of its own, and raises what its helpers do
+    except Exception as error:  # Paramiko raises many unrelated exception types.
         raise InfrastructureError(
-            f"{target}: {path} cannot be followed: {error}",
+            f"{target}: {path} cannot be parsed: {error}",
             code=ErrorCode.SSH_CONFIG_UNSUPPORTED,
             path=str(path),
         ) from None
@@ -121,20 +128,20 @@ def _connect(host: SshHostConfig) -> socket.socket:
     try:
         addresses = socket.getaddrinfo(host.host, host.port, socket.AF_INET, socket.SOCK_STREAM)
     except (socket.gaierror, UnicodeError):
-        problem = f"no IPv4 address of {host.host!r} is known: check the name"
+        problem = f"cannot resolve {host.host!r} to an IPv4 address: check the host name"
         raise InfrastructureError(
             f"{host.name}: {problem}", code=ErrorCode.SSH_CONNECT_FAILED, host=host.name
         ) from None
     try:
         connection = socket.create_connection((str(addresses[0][4][0]), host.port), SSH_TIMEOUT_S)
     except ConnectionRefusedError:
-        problem = f"nobody listens at {endpoint}: check the port, and that sshd runs there"
+        problem = f"connection to {endpoint} refused: check the port, and that sshd is running"
         raise InfrastructureError(
             f"{host.name}: {problem}", code=ErrorCode.SSH_CONNECT_FAILED, host=host.name
         ) from None
     except OSError as error:
         reason = (
-            f"no answer in {SSH_TIMEOUT_S:.0f} s"
+            f"no response within {SSH_TIMEOUT_S:.0f} s"
             if isinstance(error, TimeoutError)
             else error.strerror
         )
@@ -150,7 +157,7 @@ def _connect(host: SshHostConfig) -> socket.socket:
 
 
 def _load_host_keys(host: SshHostConfig) -> dict[str, paramiko.PKey]:
-    """The keys that this host is known by, by their kind."""
+    """Return the host's keys from the known_hosts files, by key type."""
     host_keys = paramiko.HostKeys()
     for path in host.known_hosts_files:
         with suppress(FileNotFoundError):
@@ -170,7 +177,7 @@ def _load_host_keys(host: SshHostConfig) -> dict[str, paramiko.PKey]:
 
 
 def _prefer_key_types(transport: paramiko.Transport, key_types: Sequence[str]) -> None:
-    """Ask the server for a key of a kind that it is known by."""
+    """Make the handshake prefer these host key types, so that the key can be verified."""
     security = transport.get_security_options()
     wanted = [
         variant
@@ -190,14 +197,17 @@ def _verify_host_key(
     server_key: paramiko.PKey,
     accept_unknown: bool,
 ) -> None:
-    """Raise InfrastructureError unless the host has shown the key that it is known by."""
+    """Raise InfrastructureError if the host key has changed, or is unknown and not accepted."""
     if known_keys.get(server_key.get_name()) == server_key:
         return
     actual = f"{server_key.get_name()} {server_key.fingerprint}"
     file = host.known_hosts_files[0]
     if known_keys:
         expected = ", ".join(f"{kind} {key.fingerprint}" for kind, key in known_keys.items())
-        hint = f"if that is right, forget the old one: ssh-keygen -R '{host.known_hosts_name}' -f {file}"
+        hint = (
+            f"if this is expected, remove the old key: ssh-keygen -R '{host.known_hosts_name}' -f "
+            f"{file}"
+        )
         problem = f"its host key has changed: it was {expected}, and is {actual}"
         raise InfrastructureError(
             f"{host.name}: {problem}; {hint}", code=ErrorCode.SSH_HOST_KEY_REJECTED, host=host.name
@@ -205,8 +215,8 @@ def _verify_host_key(
     if not accept_unknown:
         port = "" if host.port == 22 else f"-p {host.port} "
         hint = (
-            f"compare it with the host's own, then ssh-keyscan {port}{host.host} >> {file}"
-            " (or say accept_unknown_hosts: true in the plan's options)"
+            f"verify the fingerprint, then run ssh-keyscan {port}{host.host} >> {file} (or set "
+            "accept_unknown_hosts: true in the plan's driver_options)"
         )
         raise InfrastructureError(
             f"{host.name}: its host key {actual} is not known: {hint}",
@@ -216,14 +226,16 @@ def _verify_host_key(
 
 
 def _authenticate(host: SshHostConfig, transport: paramiko.Transport) -> None:
-    """Log in by the first of our keys that is accepted."""
+    """Try each client key until the server accepts one, or raise InfrastructureError."""
     offered: list[str] = []
     problems: list[str] = []
     for origin, key in _load_client_keys(host, problems):
         try:
             if not transport.auth_publickey(host.user, key):
                 return
-            reason = "it asks for more than a key: only keys are supported"
+            reason = (
+                "the server requires a second authentication method, but only keys are supported"
+            )
             raise InfrastructureError(
                 f"{host.name}: {reason}", code=ErrorCode.SSH_LOGIN_FAILED, host=host.name
             )
@@ -231,7 +243,7 @@ def _authenticate(host: SshHostConfig, transport: paramiko.Transport) -> None:
             methods = ", ".join(error.allowed_types)
             hint = "set PubkeyAuthentication yes in its sshd_config"
             raise InfrastructureError(
-                f"{host.name}: it takes no keys, only {methods}: {hint}",
+                f"{host.name}: the server does not accept keys, only {methods}: {hint}",
                 code=ErrorCode.SSH_LOGIN_FAILED,
                 host=host.name,
             ) from None
@@ -239,20 +251,23 @@ def _authenticate(host: SshHostConfig, transport: paramiko.Transport) -> None:
             offered.append(f"{origin} {key.fingerprint}")
         except (paramiko.SSHException, EOFError, OSError):
             offered.append(f"{origin} {key.fingerprint}")
-            problems.append("it hung up: name the right key by `identity` in the plan's options")
+            problems.append(
+                "the server closed the connection: select the right key with `identity` in the "
+                "plan's driver_options"
+            )
             break
     details = f" ({'; '.join(problems)})" if problems else ""
     if not offered:
-        hint = "make one with ssh-keygen, or name one by `identity` in the plan's options"
+        hint = "create one with ssh-keygen, or set `identity` in the plan's driver_options"
         raise InfrastructureError(
             f"{host.name}: there is no key to log in with{details}: {hint}",
             code=ErrorCode.SSH_LOGIN_FAILED,
             host=host.name,
         )
     tried = ", ".join(offered)
-    hint = "put the public half of one into ~/.ssh/authorized_keys there"
+    hint = "add one of these public keys to ~/.ssh/authorized_keys on the host"
     raise InfrastructureError(
-        f"{host.name}: {host.user} was not let in with {tried}{details}: {hint}",
+        f"{host.name}: authentication as {host.user} failed with {tried}{details}: {hint}",
         code=ErrorCode.SSH_LOGIN_FAILED,
         host=host.name,
     )
@@ -261,7 +276,10 @@ def _authenticate(host: SshHostConfig, transport: paramiko.Transport) -> None:
 def _load_client_keys(
     host: SshHostConfig, problems: list[str]
 ) -> Iterator[tuple[str, paramiko.PKey]]:
-    """The keys to offer: those of the place, or those of ssh-agent and ~/.ssh."""
+    """Yield `(origin, key)` for the configured or default key files, and then from ssh-agent.
+
+    For each key file that cannot be used, a message is appended to `problems`.
+    """
     default_files = tuple(
         Path(f"~/.ssh/id_{kind}").expanduser() for kind in ("ed25519", "ecdsa", "rsa")
     )
@@ -275,7 +293,7 @@ def _load_client_keys(
         except (TypeError, paramiko.PasswordRequiredException):
             problems.append(f"{path} is locked by a passphrase: ssh-add it first")
         except (OSError, ValueError, paramiko.SSHException) as error:
-            problems.append(f"{path} is no private key that can be read: {error}")
+            problems.append(f"{path} is not a readable private key: {error}")
     with suppress(paramiko.SSHException, OSError):
         agent = paramiko.Agent()
         try:

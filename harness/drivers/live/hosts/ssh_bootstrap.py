@@ -1,6 +1,6 @@
-"""Run on a remote host, by whatever Python is there: says what it is, unpacks what was sent.
+"""A script that unpacks uploaded archives on a remote host and describes the host's Python.
 
-It is sent as text to `python -`, with a call of `main` behind it, so it needs nothing but the
+Its source is piped to `python -`, followed by a call to `main`. It must therefore run with only the
 standard library of Python 3.6.
 """
 
@@ -13,13 +13,13 @@ import tempfile
 import time
 import zipfile
 
-# before our one line: what a login shell says besides is no matter
+# Distinguishes the report from the login shell's output.
 REPORT_PREFIX = "weaklink unpacked "
-MAX_UNUSED_AGE_S = 30 * 24 * 3600  # seconds for which an archive that nobody uses is kept
+MAX_UNUSED_AGE_S = 30 * 24 * 3600  # Archives that are unused for this long are deleted.
 
 
 def main(names: "list[str]", token: str) -> None:
-    """Unpack what was sent under these names and this token; print what is there now."""
+    """Unpack the archives that were uploaded with this token, and print a JSON report."""
     directory = failure = ""
     try:
         directory = cache_directory()
@@ -41,8 +41,17 @@ def main(names: "list[str]", token: str) -> None:
 
 
 def cache_directory(*parts: str) -> str:
-    """The folder of what is kept to be run later, or this part of it: in the user's cache, or where
-    others could put something there, in a folder of ours in /tmp. Raises OSError."""
+    """Return a private directory for caching executable code, creating it if necessary.
+
+    It is in the user's cache directory, or in the temporary directory if other users could write to
+    the cache.
+
+    Args:
+        parts: The path of a subdirectory.
+
+    Raises:
+        OSError: If neither location is private and writable.
+    """
     user_cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
     fallback = os.path.join(tempfile.gettempdir(), f"weaklink-{os.geteuid()}")
     for directory in (os.path.join(user_cache, "weaklink", *parts), os.path.join(fallback, *parts)):
@@ -53,15 +62,17 @@ def cache_directory(*parts: str) -> str:
                     return directory
         except OSError:
             continue
-    problem = "is a folder that this user alone can write to: set XDG_CACHE_HOME to one"
+    problem = "is a directory that only this user can write to: set XDG_CACHE_HOME to one"
     raise OSError(f"neither {user_cache} nor {fallback} {problem}")
 
 
 def is_private(path: str) -> bool:
-    """Whether nobody else can put something else into this place: what is kept there is run. It and
-    each folder on the way belong to this user or to root, and others may not write to them, or only
-    what is their own (as in /tmp). Where root has no number, as in a process that has taken rights
-    (unshare.py), he is who has `/`; but then the place itself must be this user's."""
+    """Return whether other users are unable to modify or replace what is at `path`.
+
+    The path and all its ancestors must belong to this user or root, and must not be writable by
+    others. Ancestors with the sticky bit, such as /tmp, may be writable. In a user namespace (see
+    unshare.py), root has no UID mapping, so the owner of `/` is also accepted for the ancestors.
+    """
     if not hasattr(os, "getuid"):
         return True
     target = directory = os.path.realpath(path)
@@ -78,8 +89,10 @@ def is_private(path: str) -> bool:
 
 
 def unpack_archive(directory: str, token: str) -> None:
-    """Unpack what was sent for this folder, if anything was, so that it is there whole or not at
-    all; and take away what has not been used for long."""
+    """Atomically unpack the archive that was uploaded for `directory`, if there is one.
+
+    Afterwards, delete cached archives that have not been used for MAX_UNUSED_AGE_S.
+    """
     zip_path = f"{directory}.{token}.zip"
     if os.path.isdir(directory):
         os.utime(directory)
@@ -91,7 +104,7 @@ def unpack_archive(directory: str, token: str) -> None:
             archive.extractall(partial)
         try:
             os.rename(partial, directory)
-        except OSError:  # somebody else was first
+        except OSError:  # Another run may have unpacked it first.
             if not os.path.isdir(directory):
                 raise
     finally:
@@ -101,14 +114,14 @@ def unpack_archive(directory: str, token: str) -> None:
         path = os.path.join(os.path.dirname(directory), entry)
         try:
             is_stale = time.time() - os.path.getmtime(path) > MAX_UNUSED_AGE_S
-        except OSError:  # somebody else who unpacks has just taken it away
+        except OSError:  # Another run has just removed it.
             continue
         if is_stale:
             shutil.rmtree(path, ignore_errors=True)
 
 
 def _has_compiled_packages() -> bool:
-    """Whether this Python has the compiled packages by itself."""
+    """Return whether this Python already has msgspec and uvloop."""
     try:
         import msgspec  # noqa: F401
         import uvloop  # noqa: F401

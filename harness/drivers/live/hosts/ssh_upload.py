@@ -1,10 +1,9 @@
-"""Uploading to a remote host: a Python is found there, and what it lacks is sent: the project and
-two compiled packages.
+"""Find a suitable Python on a remote host, and upload the code that the agent needs.
 
-They go in archives. An archive's name is the hash of what is in it, and it is unpacked in a folder
-of that name in ~/.cache/weaklink there (or under XDG_CACHE_HOME), so that it is sent once. The
-packages are one (they are large, and the same for months), the project with the user's own modules
-another (small, and new after every edit).
+Code is sent as zip archives named by the hash of their contents. Each is unpacked into a directory
+of that name in the host's ~/.cache/weaklink (or under XDG_CACHE_HOME), so it is uploaded only once.
+One archive holds the compiled dependencies, which are large and rarely change. Another holds
+Weaklink and the user's modules, which are small and change with every edit.
 """
 
 from __future__ import annotations
@@ -35,25 +34,25 @@ from weaklink.harness.drivers.live.hosts import ssh_bootstrap
 from weaklink.harness.drivers.live.hosts.ssh_auth import SSH_TIMEOUT_S
 
 PROJECT_PACKAGE = "weaklink"
-# rooms of it that no node or agent imports
+# Parts of the package that nodes and agents never import.
 EXCLUDED_DIRECTORIES = ("checker", "workloads", "plans", "harness/report/templates")
-# compiled for one version of Python on one kind of machine
+# These are specific to a Python version and a platform.
 COMPILED_PACKAGES = ("msgspec", "uvloop")
-EXCLUDED_SUFFIXES = (".pyc", ".pyi", ".pyx", ".pxd", ".pxi")  # files that none needs
-SITE_DIRECTORY_NAMES = {"site-packages", "dist-packages"}  # where modules are that pip put there
-MIN_PYTHON_VERSION = (3, 11)  # Python there
-UPLOAD_TIMEOUT_S = 120.0  # seconds without progress in sending
+EXCLUDED_SUFFIXES = (".pyc", ".pyi", ".pyx", ".pxd", ".pxi")  # Not needed at run time.
+SITE_DIRECTORY_NAMES = {"site-packages", "dist-packages"}  # Where pip installs packages.
+MIN_PYTHON_VERSION = (3, 11)  # On the remote host.
+UPLOAD_TIMEOUT_S = 120.0  # The longest time without progress.
 _ZIP_TIMESTAMP = (1980, 1, 1, 0, 0, 0)
 
 
 class CodeArchive(Struct, frozen=True):
-    """A zip file to unpack in a folder of its own; `name` holds the hash of its contents."""
+    """A set of files to upload as a zip archive. `name` includes the hash of their contents."""
 
     name: str
-    files: tuple[tuple[str, Path], ...]  # where each stands in the archive, and where it is here
+    files: tuple[tuple[str, Path], ...]  # (name in the archive, local path)
 
     def to_zip_bytes(self) -> bytes:
-        """The zip file; equal files give equal bytes."""
+        """Build the zip file. The result is reproducible, because timestamps are fixed."""
         buffer = io.BytesIO()
         with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED, compresslevel=6) as zip_file:
             for arcname, path in self.files:
@@ -62,8 +61,14 @@ class CodeArchive(Struct, frozen=True):
 
 
 def build_agent_archives(system: str) -> tuple[CodeArchive, CodeArchive]:
-    """The compiled packages, and the project with what a system "module:Factory" of the user's own
-    is made of. Raises UserError where such a module cannot be found."""
+    """Return the archive of compiled packages and the archive of project code.
+
+    If `system` has the form "module:Factory", the second archive also includes that module and the
+    user modules that it imports.
+
+    Raises:
+        UserError: If a module cannot be found.
+    """
     packages = [file for name in COMPILED_PACKAGES for file in _module_files(name)]
     excluded = tuple(f"{PROJECT_PACKAGE}/{directory}/" for directory in EXCLUDED_DIRECTORIES)
     project = [file for file in _project_files() if not file[0].startswith(excluded)]
@@ -73,7 +78,7 @@ def build_agent_archives(system: str) -> tuple[CodeArchive, CodeArchive]:
 
 
 def build_full_archive() -> CodeArchive:
-    """The project and the user's own modules that this process has imported: all of a run."""
+    """Return an archive of Weaklink and all user modules that this process has imported."""
     imported = [name for name, module in sys.modules.items() if getattr(module, "__spec__", None)]
     top_level = [name for name in imported if "." not in name and _is_user_module(name)]
     return _make_archive(
@@ -86,7 +91,7 @@ def build_full_archive() -> CodeArchive:
 
 
 def extension_suffix() -> str:
-    """The Python that the compiled packages are for, as the ending of their files says it."""
+    """Return the file suffix of extension modules, which identifies the Python ABI and platform."""
     return str(sysconfig.get_config_var("EXT_SUFFIX"))
 
 
@@ -108,7 +113,7 @@ def _project_files() -> list[tuple[str, Path]]:
 
 
 def _module_files(name: str) -> list[tuple[str, Path]]:
-    """The files of a top-level module or package, each with its place below sys.path."""
+    """Return `(archive name, path)` for each file of a top-level module or package."""
     spec = find_spec(name)
     if spec is not None and spec.submodule_search_locations:
         return [
@@ -118,7 +123,7 @@ def _module_files(name: str) -> list[tuple[str, Path]]:
         ]
     if spec is not None and spec.origin and Path(spec.origin).is_file():
         return [(Path(spec.origin).name, Path(spec.origin))]
-    raise UserError(f"system: no module named {name!r}; PYTHONPATH says where to look")
+    raise UserError(f"system: no module named {name!r}; add its directory to PYTHONPATH")
 
 
 def _walk_files(directory: Path) -> Iterator[Path]:
@@ -131,8 +136,7 @@ def _walk_files(directory: Path) -> Iterator[Path]:
 
 
 def _user_module_files(module: str) -> list[tuple[str, Path]]:
-    """The files of the user's own module or package, and of the modules it imports that are not
-    installed."""
+    """Return the files of a user's module and, transitively, of the user modules it imports."""
     visited, pending, sources = {PROJECT_PACKAGE}, [module.partition(".")[0]], []
     while pending:
         name = pending.pop()
@@ -148,7 +152,7 @@ def _user_module_files(module: str) -> list[tuple[str, Path]]:
 
 
 def _imported_modules(path: Path) -> Sequence[str]:
-    """The top-level modules that a file imports."""
+    """Return the names of the top-level modules that a source file imports."""
     modules: dict[str, None] = {}
     for node in ast.walk(ast.parse(path.read_bytes())):
         if isinstance(node, ast.Import):
@@ -159,14 +163,14 @@ def _imported_modules(path: Path) -> Sequence[str]:
 
 
 def _is_user_module(name: str) -> bool:
-    """Whether a module is neither Python's own nor installed from a package."""
+    """Return whether a module is outside both the standard library and installed packages."""
     if name in sys.stdlib_module_names or name == "__main__":
         return False
     spec = find_spec(name)
     if spec is None:
         return False
     locations = [*(spec.submodule_search_locations or ()), spec.origin or ""]
-    stdlib = sysconfig.get_path("stdlib")  # whose modules are not all in the names above
+    stdlib = sysconfig.get_path("stdlib")  # `stdlib_module_names` is incomplete.
     return not any(
         SITE_DIRECTORY_NAMES & {*Path(location).parts} or location.startswith(stdlib)
         for location in locations
@@ -174,7 +178,7 @@ def _is_user_module(name: str) -> bool:
 
 
 class RemoteInstallation(Struct, frozen=True):
-    """The Python there, and the folders that it finds our modules in."""
+    """The Python command on a remote host, and the PYTHONPATH entries of the uploaded code."""
 
     python: str
     paths: tuple[str, ...]
@@ -183,9 +187,19 @@ class RemoteInstallation(Struct, frozen=True):
 def install_archives(
     host: str, transport: paramiko.Transport, archives: Sequence[CodeArchive], python: str
 ) -> RemoteInstallation:
-    """Make the host ready to run our modules. Raises InfrastructureError."""
+    """Find a suitable Python on the host, and upload the archives that are not cached there.
+
+    Args:
+        host: The host's name in messages.
+        transport: An authenticated connection to the host.
+        archives: The archives to install.
+        python: The Python command to use, or "" to search for one.
+
+    Raises:
+        InfrastructureError: If there is no suitable Python, or the upload fails.
+    """
     command, report = _find_python(host, transport, archives, python)
-    if report["suffix"] != extension_suffix():  # then what is there by itself must do
+    if report["suffix"] != extension_suffix():  # Different ABI: use the host's packages.
         archives = [archive for archive in archives if not archive.name.startswith("packages")]
     missing = [archive for archive in archives if archive.name not in report["there"]]
     if missing:
@@ -196,7 +210,8 @@ def install_archives(
     if still_missing:
         cache = report["cache"]
         raise InfrastructureError(
-            f"{host}: {cache} could not be filled ({report['why']}): make room there",
+            f"{host}: cannot unpack the uploaded code into {cache} ({report['why']}): check the "
+            "free disk space on the host",
             code=ErrorCode.UPLOAD_FAILED,
             host=host,
             output=report["why"],
@@ -213,13 +228,13 @@ def run_ssh_command(
     stdin: str,
     timeout_s: float = SSH_TIMEOUT_S,
 ) -> tuple[int, str, str]:
-    """The exit code, output and complaints of a command that is given this text."""
+    """Run a shell command over SSH, and return `(exit_code, stdout, stderr)`."""
     log_command(host, ["sh", "-c", command])
     try:
         channel = transport.open_session(timeout=SSH_TIMEOUT_S)
         channel.settimeout(timeout_s)
         channel.exec_command(command)
-        with suppress(OSError):  # it may be over already; then it says why
+        with suppress(OSError):  # If the command has exited, its output explains why.
             channel.sendall(stdin.encode())
             channel.shutdown_write()
         out = channel.makefile("rb").read()
@@ -227,9 +242,9 @@ def run_ssh_command(
         code = channel.recv_exit_status()
         channel.close()
     except (paramiko.SSHException, OSError, EOFError) as error:
-        problem = f"`{command.split()[0]}` could not be run ({error or 'no answer'})"
+        problem = f"`{command.split()[0]}` could not be run ({error or 'no response'})"
         raise InfrastructureError(
-            f"{host}: {problem}: check that commands may be run there",
+            f"{host}: {problem}: check that the SSH user is allowed to run commands",
             code=ErrorCode.COMMAND_FAILED,
             host=host,
         ) from None
@@ -239,7 +254,7 @@ def run_ssh_command(
 def _find_python(
     host: str, transport: paramiko.Transport, archives: Sequence[CodeArchive], python: str
 ) -> tuple[str, dict[str, Any]]:
-    """A Python that can run what we send, and what it says of itself."""
+    """Return the command of a compatible remote Python, and its report from ssh_bootstrap."""
     local_python = f"python{sys.version_info[0]}.{sys.version_info[1]}"
     unsuitable = []
     for command in [python] if python else [local_python, "python3"]:
@@ -252,10 +267,10 @@ def _find_python(
         unsuitable.append(
             f"{command} is {'.'.join(map(str, report['version']))} ({report['suffix']})"
         )
-    hint = f"install {local_python} there, or name another by `python` in the plan's options"
+    hint = f"install {local_python} on the host, or set `python` in the plan's driver_options"
     if not unsuitable:
         raise InfrastructureError(
-            f"{host}: there is no {python or 'python3'}: {hint}",
+            f"{host}: {python or 'python3'} was not found: {hint}",
             code=ErrorCode.REMOTE_PYTHON_UNSUITABLE,
             host=host,
         )
@@ -263,7 +278,7 @@ def _find_python(
         f"{extension_suffix()} is needed, or 3.11 and newer with msgspec and uvloop installed"
     )
     raise InfrastructureError(
-        f"{host}: its Python does not fit: {', '.join(unsuitable)}, but {requirement}: {hint}",
+        f"{host}: no compatible Python: {', '.join(unsuitable)}, but {requirement}: {hint}",
         code=ErrorCode.REMOTE_PYTHON_UNSUITABLE,
         host=host,
     )
@@ -276,8 +291,11 @@ def _run_bootstrap(
     archives: Sequence[CodeArchive],
     token: str,
 ) -> dict[str, Any] | None:
-    """Ask this Python what it is, after it has unpacked what was sent; None where it cannot be
-    run."""
+    """Run ssh_bootstrap with the remote Python `command`, and return its report.
+
+    The script first unpacks any archives that were uploaded with `token`. The result is None if the
+    command is missing or not executable.
+    """
     names = [archive.name for archive in archives]
     script = f"{Path(ssh_bootstrap.__file__).read_text()}\nmain({names!r}, {token!r})\n"
     timeout_s = UPLOAD_TIMEOUT_S if token else SSH_TIMEOUT_S
@@ -289,9 +307,9 @@ def _run_bootstrap(
         report: dict[str, Any] = json.loads(lines[-1][len(ssh_bootstrap.REPORT_PREFIX) :])
         return report
     if code == 0 or (code not in (126, 127) and err.strip()):
-        last_line = (err.strip() or out.strip() or "it said nothing").splitlines()[-1]
+        last_line = (err.strip() or out.strip() or "no output").splitlines()[-1]
         raise InfrastructureError(
-            f"{host}: {command} did not do what it should: {truncate_middle(last_line)}",
+            f"{host}: {command} failed to run the setup script: {truncate_middle(last_line)}",
             code=ErrorCode.COMMAND_FAILED,
             host=host,
             output=truncate_middle(last_line),
@@ -306,7 +324,7 @@ def _upload_archives(
     cache: str,
     token: str,
 ) -> None:
-    """Upload archives by sftp."""
+    """Upload archives into the remote `cache` directory with SFTP."""
     try:
         client = paramiko.SFTPClient.from_transport(transport)
         assert client is not None
@@ -314,7 +332,8 @@ def _upload_archives(
     except (paramiko.SSHException, EOFError, OSError):
         hint = "add `Subsystem sftp internal-sftp` to its sshd_config"
         raise InfrastructureError(
-            f"{host}: its SSH server has no sftp, which files are sent by: {hint}",
+            f"{host}: the SSH server does not provide SFTP, which is needed to upload files: "
+            f"{hint}",
             code=ErrorCode.UPLOAD_FAILED,
             host=host,
         ) from None

@@ -1,12 +1,12 @@
-"""Networks of one's own, as any user: what the kernel calls unprivileged namespaces.
+"""Linux namespaces for unprivileged users.
 
-A process that `enter_user_namespace` has all rights in a user namespace of its own, where its user keeps his
-number, and none that he had not elsewhere. With these, as root has them anyhow, a thread can leave
-the machine's network for an empty one (`leave_host_network`), and make others (`create_netns`), in which it starts
-processes (`in_netns`). They are gone with the last process in them, however that ends.
+`enter_user_namespace` gives a process all capabilities inside a new user namespace. It keeps its
+user ID and gains no privileges outside. With these capabilities, or as root, a thread can move to
+an empty network namespace (`leave_host_network`), create further ones (`create_netns`), and start
+processes in them (`in_netns`). The kernel removes a namespace when its last process exits.
 
-The kernel gives such rights only to a process with a single thread, and some machines to nobody:
-containers without privileges, and Ubuntu 24.04 (its AppArmor) to programs that it does not know.
+Only a single-threaded process can enter a user namespace. Unprivileged containers forbid it
+entirely, and Ubuntu 24.04 forbids it for programs without an AppArmor profile.
 """
 
 from __future__ import annotations
@@ -20,35 +20,36 @@ from pathlib import Path
 
 from weaklink.harness.drivers.live.hosts.libc import call_libc
 
-# CLONE_NEWNS, _NEWUSER, _NEWNET
 CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWNET = (0x00020000, 0x10000000, 0x40000000)
-CLONE_NEWIPC = 0x08000000  # CLONE_NEWIPC
+CLONE_NEWIPC = 0x08000000
 MS_REC_SLAVE = 0x00080000 | 0x4000  # MS_SLAVE | MS_REC
 MS_REC_PRIVATE = 0x00040000 | 0x4000  # MS_PRIVATE | MS_REC
-CAP_SYS_ADMIN_MASK = 1 << 21  # CAP_SYS_ADMIN, among a process's rights
-CAPABILITY_VERSION_3 = 0x20080522  # of the words in which rights are said
-# PR_CAP_AMBIENT, and what is done to them
+CAP_SYS_ADMIN_MASK = 1 << 21  # Its bit in a capability set.
+CAPABILITY_VERSION_3 = 0x20080522  # The ABI version of capset(2).
 PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE, PR_CAP_AMBIENT_CLEAR_ALL = (47, 2, 4)
 CURRENT_NETNS_PATH = "/proc/thread-self/ns/net"
 
 
 def has_admin_capability() -> bool:
-    """Whether this thread may make networks."""
+    """Return whether this thread has CAP_SYS_ADMIN, which is needed to create namespaces."""
     return bool(_effective_capabilities() & CAP_SYS_ADMIN_MASK)
 
 
 def can_gain_capabilities() -> bool:
-    """Whether this machine may give a process rights that this one lacks."""
+    """Return whether this process lacks CAP_SYS_ADMIN and the kernel has namespaces."""
     return os.path.exists(CURRENT_NETNS_PATH) and not has_admin_capability()
 
 
 def enter_user_namespace() -> None:
-    """Have this process make networks, if the kernel lets it; else all is as it was. It still has
-    the machine's network, and its user's files; but programs that run as root whoever calls them,
-    such as sudo, do not any more. Only for a process with one thread."""
+    """Enter a new user namespace if that is needed and permitted. Otherwise, do nothing.
+
+    The process keeps access to the machine's network and its user's files, but setuid programs such
+    as sudo stop working. The process must be single-threaded.
+    """
     if not can_gain_capabilities():
         return
-    if not (child_pid := os.fork()):  # some kernels say no halfway, from where there is no way back
+    # Try it in a child first: some kernels refuse halfway through, and that cannot be undone.
+    if not (child_pid := os.fork()):
         try:
             _unshare_user_namespace()
             os._exit(0)
@@ -64,7 +65,7 @@ def _unshare_user_namespace() -> None:
     Path("/proc/self/setgroups").write_text("deny")
     Path("/proc/self/uid_map").write_text(f"{user} {user} 1")
     Path("/proc/self/gid_map").write_text(f"{group} {group} 1")
-    # what is mounted here is nobody else's
+    # Keep new mounts from propagating to other namespaces.
     call_libc("mount", None, b"/", None, MS_REC_PRIVATE, None)
 
 
@@ -90,14 +91,23 @@ def isolate_ipc(directory: Path) -> None:
 
 
 def leave_host_network() -> None:
-    """Take this thread, and all that it starts, out of the machine's network into an empty one, for
-    good. Raises OSError where the kernel does not let it."""
+    """Move this thread and its future children permanently to an empty network namespace.
+
+    Raises:
+        OSError: If the kernel does not permit it.
+    """
     call_libc("unshare", CLONE_NEWNET)
 
 
 def create_netns() -> int:
-    """A new and empty network, as an open file; for a thread that has left the machine's, to which
-    only root comes back. Raises OSError."""
+    """Create an empty network namespace, and return a file descriptor for it.
+
+    The thread enters the new namespace and switches back. Unless it runs as root, it must already
+    have called `leave_host_network`, because only root can return to the machine's namespace.
+
+    Raises:
+        OSError: If the kernel does not permit it.
+    """
     original_fd = os.open(CURRENT_NETNS_PATH, os.O_RDONLY)
     try:
         leave_host_network()
@@ -109,7 +119,7 @@ def create_netns() -> int:
 
 @contextmanager
 def in_netns(netns_fd: int | None) -> Iterator[None]:
-    """What this thread starts or opens meanwhile is in that network; None: where it is anyhow."""
+    """Switch this thread to a network namespace within the context. None means no switch."""
     if netns_fd is None:
         yield
         return
@@ -124,7 +134,10 @@ def in_netns(netns_fd: int | None) -> Iterator[None]:
 
 @contextmanager
 def ambient_capabilities() -> Iterator[None]:
-    """What this thread starts meanwhile has its rights, too: `ip` and `nft`, but no node."""
+    """Let processes started within the context inherit this thread's capabilities.
+
+    This is for tools such as `ip` and `nft`. Nodes must not be started this way.
+    """
     if os.geteuid() == 0 or not has_admin_capability():
         yield
         return
@@ -139,7 +152,7 @@ def ambient_capabilities() -> Iterator[None]:
 
 
 def _effective_capabilities() -> int:
-    """The rights of this thread, a bit each."""
+    """Return this thread's effective capabilities as a bit mask, or 0 if unknown."""
     try:
         status = Path("/proc/thread-self/status").read_text()
     except OSError:
@@ -148,7 +161,7 @@ def _effective_capabilities() -> int:
 
 
 def _set_capabilities(effective: int, inheritable: int) -> None:
-    """Say which rights this thread has, and which it may pass on."""
+    """Set this thread's capability masks. The permitted set becomes equal to `effective`."""
     header = (ctypes.c_uint32 * 2)(CAPABILITY_VERSION_3, 0)
     parts = [
         part >> shift & 0xFFFFFFFF

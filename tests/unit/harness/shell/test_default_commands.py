@@ -66,11 +66,11 @@ def test_line_is_parsed_as_an_operation(line: str, request_: ShellRequest) -> No
 @pytest.mark.parametrize(
     ("line", "error"),
     [
-        ("write x", "write: expected write KEY VALUE (quote what has spaces)"),
+        ("write x", "write: expected write KEY VALUE (quote arguments that contain spaces)"),
         ("read", "read: expected read KEY"),
-        ("increment x a", "increment: AMOUNT: expected a whole number, got 'a'"),
-        ("txn", "txn: of what?; such as: txn read x; write y 5"),
-        ("txn raed x", "txn: unknown part 'raed': did you mean 'read'?; such as: txn read x; wri"),
+        ("increment x a", "increment: AMOUNT: expected an integer, got 'a'"),
+        ("txn", "txn: missing operation; example: txn read x; write y 5"),
+        ("txn raed x", "txn: unknown operation 'raed': did you mean 'read'?; example: txn read x"),
         ("txn write x", "txn: expected write KEY VALUE, got 'write x'"),
     ],
 )
@@ -103,7 +103,7 @@ def test_read_that_misses_an_acknowledged_write_is_stale() -> None:
     assert tester.read(None) == "null"
     assert tester.complete("write", 5) == "done"
     assert tester.read(5) == "5"
-    assert tester.read(None) == "null   STALE: x was set to 5, and n3 does not know"
+    assert tester.read(None) == "null   STALE: x was set to 5, but n3 has not seen that write"
     tester.complete("cas", [5, 6])
     assert "STALE: x was set to 6" in tester.read(5)
 
@@ -111,7 +111,7 @@ def test_read_that_misses_an_acknowledged_write_is_stale() -> None:
 def test_read_may_or_may_not_see_an_indeterminate_write() -> None:
     tester = CommandSetTester()
     tester.complete("write", 5)
-    assert tester.time_out_write(6) == "no answer in time, and nobody knows whether it was done"
+    assert tester.time_out_write(6) == "timed out; the operation may or may not have taken effect"
     assert (tester.read(5), tester.read(6)) == ("5", "6")
     assert "STALE" in tester.read(4)
 
@@ -132,10 +132,10 @@ def test_read_after_an_increment_is_not_marked_stale() -> None:
 @pytest.mark.parametrize(
     ("complete", "text"),
     [
-        (lambda op: fail(op, "precondition-failed", observed=7), "not done: x is 7"),
-        (lambda op: fail(op, "precondition-failed"), "not done: x has another value"),
+        (lambda op: fail(op, "precondition-failed", observed=7), "failed: x is 7"),
+        (lambda op: fail(op, "precondition-failed"), "failed: x has another value"),
         (lambda op: fail(op, ["unavailable", "no route"]), "unavailable (no route)"),
-        (lambda op: fail(op, "busy"), "refused: busy"),
+        (lambda op: fail(op, "busy"), "rejected: busy"),
     ],
 )
 def test_failure_is_described_readably(complete: Any, text: str) -> None:

@@ -130,15 +130,15 @@ def test_line_is_parsed_as_a_command(line: str, command: Any) -> None:
         ("quti", "unknown command 'quti': did you mean 'quit'?"),
         ("xyzzy", "unknown command 'xyzzy': `help` lists them"),
         ("use n4", "use: there is no node 'n4': one of n1, n2, n3"),
-        ("use", "use: which node? one of n1, n2, n3"),
-        ("kill", "kill: whom? kill NODE..., such as: kill n3"),
+        ("use", "use: expected one node out of n1, n2, n3"),
+        ("kill", "kill: missing node: expected kill NODE..., such as: kill n3"),
         ("kill laeder", "kill: there is no node or target 'laeder': did you mean 'leader'?"),
-        ("partition", 'partition: who from whom? such as: partition "n3|n1 n2"'),
-        ("partition n1|", 'partition: who from whom? such as: partition "n3|n1 n2"'),
+        ("partition", 'partition: expected groups of nodes, such as: partition "n3|n1 n2"'),
+        ("partition n1|", 'partition: expected groups of nodes, such as: partition "n3|n1 n2"'),
         ("partition n1|n1 n2", "partition: n1 is named twice"),
         ("wait long", "wait: expected seconds, such as: wait 0.5; got 'long'"),
         ("wait nan", "wait: expected seconds, such as: wait 0.5; got 'nan'"),
-        ("heal n1", "heal: nothing comes after it, got 'n1'"),
+        ("heal n1", "heal: expected no arguments, got 'n1'"),
         ("help reda", "help: unknown command 'reda': did you mean 'read'?"),
         ('write x "a', 'a quotation mark is not closed: write x "a'),
     ],
@@ -199,13 +199,13 @@ def test_node_named_in_two_groups_belongs_to_the_first() -> None:
 def test_fault_outcome_is_described_with_its_evidence() -> None:
     assert fault_commands.format_action_result("n1", "kill", ActionResult(True)) == "n1 killed"
     assert fault_commands.format_action_result("n1", "kill", ActionResult(False, "n1 is down")) == (
-        "n1: nothing done: n1 is down"
+        "n1: skipped: n1 is down"
     )
     assert (
         fault_commands.format_heal_result(ActionResult(True, "", {"dropped": 7}))
         == "healed: 7 messages were dropped"
     )
-    assert fault_commands.format_heal_result(ActionResult(False, "x")) == "no partition is in force"
+    assert fault_commands.format_heal_result(ActionResult(False, "x")) == "no partition is active"
 
 
 class SessionLogTester:
@@ -240,7 +240,7 @@ def test_read_before_an_acknowledged_write_of_its_key_is_stale() -> None:
     tester = SessionLogTester()
     tester.write("x", 9)
     assert tester.read("x", 7) == (
-        "v\n  n3, index 7; STALE: x was changed at index 9, and n3 does not know"
+        "v\n  n3, index 7; STALE: x was changed at index 9, but n3 has not seen that write"
     )
 
 
@@ -267,7 +267,7 @@ def test_timeout_names_the_node_and_the_earlier_pending_request() -> None:
     assert tester.time_out("read") == "timeout\n  n3 is paused"
     assert tester.time_out("read") == (
         "timeout\n  n3 is paused\n"
-        "  answers come in the order of a session, and 'read x' still waits"
+        "  a session's requests complete in order, and 'read x' is still pending"
     )
     tester.read("x", 1)
     assert tester.time_out("read") == "timeout\n  n3 is paused"
@@ -280,7 +280,7 @@ def test_history_has_a_line_for_each_command_and_event() -> None:
     tester.read("x", 7)
     tester.log.record_event(3 * SECOND, "", "x was changed", "n3", "index 9")
     assert tester.log.format_history().splitlines() == [
-        "time   node  command       answer          at",
+        "time   node  command       response        at",
         "1.0 s  n1    write x       done            index 9",
         "2.0 s        partition n3  [n3] | [n1 n2]",
         "2.0 s  n3    read x        STALE: v        index 7",
@@ -317,19 +317,19 @@ def test_node_table_marks_a_stale_leader() -> None:
     assert format_node_table(
         cluster, clients, {"n2": 9}, REGISTER_COMMANDS, "[n1] | [n2 n3]"
     ).splitlines() == [
-        "node  state   role               epoch  applied  sessions",
-        "n1    paused  leader, it thinks  1      ?",
-        "n2    up      leader             2      index 9  0x1",
-        "n3    down    follower           2      ?",
+        "node  state   role          epoch  applied  sessions",
+        "n1    paused  stale leader  1      ?",
+        "n2    up      leader        2      index 9  0x1",
+        "n3    down    follower      2      ?",
         "partition: [n1] | [n2 n3]",
     ]
 
 
 def test_leader_hint_is_given_only_if_nodes_report_roles() -> None:
-    assert suggest_leader(make_view(), has_roles=True) == "n2 leads: `use n2`"
-    assert suggest_leader(make_view(up=()), has_roles=True) == "nobody leads now: `wait 1`"
+    assert suggest_leader(make_view(), has_roles=True) == "n2 is the leader: `use n2`"
+    assert suggest_leader(make_view(up=()), has_roles=True) == "there is no leader now: `wait 1`"
     assert suggest_leader(make_view(up=()), has_roles=False).startswith(
-        "try another node with `use`: "
+        "try another node with `use`; "
     )
 
 

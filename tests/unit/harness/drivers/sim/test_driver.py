@@ -218,7 +218,7 @@ def test_deadlocked_interpreter_is_an_error() -> None:
             return ()
 
     setup = DriverConfig(SystemSpec("echo", 1), EchoSystem(1), build_noop_nemesis(), 1, 1)
-    with pytest.raises(AssertionError, match="nothing is left to happen"):
+    with pytest.raises(AssertionError, match="the event queue is empty"):
         SimDriver().drive(setup, StalledInterpreter(), lambda status: None)  # type: ignore[arg-type]
 
 

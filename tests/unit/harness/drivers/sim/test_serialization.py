@@ -39,7 +39,8 @@ def test_message_that_violates_its_type_is_reported() -> None:
     round_trip = make_effect_round_trip(SerializationOnlySystem())
     assert round_trip
     with pytest.raises(
-        InvariantViolationError, match="n1 sends a NumbersMessage that its type does not allow"
+        InvariantViolationError,
+        match="n1 sends a NumbersMessage that does not match the system's declared type",
     ):
         round_trip("n1", [Send("n2", NumbersMessage(["one"]))])  # type: ignore[list-item]
 
@@ -53,7 +54,7 @@ def test_message_that_violates_its_type_is_reported() -> None:
         ([SetTimer("beat", -1)], "n1 sets the timer 'beat' to -1: expected"),
         (
             [SetTimer("beat", SECOND * 0.1)],
-            "n1 sets the timer 'beat' to 100000000.0: expected whole",
+            "n1 sets the timer 'beat' to 100000000.0: expected a non-negative integer",
         ),  # type: ignore[arg-type]
     ],
 )
