@@ -219,7 +219,7 @@ class _KeyStalenessCheck:
         model, ops = self._model, self._ops
         if append_only.is_applicable(model, ops):
             end = yield from append_only.find_first_violation(model, ops, max_versions)
-            return make_key_verdict(as_op_table(ops), end, "growing")
+            return make_key_verdict(as_op_table(ops), end, "append-only")
         if self.chain and append_only.check_real_time_order(self.chain, max_versions) is None:
             return KeyVerdict(True, "positions")
         return (

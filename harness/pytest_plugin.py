@@ -49,7 +49,7 @@ class WeaklinkFixture:
         from weaklink.harness.history.formatting import strip_control_chars
 
         result, loaded_plan = load_and_run_plan(plan, overrides, self._directory / "results")
-        if result.exit:
+        if result.exit_code:
             pytest.fail(strip_control_chars(format_run_summary(result, loaded_plan)), pytrace=False)
         return result
 

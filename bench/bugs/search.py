@@ -195,7 +195,7 @@ def _add_verdicts(trial: BugTrial, result: RunResult) -> BugTrial:
     name, cause = "", ""
     if violations:  # a broken invariant ends the run: what others say of its end follows from that
         name, check = next((v for v in violations if v[0] == "invariants"), violations[0])
-        cause = check.cause or f"{name} {check.verdict}, expected {check.expected}"
+        cause = check.message or f"{name} {check.verdict}, expected {check.expected}"
         raised_in = (str(finding.details.get("function", "")) for finding in check.findings)
         is_in_seeded_code = any(function.startswith("bench.bugs.") for function in raised_in)
         assert not is_in_seeded_code, f"a mistake in what is planted, and no catch: {cause}"

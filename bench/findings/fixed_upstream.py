@@ -186,12 +186,14 @@ def fuzz_version(
                     known_failures=failures,
                 ),
             )
-            exit_codes[result.exit] += 1
-            if result.exit not in (EXIT_OK, EXIT_UNKNOWN):
-                failures.setdefault(result.failure, seed)
-                reproductions += bool(bug.shows and re.search(bug.shows, result.failure))
+            exit_codes[result.exit_code] += 1
+            if result.exit_code not in (EXIT_OK, EXIT_UNKNOWN):
+                failures.setdefault(result.signature, seed)
+                reproductions += bool(bug.shows and re.search(bug.shows, result.signature))
             cpu_s = read_cpu_seconds() - start_cpu_s
-            print(f"{bug.name} {release}, seed {seed}, {cpu_s:.0f} s: {result.failure}", flush=True)
+            print(
+                f"{bug.name} {release}, seed {seed}, {cpu_s:.0f} s: {result.signature}", flush=True
+            )
             if cpu_s >= max_cpu_s or (reproductions and release == BUGGY):
                 break
     except KeyboardInterrupt:

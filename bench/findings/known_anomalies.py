@@ -186,11 +186,11 @@ def _describe_failure(output: bytes) -> str:
         return "it printed nothing"
     summary: dict[str, Any] = json.loads(output.splitlines()[-1])
     mismatches = [
-        f"{name}: {result['verdict']} ({result.get('cause')})"
+        f"{name}: {result['verdict']} ({result.get('message')})"
         for name, result in summary.get("results", {}).items()
         if result["verdict"] != result["expected"]
     ]
-    saved = json.loads((Path(summary["folder"]) / "results.json").read_text())
+    saved = json.loads((Path(summary["directory"]) / "results.json").read_text())
     messages = [note["message"] for note in (saved["error"], *saved["notes"]) if note]
     return " ".join("; ".join(mismatches or messages).split())
 

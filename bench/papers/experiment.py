@@ -59,7 +59,9 @@ class ExperimentRun(Struct, frozen=True):
         """The invariant that was broken, "" for none."""
         outcome = self.checks.get("invariants")
         return (
-            "" if outcome is None or outcome.verdict == Verdict.VALID else outcome.cause or "broken"
+            ""
+            if outcome is None or outcome.verdict == Verdict.VALID
+            else outcome.message or "broken"
         )
 
     def ok_calls(self, *fs: str, since: Nanos = 0, until: Nanos | None = None) -> list[Call]:
@@ -136,10 +138,10 @@ class ExperimentRunner:
         plan = replace(self.load_plan(name, "driver=live", *overrides), name=name.replace("/", "-"))
         started = datetime.now().astimezone()
         result = run_plan(plan, RunOptions(results_dir=self.results_dir, started=started))
-        assert result.folder is not None
-        history = load_jsonl(result.folder / "history.jsonl")
+        assert result.directory is not None
+        history = load_jsonl(result.directory / "history.jsonl")
         return ExperimentRun(
-            plan, history, result.results, result.figures, MessageTrace(), result.folder
+            plan, history, result.results, result.metrics, MessageTrace(), result.directory
         )
 
 

@@ -50,7 +50,7 @@ def _measure_linearizability(runner: ExperimentRunner) -> ClaimMeasurement:
         and all_have_verdict(stale_runs, "linearizable", Verdict.INVALID),
         note="What is claimed is a definition; shown is that two systems meet it and one, which "
         "does not promise it, does not. The first anomaly: "
-        f"{stale_runs[0].checks['linearizable'].cause}.",
+        f"{stale_runs[0].checks['linearizable'].message}.",
     )
 
 

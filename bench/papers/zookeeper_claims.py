@@ -123,7 +123,9 @@ def _measure_sync_reads(runner: ExperimentRunner) -> ClaimMeasurement:
 
 
 def _count_mixed_reads(runs: Iterable[ExperimentRun]) -> int:
-    return sum(run.checks["config"].data["broken"].get("mixed configuration", 0) for run in runs)
+    return sum(
+        run.checks["config"].data["violations"].get("mixed configuration", 0) for run in runs
+    )
 
 
 def _measure_ready_file(runner: ExperimentRunner) -> ClaimMeasurement:

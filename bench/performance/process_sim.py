@@ -43,7 +43,7 @@ def main(runs: int) -> None:
     slowdown, start = time_calibration_loop(), read_cpu_seconds()
     for seed in range(runs):
         result = run_plan(replace(plan, seed=seed))
-        assert not result.exit, result
+        assert not result.exit_code, result
     cpu_s = read_cpu_seconds() - start
     slowdown = (slowdown + time_calibration_loop()) / 2 / REFERENCE_LOOP_S
     speed = runs * plan.time_limit / SECOND / cpu_s  # the quiet time after the faults is left out

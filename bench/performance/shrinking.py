@@ -98,20 +98,20 @@ def measure_shrinking(
     """Shrink a plan's run. Returns the figures, what came of the smallest plan without the bug, and
     that plan."""
     original = run_plan(plan, RunOptions(results_dir=results, retention=Retention.FAILURES))
-    assert original.folder is not None
+    assert original.directory is not None
     start = time.process_time()
-    shrunk = shrink.shrink_saved_run(original.folder, parse_duration(budget), results)
+    shrunk = shrink.shrink_saved_run(original.directory, parse_duration(budget), results)
     cpu_s = time.process_time() - start
-    before = after = count_faults_and_ops(plan, original.folder)
+    before = after = count_faults_and_ops(plan, original.directory)
     if shrunk and shrunk.reproductions:
-        plan, after = shrunk.plan, count_faults_and_ops(shrunk.plan, shrunk.outcome.folder)
+        plan, after = shrunk.plan, count_faults_and_ops(shrunk.plan, shrunk.outcome.directory)
     control_plan = replace(
         plan, system=without_bug(plan.system), workload=without_bug(plan.workload)
     )
     control = run_plan(control_plan)
     return (
         ShrinkMeasurement(*before, *after, round(cpu_s, 1)),
-        EXIT_DESCRIPTIONS[control.exit],
+        EXIT_DESCRIPTIONS[control.exit_code],
         plan,
     )
 

@@ -156,9 +156,9 @@ def with_limit_hint(result: CheckResult, time_hint: str, memory_hint: str) -> Ch
     """
     for finding in result.findings:
         if finding.code == FindingCode.TIME_LIMIT:
-            return replace(result, cause=f"{result.cause}. To allow more time, {time_hint}")
+            return replace(result, message=f"{result.message}. To allow more time, {time_hint}")
         if finding.code == FindingCode.MEMORY_LIMIT:
-            return replace(result, cause=f"{result.cause}. To allow more memory, {memory_hint}")
+            return replace(result, message=f"{result.message}. To allow more memory, {memory_hint}")
     return result
 
 

@@ -152,13 +152,13 @@ def result_with_counts(
     """Build a result that reports the earliest violation and counts all of them.
 
     Violations are ordered by the completion of their culprits. The counts by rule name are stored
-    in `data["broken"]`. See `result_from_violations` for the verdict.
+    in `data["violations"]`. See `result_from_violations` for the verdict.
     """
     ordered = sorted(
         violations,
         key=lambda violation: completion_order(violation.culprit) if violation.culprit else (),
     )
-    counts = data["broken"] = dict(Counter(violation.rule.name for violation in ordered))
+    counts = data["violations"] = dict(Counter(violation.rule.name for violation in ordered))
     if not ordered:
         return result_from_violations(history, [], data, unknown_reason)
     first = ordered[0].with_rule_name
@@ -185,7 +185,7 @@ def with_remaining_count(
     `count` is N, and `singular` and `plural` are the forms of the noun. A count of 0 adds nothing.
     """
     suffix = f" (and {count:,} more {singular if count == 1 else plural})" if count else ""
-    return replace(result, cause=result.anomalies[0].description + suffix)
+    return replace(result, message=result.anomalies[0].description + suffix)
 
 
 def build_anomaly(

@@ -51,14 +51,14 @@ class EtcdChecker:
             return CheckResult.unknown(FindingCode.MALFORMED_HISTORY.finding(str(error)))
         if result.verdict != Verdict.INVALID:
             return result
-        cause = "; ".join([str(result.cause), *format_locations(result.data["broken"][0])])
-        return replace(result, cause=cause)
+        cause = "; ".join([str(result.message), *format_locations(result.data["violations"][0])])
+        return replace(result, message=cause)
 
 
 def check_report(report: EtcdReport, budget: CheckBudget) -> CheckResult:
     """Check an etcd robustness report against etcd's guarantees.
 
-    The result's `data` counts what was checked. `data["broken"]` has the first violation of each
+    The result's `data` counts what was checked. `data["violations"]` has the first violation of each
     guarantee, in the format of `serialize_discrepancy`.
 
     Raises:
@@ -86,7 +86,7 @@ def check_report(report: EtcdReport, budget: CheckBudget) -> CheckResult:
         serialize_discrepancy(report, found, analysis.discrepancies.counts[found.guarantee])
         for found in earliest
     ]
-    data = analysis.metrics | ({"broken": violations} if violations else {})
+    data = analysis.metrics | ({"violations": violations} if violations else {})
     return result_from_violations(
         None, [found.violation for found in earliest], data, unknown_reason
     )
@@ -97,8 +97,8 @@ def format_locations(violation: dict[str, Any]) -> list[str]:
     return [
         f"{location['file']}:{location['line']}: client {location['client']}"
         + (f", member {location['member']}" if location["member"] else "")
-        + f": {location['what']}"
-        for location in violation["places"]
+        + f": {location['description']}"
+        for location in violation["locations"]
     ]
 
 

@@ -97,20 +97,20 @@ def serialize_discrepancy(
         op = report.read_operation(index)
         locations.append((report.operations.locate(index), op.output.member, _format_operation(op)))
     return {
-        "promise": discrepancy.guarantee,
-        "sentence": discrepancy.violation.message,
-        "times": count,
+        "guarantee": discrepancy.guarantee,
+        "message": discrepancy.violation.message,
+        "count": count,
         "revision": discrepancy.revision,
         "key": discrepancy.key,
         "expected": discrepancy.expected or None,
-        "got": discrepancy.actual or None,
-        "places": [
+        "actual": discrepancy.actual or None,
+        "locations": [
             {
                 "file": location.file,
                 "line": location.line,
                 "client": location.client,
                 "member": None if member in ("", "0", 0) else str(member),
-                "what": description,
+                "description": description,
             }
             for location, member, description in locations
         ],

@@ -100,7 +100,7 @@ def _count_effects(fault_events: Sequence[NemesisEvent]) -> dict[str, int]:
             {name: int(n) for name, n in event.evidence.items() if type(n) in (int, float)}
         )
     installed = sum(_is_start(event) and event.state == INSTALLED for event in reported)
-    metrics = {"asked": sum(map(_is_start, fault_events)), "installed": installed}
+    metrics = {"scheduled": sum(map(_is_start, fault_events)), "installed": installed}
     return metrics | dict(sorted(counts.items()))
 
 

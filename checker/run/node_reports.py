@@ -280,8 +280,8 @@ def _build_result(
             Verdict.INVALID,
             excerpts[0].sentence,
             data,
-            headline=findings[0].message,
-            quotes=tuple(excerpts),
+            summary=findings[0].message,
+            log_excerpts=tuple(excerpts),
             findings=tuple(findings),
         )
     if error := next((str(op.error) for op in ops if op.error is not UNSET), None):

@@ -50,9 +50,9 @@ class QueryPropertyChecker:
             evaluated += 1
             if failure := self._property.find_violation(evaluation.get("answer"), acked):
                 return self._explain_violation(
-                    history, evaluation, failure, {"asked": evaluated, "not answered": failed}
+                    history, evaluation, failure, {"evaluated": evaluated, "failed_queries": failed}
                 )
-        data = {"asked": evaluated, "not answered": failed}
+        data = {"evaluated": evaluated, "failed_queries": failed}
         if not evaluated:
             reason = f"every query failed: {last_error}" if failed else "the query never ran"
             code = (

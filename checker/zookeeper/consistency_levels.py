@@ -90,7 +90,7 @@ def add_consistency_levels(
         "strongest": strongest,
         "statement": format_level_summary(verdicts),
         "models": verdicts,
-        "why_not": {name: result.cause for name, result in results.items() if result.cause},
+        "why_not": {name: result.message for name, result in results.items() if result.message},
     }
     return replace(zk_result, data={**zk_result.data, **level_data})
 

@@ -98,7 +98,7 @@ def check_by_search(
     result = result_from_violations(
         index.history, [prepare_for_plot(violation, index.requests)], data
     )
-    return replace(result, cause=result.anomalies[0].description)
+    return replace(result, message=result.anomalies[0].description)
 
 
 class _OrderSearchLimitError(Exception):

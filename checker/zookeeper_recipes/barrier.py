@@ -173,7 +173,7 @@ class DoubleBarrierChecker:
         finishers = [
             {_participant_id(m.enter) for m in round_.members if m.has_left} for round_ in rounds
         ]
-        data = {"rounds": len(rounds), "whole": sum(len(ids) == self._size for ids in finishers)}
+        data = {"rounds": len(rounds), "complete": sum(len(ids) == self._size for ids in finishers)}
         data |= {"entered": len(members), "left": len(left), "lost": len(members) - len(left)}
         if not members:
             message = "no client entered a barrier"

@@ -51,7 +51,7 @@ class HerdEffectChecker:
         """
         attempts = len(filter_calls(history.calls, "acquire"))
         acquired = sort_by_completion(ok_calls(history.calls, "acquire"))
-        data: dict[str, Any] = {"asked": attempts, "acquired": len(acquired)}
+        data: dict[str, Any] = {"attempts": attempts, "acquired": len(acquired)}
         for name in ("requests", "events"):
             counts = [_reported_count(call, name) for call in acquired]
             data[name] = {"all": sum(counts), "most": max(counts, default=0)}

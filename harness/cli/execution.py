@@ -154,13 +154,13 @@ def run_catching_errors(runnable: Plan | BuiltPlan, options: RunOptions) -> RunR
                 notes=(RunNote(NoteCode.TRACEBACK_SAVED, f"the traceback is in {log_path}"),),
             )
         # Save the plan of a new failure, so that later campaigns can retry it.
-        if run_dir is None and outcome.failure not in known_signatures:
+        if run_dir is None and outcome.signature not in known_signatures:
             with suppress(UserError):
                 run_dir = create_run_directory(results_dir, plan, started, command).path
-                outcome = replace(outcome, folder=run_dir)
+                outcome = replace(outcome, directory=run_dir)
         if run_dir is not None:
             save_provisional_results(run_dir, outcome)
-            if outcome.failure not in known_signatures:
+            if outcome.signature not in known_signatures:
                 _write_failure_report(run_dir, plan, outcome)
         return outcome
 
@@ -181,7 +181,7 @@ def _write_failure_report(run_dir: Path, plan: Plan, outcome: RunResult) -> None
             {},
             {},
             system=describe_system(plan, outcome.driver),
-            command=outcome.command,
+            command=outcome.reproduce,
             error=outcome.error,
         )
 
@@ -209,13 +209,13 @@ def error_result(
         seed=plan.seed,
         driver=guess_driver_kind(plan),
         started=started.isoformat(),
-        folder=run_dir,
+        directory=run_dir,
         results={},
-        exit=EXIT_ERROR,
+        exit_code=EXIT_ERROR,
         duration_s=round((datetime.now().astimezone() - started).total_seconds(), 3),
         ops=0,
-        command=command,
-        failure=error_signature(plan, error),
-        headline=format_error_headline(error),
+        reproduce=command,
+        signature=error_signature(plan, error),
+        summary=format_error_headline(error),
         error=error,
     )

@@ -211,12 +211,16 @@ def _updated_examples(
         path = shrink_result.plan.path
     elif (
         retried
-        or first.exit == EXIT_UNKNOWN
+        or first.exit_code == EXIT_UNKNOWN
         or (not is_resolved and _has_applicable_example(failed_runs, examples, results_dir))
     ):
         return examples  # An unknown run only missed a threshold of its plan.
     else:  # An interrupted shrink may have left a smaller plan.
-        paths = (first.folder / SHRUNK_PLAN_FILE, first.folder / PLAN_FILE) if first.folder else ()
+        paths = (
+            (first.directory / SHRUNK_PLAN_FILE, first.directory / PLAN_FILE)
+            if first.directory
+            else ()
+        )
         path = next((path for path in paths if path.is_file()), None)
     if path is None:
         return examples
@@ -265,9 +269,9 @@ def format_failure_groups(
                 "Shrunk": failed_runs.shrink_result.summary if failed_runs.shrink_result else "",
                 "Failure": str(group.failure_report or ""),
                 "Directory": str(group.run_dir or ""),
-                "Reproduce": group.command,
+                "Reproduce": group.reproduce,
             }
-        heading = f"{group.state}: {group.headline}"
+        heading = f"{group.state}: {group.summary}"
         paragraphs.append(format_block(heading, format_fields(fields)) + "\n")
     return paragraphs
 
@@ -280,7 +284,7 @@ def prune_old_results(results_dir: Path, now: datetime) -> None:
     statistics expire after RETENTION_PERIOD. Runs from other commands are never deleted.
     """
     try:
-        ensure_inside(results_dir, results_dir / campaign_stats.TALLIES_DIRECTORY)
+        ensure_inside(results_dir, *campaign_stats.list_tally_directories(results_dir))
         all_stats = campaign_stats.load_tallies(results_dir)
         expired = {
             path: entry for path, entry in all_stats.items() if now - entry.ended > RUN_RETENTION
@@ -300,11 +304,11 @@ def prune_old_results(results_dir: Path, now: datetime) -> None:
                 for entry in records.values()
                 for example in entry.examples
             }
-            commands = " ".join(group.command for group in triage.groups)
-            existing = {run.folder for run in triage.runs}  # Paths in a tally are untrusted.
+            commands = " ".join(group.reproduce for group in triage.groups)
+            existing = {run.directory for run in triage.runs}  # Paths in a tally are untrusted.
             for path, stats in expired.items():
                 run_dirs = {
-                    results_dir / run_dir for run_dir in existing.intersection(stats.folders)
+                    results_dir / run_dir for run_dir in existing.intersection(stats.directories)
                 }
                 needed |= {run_dir for run_dir in run_dirs if run_dir.name in commands}
                 for run_dir in run_dirs - needed:

@@ -155,7 +155,7 @@ def parse_recorded_finding(
     check: str, outcome: CheckOutcome, plan: Plan, folder: Path
 ) -> Finding | None:
     """Return the finding of a saved result, if its text alone determines it."""
-    record = outcome.cause or outcome.headline
+    record = outcome.message or outcome.summary
     if check == "node-crashes":
         error = parse_recorded_error(record, folder)
         return error_to_finding(error) if error else None

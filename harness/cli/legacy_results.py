@@ -77,7 +77,7 @@ MAX_REPLAYS_PER_RECORD = 3
 class _LegacyRun(Struct):
     """The parts of a version 1 results.json that the conversion needs."""
 
-    failure: str = ""
+    signature: str = ""
     started: str = ""
     results: dict[str, CheckOutcome] = {}
     notes: tuple[str | RunNote, ...] = ()
@@ -90,7 +90,7 @@ class _LegacyRun(Struct):
     def record(self, check: str) -> str:
         """Return the text that describes a check's result, or the error if `check` is empty."""
         if check:
-            return self.results[check].cause or self.results[check].headline
+            return self.results[check].message or self.results[check].summary
         return str(self.notes[0]) if self.notes else ""
 
 
@@ -170,8 +170,8 @@ def _find_legacy_failures(results_dir: Path) -> dict[str, dict[Path, _LegacyRun]
             ):
                 document = load_results(run_dir)
                 run = convert(document, _LegacyRun)
-                if run.failure and SIGNATURE_VERSION_KEY not in document:
-                    failures.setdefault(run.failure, {})[run_dir] = run
+                if run.signature and SIGNATURE_VERSION_KEY not in document:
+                    failures.setdefault(run.signature, {})[run_dir] = run
     return failures
 
 
@@ -249,7 +249,7 @@ def _replayed_signature(run_dir: Path, plan: Plan, run: _LegacyRun) -> str:
     with suppress(WeaklinkError):
         outcome = _reproduce(run_dir, plan, run, run.check)
         if outcome and next(iter(primary_failures(outcome.results)), "") == run.check:
-            return outcome.failure
+            return outcome.signature
     return ""
 
 
@@ -313,7 +313,9 @@ def _replay(plan: Plan) -> tuple[RunResult, bytes]:
             partial(run_catching_errors, options=options), [plan], 1, run_timeout
         )
         outcome = as_run_result(returned, plan, "")
-        return outcome, _read_if_present(outcome.folder / HISTORY_FILE) if outcome.folder else b""
+        return outcome, _read_if_present(
+            outcome.directory / HISTORY_FILE
+        ) if outcome.directory else b""
 
 
 def _read_traceback(run_dir: Path) -> str:
@@ -341,13 +343,13 @@ def _rewrite_signature(
                 results_dir / FAILURES_FILE, old, signature_by_dir, successor, default
             )
             for path, stats in campaign_stats.load_tallies(results_dir).items():
-                if old in stats.seen or old in stats.retried:
+                if old in stats.failures or old in stats.retried:
                     ensure_inside(results_dir, path)
                     _rewrite_campaign_stats(results_dir, stats, old, signature_by_dir, successor)
                     write_json(path, stats)
         # The runs come last, so that an interrupted conversion is repeated.
         for run_dir, signature in signatures.items():
-            document = load_results(run_dir) | {"failure": signature or old}
+            document = load_results(run_dir) | {"signature": signature or old}
             write_json(
                 run_dir / RESULTS_FILE, {SIGNATURE_VERSION_KEY: SIGNATURE_VERSION, **document}
             )
@@ -361,14 +363,17 @@ def _rewrite_campaign_stats(
     successor: str,
 ) -> None:
     """Count each of a campaign's saved runs under its own signature."""
-    if old in stats.seen:  # The remaining runs stay with the run that represents them.
-        successor = signature_by_dir.get(stats.seen[old].folder, successor)
-    for run_dir in stats.folders:
-        if old in stats.seen and signature_by_dir.get(run_dir, successor) not in (successor, old):
+    if old in stats.failures:  # The remaining runs stay with the run that represents them.
+        successor = signature_by_dir.get(stats.failures[old].directory, successor)
+    for run_dir in stats.directories:
+        if old in stats.failures and signature_by_dir.get(run_dir, successor) not in (
+            successor,
+            old,
+        ):
             run = convert(load_results(results_dir / run_dir), campaign_stats.SavedRunSummary)
-            started_at = campaign_stats.parse_datetime(run.started) or stats.began
+            started_at = campaign_stats.parse_datetime(run.started) or stats.started
             run = replace(
-                run, failure=signature_by_dir[run_dir], folder=run_dir, start_time=started_at
+                run, signature=signature_by_dir[run_dir], directory=run_dir, start_time=started_at
             )
             stats.reassign_run(run, old)
     stats.rename_signature(old, successor)

@@ -905,7 +905,7 @@ def _print_json_error(error: BaseException, exit_code: int) -> None:
     from weaklink.harness.base.errors import PlanError, describe_exception
     from weaklink.harness.cli.terminal import echo_json
 
-    document: dict[str, object] = {"error": describe_exception(error), "exit": exit_code}
+    document: dict[str, object] = {"error": describe_exception(error), "exit_code": exit_code}
     if isinstance(error, PlanError):
         document["issues"] = [
             issue._asdict() | {"location": issue.location._asdict()} for issue in error.issues

@@ -67,11 +67,11 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
     details += [f"seed {outcome.seed}"]
     details += [pluralize(outcome.ops, "operation")] if outcome.results else []
     heading = format_status_line(
-        outcome.exit, outcome.plan, [*details, f"{outcome.duration_s:.1f} s"]
+        outcome.exit_code, outcome.plan, [*details, f"{outcome.duration_s:.1f} s"]
     )
-    if plan.test_count > 1 and outcome.exit == EXIT_OK and not (outcome.notes or extra_fields):
+    if plan.test_count > 1 and outcome.exit_code == EXIT_OK and not (outcome.notes or extra_fields):
         has_anomaly = any(check.verdict == Verdict.INVALID for check in outcome.results.values())
-        parts = (heading, "expected anomaly" * has_anomaly, str(outcome.folder or ""))
+        parts = (heading, "expected anomaly" * has_anomaly, str(outcome.directory or ""))
         return "  ".join(filter(None, parts))
 
     body = format_checks(outcome.results)
@@ -80,10 +80,10 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
     system = describe_system(plan, outcome.driver)
     body += describe_seeded_bugs(plan, system, outcome.results)
     body += [f"Note: {note}" for note in outcome.notes]
-    repro_command = outcome.command
-    if outcome.folder and _uses_variables(plan):  # Another shell may not define them.
-        repro_command = format_replay_command(outcome.folder, plan)
-    fields = {**_list_files(outcome.folder), **extra_fields, "Reproduce": repro_command}
+    repro_command = outcome.reproduce
+    if outcome.directory and _uses_variables(plan):  # Another shell may not define them.
+        repro_command = format_replay_command(outcome.directory, plan)
+    fields = {**_list_files(outcome.directory), **extra_fields, "Reproduce": repro_command}
     return format_block(heading, [*body, "", *format_fields(fields)])
 
 
@@ -169,7 +169,7 @@ def _describe_check(
     if check.exit_code == EXIT_OK:
         verdict += ", as the plan expects"
     reasons = _list_reasons(check, results)
-    excerpts = map(strip_control_chars, format_log_excerpts(check.quotes, check.cause))
+    excerpts = map(strip_control_chars, format_log_excerpts(check.log_excerpts, check.message))
     if check.anomalies and check.verdict == Verdict.INVALID:
         count = len(check.anomalies)
         verdict += f" ({count:,} anomalies)" if count > 1 else ""
@@ -179,7 +179,7 @@ def _describe_check(
 
 def _list_reasons(check: CheckOutcome, results: Mapping[str, CheckOutcome]) -> list[str]:
     """Return a check's headline and message, without one that only repeats the other."""
-    headline = sanitize_line(check.headline)
+    headline = sanitize_line(check.summary)
     if check.anomalies:  # The report has the full descriptions.
         return [headline or sanitize_line(check.anomalies[0])]
     message = sanitize_line(explain_outcome(check, results))
@@ -242,19 +242,19 @@ def print_run_summary(
 
     If `more_follows`, a blank line separates a summary of several lines from the next output.
     """
-    if is_quiet() and outcome.exit == EXIT_OK:
+    if is_quiet() and outcome.exit_code == EXIT_OK:
         return
     text = format_run_summary(outcome, plan, extra_fields)
     separator = "\n" if more_follows and "\n" in text else ""
-    echo(text + separator, color=STATUS_COLORS[outcome.exit])
+    echo(text + separator, color=STATUS_COLORS[outcome.exit_code])
 
 
 def print_totals(outcomes: Sequence[RunResult], paragraphs: Sequence[str]) -> None:
     """Print the paragraphs, and then a line such as "13 runs: 12 passed, 1 unknown"."""
     for text in paragraphs:
         echo(text)
-    counts = format_exit_counts([outcome.exit for outcome in outcomes])
-    color = STATUS_COLORS[combine_run_exit_codes([outcome.exit for outcome in outcomes])]
+    counts = format_exit_counts([outcome.exit_code for outcome in outcomes])
+    color = STATUS_COLORS[combine_run_exit_codes([outcome.exit_code for outcome in outcomes])]
     echo(f"{pluralize(len(outcomes), 'run')}: {counts}", color=color)
 
 

@@ -96,13 +96,13 @@ class IllegalNextOp(Struct, frozen=True):
 
     Attributes:
         op: The invocation index of the operation.
-        why: The reason why the model rejects it.
-        place: The number of linearization steps that precede it.
+        reason: The reason why the model rejects it.
+        position: The number of linearization steps that precede it.
     """
 
     op: int
-    why: str
-    place: int
+    reason: str
+    position: int
 
 
 class PartialLinearization(Struct, frozen=True):
@@ -111,21 +111,21 @@ class PartialLinearization(Struct, frozen=True):
     Attributes:
         start: A description of the state before the first step.
         steps: The linearized operations, in order.
-        refusals: The operations that cannot follow. The first is the remaining operation that
+        illegal_next_ops: The operations that cannot follow. The first is the remaining operation that
             returns earliest, which must therefore be linearized next. The last entries are the
             earlier positions at which that operation was also rejected.
-        earlier: The number of steps before `start` that are omitted.
+        omitted_steps: The number of steps before `start` that are omitted.
         assumed: Whether `start` is only one of the states that the object may have been in.
-        whole: Whether this covers all operations up to the violation, instead of only the minimal
+        covers_full_prefix: Whether this covers all operations up to the violation, instead of only the minimal
             counterexample.
     """
 
     start: str
     steps: tuple[LinearizationStep, ...]
-    refusals: tuple[IllegalNextOp, ...]
-    earlier: int = 0
+    illegal_next_ops: tuple[IllegalNextOp, ...]
+    omitted_steps: int = 0
     assumed: bool = False
-    whole: bool = False
+    covers_full_prefix: bool = False
 
 
 # In `Anomaly.start_states`, this represents every value that no operation mentions.
@@ -242,21 +242,21 @@ class CheckResult(Struct, frozen=True):
 
     Attributes:
         verdict: The verdict. A string is converted; an unrecognized one raises ValueError.
-        cause: The full explanation, for people. None if the verdict is valid.
+        message: The full explanation, for people. None if the verdict is valid.
         data: JSON-compatible statistics.
         anomalies: The counterexamples to plot.
-        headline: A one-sentence summary of a violation. Defaults to the headline of the first
+        summary: A one-sentence summary of a violation. Defaults to the headline of the first
             anomaly, or else to the beginning of the cause.
-        quotes: The node output that shows the violation, if any.
+        log_excerpts: The node output that shows the violation, if any.
         findings: The machine-readable reasons for the verdict, most important first.
     """
 
     verdict: Verdict
-    cause: str | None = None
+    message: str | None = None
     data: dict[str, Any] = {}
     anomalies: tuple[Anomaly, ...] = ()
-    headline: str = ""
-    quotes: tuple[LogExcerpt, ...] = ()
+    summary: str = ""
+    log_excerpts: tuple[LogExcerpt, ...] = ()
     findings: tuple[Finding, ...] = ()
 
     def __post_init__(self) -> None:

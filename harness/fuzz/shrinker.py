@@ -116,7 +116,7 @@ def make_failing_run(
     """
     fault_count = len(extract_applied_faults(plan, history))
     if result is None or not result.anomalies:
-        log_time = result.quotes[0].time if result and result.quotes else stop_time
+        log_time = result.log_excerpts[0].time if result and result.log_excerpts else stop_time
         return FailingRun(plan, history, fault_count, log_time)
     anomaly = result.anomalies[0]
     op_indexes = {

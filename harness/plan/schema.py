@@ -48,7 +48,7 @@ MIN_RATE = 0.0001  # Operations per second.
 MAX_NAME_LENGTH = 80
 # Entries of results/ that the directory of a plan must not replace.
 RESERVED_NAMES = (
-    *("current", "latest", "nights"),
+    *("current", "latest"),
     *("index.html", "runs.html", "failures.json", "README.md"),
 )
 SETTING_PATTERN = r"\d{1,12}(?:\.\d{1,9})?(?:ms|s)?"

@@ -188,21 +188,21 @@ def anomaly_to_dict(anomaly: Anomaly, calls: Mapping[int, Call]) -> dict[str, ob
     """Convert an anomaly to the JSON-compatible data that `--json` prints."""
     op_indices = [i for i in sorted({*anomaly.counterexample, anomaly.violating_op}) if i in calls]
     return {
-        "sentence": anomaly.description,
+        "description": anomaly.description,
         "kind": anomaly.kind,
         "key": anomaly.key,
-        "at": anomaly.violating_op,
+        "violating_op": anomaly.violating_op,
         "verified": anomaly.verified,
-        "core": [_call_to_dict(anomaly, i, calls[i]) for i in op_indices],
+        "counterexample": [_call_to_dict(anomaly, i, calls[i]) for i in op_indices],
         "edges": [
             {"source": e.source, "target": e.target, "kind": e.kind, "label": e.label}
             for e in anomaly.edges
         ],
-        "folded": [
+        "folded_chains": [
             {"source": f.source, "target": f.target, "ops": list(f.ops)}
             for f in anomaly.folded_chains
         ],
-        "starts": list(anomaly.start_states),
+        "start_states": list(anomaly.start_states),
         "window": list(anomaly.window),
     }
 
@@ -213,15 +213,15 @@ def _call_to_dict(anomaly: Anomaly, index: int, call: Call) -> dict[str, object]
         "index": index,
         "process": call.invoke.process,
         "f": call.invoke.f,
-        "said": format_call_label(call),
+        "description": format_call_label(call),
         "value": _to_json_value(call.invoke.value),
         "type": completion.type if completion is not None else INFO,
-        "answer": _to_json_value(completion.value)
+        "result": _to_json_value(completion.value)
         if completion is not None and completion.type == OK
         else None,
         "call": call.invoke.time,
         "return": get_return_time(call),
-        "forgotten": index in anomaly.optional_ops,
+        "optional": index in anomaly.optional_ops,
     }
 
 

@@ -64,8 +64,8 @@ class FailureAttribution(Struct, frozen=True):
     The component is the system, the plan, the harness or the machine. This is a heuristic.
     """
 
-    who: str
-    why: str
+    component: str
+    reason: str
 
 
 def _is_resource_exhaustion(code: str, fields: Mapping[str, Any]) -> bool:

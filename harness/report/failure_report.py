@@ -57,7 +57,12 @@ from weaklink.harness.report.plots.swimlanes import (
 )
 from weaklink.harness.report.warnings import INVARIANTS_CHECK, describe_seeded_bugs
 from weaklink.harness.store.causal_trace import TraceStep, load_causal_trace
+from weaklink.harness.store.legacy_format import current_or_former_path
 from weaklink.harness.store.node_logs import LogLine, read_all_logs
+from weaklink.harness.store.ownership import (
+    check_failure_report_files,
+    delete_former_failure_report,
+)
 from weaklink.harness.store.run_directory import (
     FAILURE_REPORT_FILE,
     SHRUNK_PLAN_FILE,
@@ -75,7 +80,7 @@ from weaklink.harness.store.run_result import (
 if TYPE_CHECKING:
     from jinja2 import Template
 
-MARKDOWN_FILE, JSON_FILE, HTML_FILE = FAILURE_REPORT_FILE, "brief.json", "brief.html"
+MARKDOWN_FILE, JSON_FILE, HTML_FILE = FAILURE_REPORT_FILE, "failure.json", "failure.html"
 SHRINK_SUMMARY_FILE = "shrunk.json"  # Saved with both the original and the shrunk run.
 
 MAX_OPERATIONS, MAX_FAULTS, MAX_ERRORS, MAX_NOTES = 12, 8, 6, 8
@@ -112,56 +117,56 @@ class ReportedOperation(Struct, frozen=True):
     process: int | str
     node: str
     key: str
-    what: str
+    description: str
     outcome: str
-    when: str
+    interval: str
     position: str
-    wrong: str
-    moment: ReportedClusterState
+    violation: str
+    cluster_state: ReportedClusterState
 
 
 class ReportedFault(Struct, frozen=True):
     """A fault, with the driver's evidence of its effect. `end` is None if it was never healed."""
 
-    what: str
+    description: str
     start: Nanos
     end: Nanos | None
-    proof: str
+    evidence: str
 
 
 class ShrinkSummary(Struct, frozen=True):
     """The result of shrinking a run's plan.
 
     Attributes:
-        gain: A sentence that says how much smaller the plan became.
+        reduction: A sentence that says how much smaller the plan became.
         removed: What was removed from the plan.
-        first: The name of the original run's directory.
-        smallest: The name of the shrunk run's directory, which has the same parent.
+        original_run: The name of the original run's directory.
+        shrunk_run: The name of the shrunk run's directory, which has the same parent.
     """
 
-    gain: str
+    reduction: str
     removed: tuple[str, ...]
-    first: Annotated[str, Meta(pattern=r"^[\w.+-]*$")]
-    smallest: Annotated[str, Meta(pattern=r"^[\w.+-]*$")]
+    original_run: Annotated[str, Meta(pattern=r"^[\w.+-]*$")]
+    shrunk_run: Annotated[str, Meta(pattern=r"^[\w.+-]*$")]
 
 
 class FailureReport(Struct, frozen=True):
     """What failed and why. The reference documentation describes the fields."""
 
-    headline: str
+    summary: str
     check: str
     details: str
     run: str
     driver: DriverKind
-    blame: FailureAttribution
-    command: str
+    attribution: FailureAttribution
+    reproduce: str
     plan: str
     shrinking: ShrinkSummary | None = None
-    picture: str = ""
-    also: tuple[str, ...] = ()
+    plot: str = ""
+    other_failures: tuple[str, ...] = ()
     operations: tuple[ReportedOperation, ...] = ()
-    contradiction: tuple[str, ...] = ()
-    moment: ReportedClusterState | None = None
+    conflict_edges: tuple[str, ...] = ()
+    cluster_state: ReportedClusterState | None = None
     errors: tuple[str, ...] = ()
     faults: tuple[ReportedFault, ...] = ()
     earlier_faults: int = 0
@@ -194,14 +199,15 @@ def write_failure_report(
     if not failures and not error:
         for name in (MARKDOWN_FILE, JSON_FILE, HTML_FILE):
             (run_dir / name).unlink(missing_ok=True)
+        delete_former_failure_report(run_dir)
         return
     check = next(iter(failures), "")
     anomalies = results[check].anomalies if check in results else ()
     anomaly = anomalies[0] if anomalies and failures[check].verdict == Verdict.INVALID else None
     details = (
-        str(error) if error else (anomaly.description if anomaly else failures[check].cause or "")
+        str(error) if error else (anomaly.description if anomaly else failures[check].message or "")
     )
-    excerpts = failures[check].quotes if failures else ()
+    excerpts = failures[check].log_excerpts if failures else ()
     findings = failures[check].findings if failures else ()
     details = "\n".join([details, *format_log_excerpts(excerpts, details)])
     calls = index_calls(history, {*anomaly.counterexample, anomaly.violating_op}) if anomaly else {}
@@ -216,21 +222,21 @@ def write_failure_report(
     run_description = f"{system.name}, plan {plan.name}, seed {plan.seed}, {system.driver}"
     remarks = [*filter(None, [warning]), *map(str, notes)]
     report = FailureReport(
-        headline=format_error_headline(error) if error else format_headline(outcomes),
+        summary=format_error_headline(error) if error else format_headline(outcomes),
         check=check,
         details=strip_control_chars(details[:MAX_DETAILS_CHARS]),
         run=f"{run_description}, {len(history.calls):,} operations",
         driver=system.driver,
-        blame=blame.attribute_error(error)
+        attribution=blame.attribute_error(error)
         if error
         else blame.attribute_verdict(check, failures[check], anomaly, history, notes),
-        command=command or shlex.join(["weaklink", "replay", str(run_dir)]),
+        reproduce=command or shlex.join(["weaklink", "replay", str(run_dir)]),
         plan=dump_plan(plan, compact=True),
-        picture=plot_path.with_suffix(".png").relative_to(run_dir).as_posix() if plot_path else "",
-        also=_describe_other_failures(check, failures),
+        plot=plot_path.with_suffix(".png").relative_to(run_dir).as_posix() if plot_path else "",
+        other_failures=_describe_other_failures(check, failures),
         operations=_describe_operations(anomaly, calls, history, faults) if anomaly else (),
-        contradiction=_describe_conflict(anomaly, calls, history) if anomaly else (),
-        moment=None
+        conflict_edges=_describe_conflict(anomaly, calls, history) if anomaly else (),
+        cluster_state=None
         if anomaly
         else _build_cluster_state(history, faults, failure_time, failure_time),
         errors=() if anomaly or check == INVARIANTS_CHECK else _summarize_errors(history),
@@ -261,12 +267,13 @@ def save_shrink_summary(run_dir: Path, shrink_summary: ShrinkSummary) -> None:
     """Save a shrink summary in a run directory, and add it to any failure report there.
 
     Raises:
-        UserError: If the existing report cannot be read.
+        UserError: If the existing report cannot be read, or would replace a user's file.
         OSError: If a file cannot be written.
     """
     write_json(run_dir / SHRINK_SUMMARY_FILE, shrink_summary)
-    if (run_dir / JSON_FILE).exists():
-        _save_report(run_dir, safe_read_json(run_dir / JSON_FILE, FailureReport))
+    if current_or_former_path(run_dir / JSON_FILE).exists():
+        check_failure_report_files(run_dir)
+        _save_report(run_dir, _load_report(run_dir))
 
 
 def render_standalone_markdown(run_dir: Path) -> str:
@@ -275,9 +282,11 @@ def render_standalone_markdown(run_dir: Path) -> str:
     Raises:
         UserError: If the report cannot be read.
     """
-    return _render_markdown(
-        run_dir, replace(safe_read_json(run_dir / JSON_FILE, FailureReport), picture=""), ""
-    )
+    return _render_markdown(run_dir, replace(_load_report(run_dir), plot=""), "")
+
+
+def _load_report(run_dir: Path) -> FailureReport:
+    return safe_read_json(current_or_former_path(run_dir / JSON_FILE), FailureReport)
 
 
 def _save_report(run_dir: Path, report: FailureReport) -> None:
@@ -294,8 +303,9 @@ def _save_report(run_dir: Path, report: FailureReport) -> None:
         _render_markdown(run_dir, report, HTML_FILE)
     )
     page = create_jinja_env().get_template("failure.html.j2")
-    text = page.render(title=report.headline, style=Markup(read_stylesheet()), body=Markup(body))
+    text = page.render(title=report.summary, style=Markup(read_stylesheet()), body=Markup(body))
     write_atomic(run_dir / HTML_FILE, text)
+    delete_former_failure_report(run_dir)
 
 
 # Collecting the contents
@@ -319,7 +329,7 @@ def _find_failure_time(
 def _describe_other_failures(check: str, failures: Mapping[str, CheckOutcome]) -> tuple[str, ...]:
     """Return a line for each other failed check, and one for further anomalies of `check`."""
     lines = [
-        f"{name}: {sanitize_line(outcome.cause or outcome.verdict)[: 2 * MAX_LINE_CHARS]}"
+        f"{name}: {sanitize_line(outcome.message or outcome.verdict)[: 2 * MAX_LINE_CHARS]}"
         for name, outcome in failures.items()
         if name != check
     ]
@@ -346,13 +356,15 @@ def _describe_operations(
                 process=call.invoke.process,
                 node=call.served_by,
                 key="" if call.invoke.key is UNSET else format_unquoted(call.invoke.key),
-                what=_describe_call_in_full(call),
+                description=_describe_call_in_full(call),
                 outcome=call.outcome,
-                when=format_call_interval(call),
+                interval=format_call_interval(call),
                 position=positions.get(i)
                 or ("" if position in (UNSET, None) else _format_position(position)),
-                wrong=violation if i in (anomaly.violating_op, *anomaly.similar_ops) else "",
-                moment=_build_cluster_state(history, faults, call.invoke.time, call.end_time),
+                violation=violation if i in (anomaly.violating_op, *anomaly.similar_ops) else "",
+                cluster_state=_build_cluster_state(
+                    history, faults, call.invoke.time, call.end_time
+                ),
             )
         )
     return tuple(operations)
@@ -535,18 +547,18 @@ def _render_markdown(run_dir: Path, report: FailureReport, link_filename: str) -
     """
     shrink_summary, shrunk_command, other_link = report.shrinking, "", ""
     if shrink_summary is not None:
-        is_original_run = shrink_summary.first == run_dir.resolve().name
+        is_original_run = shrink_summary.original_run == run_dir.resolve().name
         shrunk_command = (
             shlex.join(["weaklink", "run", str(run_dir / SHRUNK_PLAN_FILE)])
             if is_original_run
             else ""
         )
-        other_link = f"../{shrink_summary.smallest if is_original_run else shrink_summary.first}/{link_filename}"
+        other_link = f"../{shrink_summary.shrunk_run if is_original_run else shrink_summary.original_run}/{link_filename}"
     text = _load_markdown_template().render(
-        brief=report,
-        smallest=shrunk_command,
+        report=report,
+        shrunk_command=shrunk_command,
         has_links=bool(link_filename),
-        other=other_link if other_link and (run_dir / other_link).is_file() else "",
+        other_link=other_link if other_link and (run_dir / other_link).is_file() else "",
         logs="\n".join(
             f"{format_time(line.time):>9} {line.node}: {line.text}" for line in report.logs
         ),

@@ -70,7 +70,7 @@ def format_job_summary(triage: TriageReport, links: GitHubLinks, notes: list[str
         parts += _format_group_details(group, links)
     if others := triage.groups[len(detailed) :]:
         lines = [
-            f"- **{group.state.capitalize()}:** {escape_markdown(group.headline)}. {escape_markdown(group.explanation)}"
+            f"- **{group.state.capitalize()}:** {escape_markdown(group.summary)}. {escape_markdown(group.explanation)}"
             + _format_issue_link(group, " [Issue]({})")
             for group in others[:MAX_LISTED_GROUPS]
         ]
@@ -96,10 +96,10 @@ def format_job_summary(triage: TriageReport, links: GitHubLinks, notes: list[str
 
 def _format_group_details(group: FailureGroup, links: GitHubLinks) -> list[str]:
     parts = [
-        f"### {group.state.capitalize()}: {escape_markdown(group.headline)}",
+        f"### {group.state.capitalize()}: {escape_markdown(group.summary)}",
         escape_markdown(group.explanation) + _format_issue_link(group, " [Issue]({})"),
         *_format_image(group, links),
-        *([format_code_block(group.command, "sh")] if group.command else []),
+        *([format_code_block(group.reproduce, "sh")] if group.reproduce else []),
     ]
     if not group.link:
         draft = draft_issue(group, links)
@@ -132,10 +132,10 @@ def format_annotation(group: FailureGroup) -> str:
     """
     level = "error" if group.exit_code == EXIT_FAILED else "warning"
     title = _percent_encode(
-        f"{group.state.capitalize()}: {group.headline}"[:MAX_TITLE_CHARS], "%\r\n:,"
+        f"{group.state.capitalize()}: {group.summary}"[:MAX_TITLE_CHARS], "%\r\n:,"
     )
     return f"::{level} title={title}::" + _percent_encode(
-        f"{group.explanation}\n{group.command}", "%\r\n"
+        f"{group.explanation}\n{group.reproduce}", "%\r\n"
     )
 
 
@@ -145,7 +145,7 @@ def _percent_encode(text: str, special_chars: str) -> str:
 
 def draft_issue(group: FailureGroup, links: GitHubLinks) -> IssueDraft:
     """Draft the issue for a failure group, with its frequency, plot and failure report."""
-    details = format_code_block(group.command, "sh")
+    details = format_code_block(group.reproduce, "sh")
     if group.run_dir is not None:
         with suppress(UserError, OverflowError):  # The saved report may be corrupt.
             # Drop the report's title.
@@ -157,7 +157,7 @@ def draft_issue(group: FailureGroup, links: GitHubLinks) -> IssueDraft:
     body = "\n\n".join(
         [format_issue_marker(group.signature), intro, *_format_image(group, links), details]
     )
-    return IssueDraft(group.headline[:MAX_TITLE_CHARS], body[:MAX_BODY_CHARS])
+    return IssueDraft(group.summary[:MAX_TITLE_CHARS], body[:MAX_BODY_CHARS])
 
 
 def format_issue_marker(signature: str) -> str:

@@ -57,11 +57,11 @@ def _group_by_plan(results: Sequence[RunResult]) -> Mapping[str, list[RunResult]
 def _count_results(
     runs: Sequence[RunResult], skipped_exit_codes: Collection[int]
 ) -> dict[str, str]:
-    skipped = sum(run.exit in skipped_exit_codes for run in runs)
+    skipped = sum(run.exit_code in skipped_exit_codes for run in runs)
     return {
         "tests": str(len(runs)),
-        "failures": str(sum(run.exit == EXIT_FAILED for run in runs)),
-        "errors": str(sum(run.exit not in (EXIT_OK, EXIT_FAILED) for run in runs) - skipped),
+        "failures": str(sum(run.exit_code == EXIT_FAILED for run in runs)),
+        "errors": str(sum(run.exit_code not in (EXIT_OK, EXIT_FAILED) for run in runs) - skipped),
         **({"skipped": str(skipped)} if skipped else {}),
         "time": f"{sum(run.duration_s for run in runs):.3f}",
     }
@@ -70,20 +70,20 @@ def _count_results(
 def _build_test_case(run: RunResult, skipped_exit_codes: Collection[int]) -> xml.Element:
     name = f"seed {run.seed} ({run.driver})"
     case = xml.Element("testcase", classname=run.plan, name=name, time=f"{run.duration_s:.3f}")
-    if run.exit == EXIT_OK:
+    if run.exit_code == EXIT_OK:
         return case
-    tag = "failure" if run.exit == EXIT_FAILED else "error"
-    if run.exit in skipped_exit_codes:
+    tag = "failure" if run.exit_code == EXIT_FAILED else "error"
+    if run.exit_code in skipped_exit_codes:
         tag = "skipped"
     reasons = _list_failure_reasons(run)
-    message = run.headline or EXIT_DESCRIPTIONS[run.exit]
+    message = run.summary or EXIT_DESCRIPTIONS[run.exit_code]
     problem = xml.SubElement(
-        case, tag, type=EXIT_DESCRIPTIONS[run.exit], message=_sanitize_xml(message)
+        case, tag, type=EXIT_DESCRIPTIONS[run.exit_code], message=_sanitize_xml(message)
     )
     lines = [
         *reasons,
-        *([f"Directory: {run.folder}"] if run.folder else []),
-        f"Reproduce: {run.command}",
+        *([f"Directory: {run.directory}"] if run.directory else []),
+        f"Reproduce: {run.reproduce}",
     ]
     problem.text = _sanitize_xml("\n".join(lines))
     return case

@@ -86,7 +86,7 @@ def is_unknown_from_early_stop(outcome: CheckOutcome, outcomes: Mapping[str, Che
 
 def explain_outcome(outcome: CheckOutcome, outcomes: Mapping[str, CheckOutcome]) -> str:
     """Return a verdict's message, with a prefix if the run's early stop may explain it."""
-    message = outcome.cause or ""
+    message = outcome.message or ""
     return (
         f"the run was stopped early: {message}"
         if message and is_unknown_from_early_stop(outcome, outcomes)

@@ -61,7 +61,7 @@ def recheck_run(
     verdicts = {name: saved["verdict"] for name, saved in saved_results.items()}
     invariant_violated = verdicts.get("invariants") == Verdict.INVALID  # This ended the run.
     if (
-        run.results.get("stopped")
+        run.results.get("stop_reason")
         or invariant_violated
         or verdicts.get("node-crashes") == Verdict.UNKNOWN
     ):
@@ -78,9 +78,9 @@ def recheck_run(
         if name not in results:
             results[name] = CheckResult(
                 stored["verdict"],
-                stored.get("cause"),
+                stored.get("message"),
                 stored.get("data") or {},
-                headline=str(stored.get("headline") or ""),
+                summary=str(stored.get("summary") or ""),
                 findings=convert(stored.get("findings", ()), tuple[Finding, ...]),
             )
     if "convergence" not in results and not run.history.node_states:
@@ -93,7 +93,7 @@ def _early_end_notes(run: StoredRun) -> tuple[str, ...]:
     if not run.results:
         end_time = format_duration(run.history.end_time)
         return (f"this run did not finish: only its history up to {end_time} was checked",)
-    if run.results.get("exit") == EXIT_ERROR:
+    if run.results.get("exit_code") == EXIT_ERROR:
         error, _ = saved_error_and_notes(run)
         first_line = error.message.splitlines()[:1] if error else []
         return (": ".join(["this run ended with an error", *first_line]),)
@@ -107,6 +107,6 @@ def saved_error_and_notes(run: StoredRun) -> tuple[ErrorInfo | None, list[RunNot
         for note in run.results.get("notes", ())
     ]
     error = convert(run.results.get("error"), ErrorInfo | None)
-    if error is None and notes and run.results.get("exit") == EXIT_ERROR:
+    if error is None and notes and run.results.get("exit_code") == EXIT_ERROR:
         error = ErrorInfo(ErrorCode.UNCLASSIFIED, notes.pop(0).message)
     return error, notes

@@ -148,8 +148,8 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
         options.on_checked(run.history, check_results)
     outcome = _build_run_result(run, check_results, started, options.command, start)
 
-    is_known = outcome.failure in options.known_failures
-    passed = outcome.exit in retention.passing_exit_codes
+    is_known = outcome.signature in options.known_failures
+    passed = outcome.exit_code in retention.passing_exit_codes
     if results_dir and not run_dir and not passed and not is_known:
         try:
             run_dir = open_directory(results_dir)
@@ -168,8 +168,8 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
         discard_run(run_dir)
         return outcome
 
-    outcome = replace(outcome, folder=run_dir.path)
-    if retention is Retention.ALL or (outcome.exit != EXIT_OK and not is_known):
+    outcome = replace(outcome, directory=run_dir.path)
+    if retention is Retention.ALL or (outcome.exit_code != EXIT_OK and not is_known):
         save_provisional_results(run_dir.path, outcome)  # Plotting is slow, and may be interrupted.
         trace_notes = _save_causal_trace(run_dir.path, run, check_results, outcome)
         outcome = _with_notes(
@@ -410,19 +410,19 @@ def _build_run_result(
         seed=plan.seed,
         driver=run.test.driver.kind,
         started=started.isoformat(),
-        folder=None,
+        directory=None,
         results=outcomes,
-        exit=combine_check_exit_codes([outcome.exit_code for outcome in outcomes.values()]),
+        exit_code=combine_check_exit_codes([outcome.exit_code for outcome in outcomes.values()]),
         duration_s=round(time.monotonic() - start, 3),
         ops=len(history.calls),
-        command=command,
-        failure=run_signature(plan, outcomes),
-        headline=format_headline(outcomes),
-        figures=run.driver_result.metrics,
+        reproduce=command,
+        signature=run_signature(plan, outcomes),
+        summary=format_headline(outcomes),
+        metrics=run.driver_result.metrics,
         notes=tuple(_collect_notes(run, check_results)),
-        stopped=run.alarm.description if run.alarm else None,
-        situations=find_coverage_points(history),
-        reached=node_reports.assertion_coverage(history),
+        stop_reason=run.alarm.description if run.alarm else None,
+        state_coverage=find_coverage_points(history),
+        assertion_coverage=node_reports.assertion_coverage(history),
     )
 
 
@@ -559,7 +559,7 @@ def _render_report(
             system=plan_info.describe_system(run.plan, run.test.driver.kind),
             outcomes=outcome.results,
             duration_s=outcome.duration_s,
-            command=outcome.command,
+            command=outcome.reproduce,
             run_notes=outcome.notes,
         )
     except Exception as error:
@@ -569,7 +569,7 @@ def _render_report(
 
 def _save_results(run_dir: RunDirectory, outcome: RunResult) -> RunResult:
     """Save the results, and return `outcome` with a note if any file could not be written."""
-    if outcome.exit == EXIT_OK:
+    if outcome.exit_code == EXIT_OK:
         run_dir.delete_node_data()
     run_dir.save_results(outcome)
     if not run_dir.write_errors:

@@ -25,6 +25,7 @@ from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage, merge_coverage
+from weaklink.harness.store.legacy_format import former_path
 from weaklink.harness.store.run_directory import (
     HISTORY_FILE,
     PLAN_FILE,
@@ -33,7 +34,7 @@ from weaklink.harness.store.run_directory import (
 )
 from weaklink.harness.store.run_result import CheckOutcome, RunResult, format_headline
 
-TALLIES_DIRECTORY = "nights"
+TALLIES_DIRECTORY = "sessions"
 UNFINISHED = -1  # The exit code of a run that has no results.
 
 SESSION_GAP = timedelta(hours=8)  # An idle period this long separates two sessions.
@@ -53,7 +54,7 @@ class _SavedCheck(Struct):
 
     verdict: Verdict
     expected: Verdict = Verdict.VALID
-    cause: str | None = None
+    message: str | None = None
 
 
 class SavedRunSummary(Struct):
@@ -70,14 +71,14 @@ class SavedRunSummary(Struct):
     driver: str = ""
     duration_s: Annotated[float, Meta(ge=0, le=1e8)] = 0.0
     ops: int = 0
-    exit: int = UNFINISHED
-    command: str = ""
-    failure: str = ""
-    headline: str = ""
+    exit_code: int = UNFINISHED
+    reproduce: str = ""
+    signature: str = ""
+    summary: str = ""
     results: dict[str, _SavedCheck] = {}
     notes: list[RunNote | str] = []
-    reached: dict[str, AssertionCoverage] = {}
-    folder: str = ""
+    assertion_coverage: dict[str, AssertionCoverage] = {}
+    directory: str = ""
     start_time: datetime = datetime.min
     read_error: str = ""
 
@@ -85,86 +86,90 @@ class SavedRunSummary(Struct):
 class FailureStats(Struct, omit_defaults=True):
     """The occurrences of one failure in a campaign or session.
 
-    `runs` is the total, and `settings` counts runs by configuration (see `describe_configuration`).
+    `runs` is the total, and `configurations` counts runs by configuration (see `describe_configuration`).
     `first` and `last` are the start times of the first and last run. The other fields describe the
     best example. Its directory is relative to the results directory, or "" if it was deleted.
     """
 
     runs: RunCount
-    settings: dict[str, RunCount]
+    configurations: dict[str, RunCount]
     first: AwareDatetime
     last: AwareDatetime
-    exit: int
-    headline: str
-    command: str
-    folder: str = ""
+    exit_code: int
+    summary: str
+    reproduce: str
+    directory: str = ""
 
 
 class RunTally(Struct, omit_defaults=True):
     """The results of a campaign, a single run or a session.
 
     Attributes:
-        exits: The number of runs with each exit code.
+        exit_codes: The number of runs with each exit code.
         passed: The number of passing runs of each configuration.
-        seen: The occurrences of each failure signature.
+        failures: The occurrences of each failure signature.
         retried: The exit codes of reruns of saved examples, by their original signature.
         campaigns: Each campaign's command and shard, such as "chaos 2/4".
-        folders: The run directories that the campaign kept.
-        reached: The combined coverage of each of the nodes' assertions.
+        directories: The run directories that the campaign kept.
+        assertion_coverage: The combined coverage of each of the nodes' assertions.
     """
 
-    began: AwareDatetime
+    started: AwareDatetime
     ended: AwareDatetime
-    exits: dict[int, RunCount] = {}
+    exit_codes: dict[int, RunCount] = {}
     passed: dict[str, RunCount] = {}
-    seen: dict[str, FailureStats] = {}
+    failures: dict[str, FailureStats] = {}
     retried: dict[str, list[int]] = {}
     campaigns: list[str] = []
-    folders: list[str] = []
-    reached: dict[str, AssertionCoverage] = {}
+    directories: list[str] = []
+    assertion_coverage: dict[str, AssertionCoverage] = {}
 
     def add_run(
         self, run: RunResult | SavedRunSummary, start_time: datetime, directory: str, signature: str
     ) -> None:
         """Count a run. `signature` identifies its failure, and is "" if it had none."""
-        self.began = min(self.began, start_time)  # The clocks of Dask workers may differ.
-        self.exits[run.exit] = self.exits.get(run.exit, 0) + 1
-        merge_coverage(self.reached, run.reached)
-        configurations = {} if is_replay_command(run.command) else {describe_configuration(run): 1}
+        self.started = min(self.started, start_time)  # The clocks of Dask workers may differ.
+        self.exit_codes[run.exit_code] = self.exit_codes.get(run.exit_code, 0) + 1
+        merge_coverage(self.assertion_coverage, run.assertion_coverage)
+        configurations = (
+            {} if is_replay_command(run.reproduce) else {describe_configuration(run): 1}
+        )
         for name in configurations:
-            self.passed[name] = self.passed.get(name, 0) + (run.exit == EXIT_OK)
+            self.passed[name] = self.passed.get(name, 0) + (run.exit_code == EXIT_OK)
         if signature:
             stats = FailureStats(
                 1,
                 configurations,
                 start_time,
                 start_time,
-                run.exit,
-                run.headline,
-                run.command,
+                run.exit_code,
+                run.summary,
+                run.reproduce,
                 directory,
             )
             self._add_failure_stats(signature, stats)
 
     def reassign_run(self, run: SavedRunSummary, old: str) -> None:
         """Move one run that was counted under `old` to its own signature."""
-        source, target = self.seen[old], RunTally(self.began, self.ended)
-        target.add_run(run, run.start_time, run.folder, run.failure)
-        moved = target.seen[run.failure]
+        source, target = self.failures[old], RunTally(self.started, self.ended)
+        target.add_run(run, run.start_time, run.directory, run.signature)
+        moved = target.failures[run.signature]
         source.runs -= 1
-        source.settings = dict(Counter(source.settings) - Counter(moved.settings))
+        source.configurations = dict(Counter(source.configurations) - Counter(moved.configurations))
         if not source.runs:
-            del self.seen[old]
-        self._add_failure_stats(run.failure, moved)
+            del self.failures[old]
+        self._add_failure_stats(run.signature, moved)
 
     def _add_failure_stats(self, signature: str, stats: FailureStats) -> None:
-        self.seen[signature] = (
-            _merge_failure_stats(self.seen[signature], stats) if signature in self.seen else stats
+        self.failures[signature] = (
+            _merge_failure_stats(self.failures[signature], stats)
+            if signature in self.failures
+            else stats
         )
 
     def rename_signature(self, old: str, new: str) -> None:
         """Move the counts of one signature to another."""
-        if stats := self.seen.pop(old, None):
+        if stats := self.failures.pop(old, None):
             self._add_failure_stats(new, stats)
         if exits := self.retried.pop(old, None):
             self.retried.setdefault(new, []).extend(exits)
@@ -176,7 +181,7 @@ def describe_configuration(run: RunResult | SavedRunSummary) -> str:
     Runs with the same configuration differ only in their seeds and in the code under test.
     """
     mode = DriverMode.SIM if run.driver == DriverKind.PROCESS_SIM else run.driver
-    return f"{run.plan} --driver {mode}{''.join(_OVERRIDE_FLAGS.findall(run.command))}"
+    return f"{run.plan} --driver {mode}{''.join(_OVERRIDE_FLAGS.findall(run.reproduce))}"
 
 
 def is_replay_command(command: str) -> bool:
@@ -203,15 +208,21 @@ def load_run_summaries(results_dir: Path) -> list[SavedRunSummary]:
         for directory in list_run_directories(results_dir)
         if (run := _load_run_summary(directory, f"{directory.parent.name}/{directory.name}"))
     ]
-    return sorted(runs, key=lambda run: (run.start_time, run.folder))
+    return sorted(runs, key=lambda run: (run.start_time, run.directory))
+
+
+def list_tally_directories(results_dir: Path) -> list[Path]:
+    """Return the directories that may contain tallies, including that of earlier releases."""
+    return [former_path(results_dir / TALLIES_DIRECTORY), results_dir / TALLIES_DIRECTORY]
 
 
 def load_tallies(results_dir: Path) -> dict[Path, RunTally]:
     """Load the saved campaign tallies by file path, skipping unreadable files."""
     found = {}
-    for path in sorted((results_dir / TALLIES_DIRECTORY).glob("*.json")):
-        with suppress(UserError):
-            found[path] = safe_read_json(path, RunTally)
+    for directory in list_tally_directories(results_dir):
+        for path in sorted(directory.glob("*.json")):
+            with suppress(UserError):
+                found[path] = safe_read_json(path, RunTally)
     return found
 
 
@@ -225,15 +236,15 @@ def group_into_sessions(
     backwards keeps the latest session whole, whatever ran in the hours before it.
     """
     tallies = [*campaigns]
-    counted = {directory for tally in tallies for directory in tally.folders}
+    counted = {directory for tally in tallies for directory in tally.directories}
     tallies += [
         _tally_single_run(run)
         for run in runs
-        if run.folder not in counted and run.exit != UNFINISHED
+        if run.directory not in counted and run.exit_code != UNFINISHED
     ]
     groups: list[list[RunTally]] = []
     seen_work: set[tuple[str, str]] = set()
-    for tally in sorted(tallies, key=lambda tally: tally.began, reverse=True):
+    for tally in sorted(tallies, key=lambda tally: tally.started, reverse=True):
         work = {(campaign, name) for campaign in tally.campaigns for name in tally.passed}
         if not groups or _is_in_earlier_session(
             tally, groups[-1], is_repeat=bool(work & seen_work)
@@ -254,37 +265,39 @@ def _is_in_earlier_session(
     because the user wants to see what has changed. Campaigns that overlap, and long campaigns that
     a script runs in a loop, are exceptions.
     """
-    gap = session[-1].began - tally.ended
+    gap = session[-1].started - tally.ended
     if gap < timedelta(0):
         return False
-    is_loop = gap < MAX_LOOP_GAP and tally.ended - tally.began >= MIN_LOOPED_CAMPAIGN_LENGTH
+    is_loop = gap < MAX_LOOP_GAP and tally.ended - tally.started >= MIN_LOOPED_CAMPAIGN_LENGTH
     return (
         gap >= SESSION_GAP
-        or session[0].ended - tally.began > MAX_SESSION_LENGTH
+        or session[0].ended - tally.started > MAX_SESSION_LENGTH
         or (is_repeat and not is_loop)
     )
 
 
 def _tally_single_run(run: SavedRunSummary) -> RunTally:
     tally = RunTally(run.start_time, run.start_time + timedelta(seconds=run.duration_s))
-    tally.add_run(run, run.start_time, run.folder, run.failure)
+    tally.add_run(run, run.start_time, run.directory, run.signature)
     return tally
 
 
 def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
     exits: Counter[int] = Counter()
     passed: Counter[str] = Counter()
-    session = RunTally(tallies[0].began, max(tally.ended for tally in tallies), exits, passed)
+    session = RunTally(tallies[0].started, max(tally.ended for tally in tallies), exits, passed)
     for tally in tallies:
-        for code, runs in tally.exits.items():
+        for code, runs in tally.exit_codes.items():
             exits[code] += runs
         for name, runs in tally.passed.items():
             passed[name] += runs
-        merge_coverage(session.reached, tally.reached)
+        merge_coverage(session.assertion_coverage, tally.assertion_coverage)
         session.campaigns += tally.campaigns
-        for name, stats in tally.seen.items():
-            session.seen[name] = (
-                _merge_failure_stats(session.seen[name], stats) if name in session.seen else stats
+        for name, stats in tally.failures.items():
+            session.failures[name] = (
+                _merge_failure_stats(session.failures[name], stats)
+                if name in session.failures
+                else stats
             )
         for name, codes in tally.retried.items():
             session.retried.setdefault(name, []).extend(codes)
@@ -298,12 +311,14 @@ def _merge_failure_stats(earlier: FailureStats, later: FailureStats) -> FailureS
     earlier run, which is the one that a campaign plots.
     """
     best = max(
-        earlier, later, key=lambda stats: (bool(stats.folder), is_replay_command(stats.command))
+        earlier,
+        later,
+        key=lambda stats: (bool(stats.directory), is_replay_command(stats.reproduce)),
     )
     return replace(
         best,
         runs=earlier.runs + later.runs,
-        settings=dict(Counter(earlier.settings) + Counter(later.settings)),
+        configurations=dict(Counter(earlier.configurations) + Counter(later.configurations)),
         first=min(earlier.first, later.first),
         last=max(earlier.last, later.last),
     )
@@ -334,15 +349,15 @@ def _load_run_summary(directory: Path, relative_path: str) -> SavedRunSummary | 
         if not found:
             return None
         run = SavedRunSummary(read_error=str(error) if RESULTS_FILE in found else "")
-    run.folder, run.plan = relative_path, run.plan or directory.parent.name
+    run.directory, run.plan = relative_path, run.plan or directory.parent.name
     run.start_time = (
         parse_datetime(run.started)
         or parse_datetime(directory.name)
         or _modification_time(directory)
     )
-    if run.exit > 0 and not run.headline:  # Saved by an earlier version.
+    if run.exit_code > 0 and not run.summary:  # Saved by an earlier version.
         outcomes = {name: CheckOutcome(*astuple(check)) for name, check in run.results.items()}
-        run.headline = (
+        run.summary = (
             format_headline(outcomes) or "".join(map(str, run.notes[:1])).partition("\n")[0]
         )
     return run

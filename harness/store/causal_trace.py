@@ -36,9 +36,10 @@ from weaklink.harness.history.formatting import describe_call, describe_invocati
 from weaklink.harness.history.history import Call
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
+from weaklink.harness.store.legacy_format import current_or_former_path
 from weaklink.harness.store.run_directory import safe_read_json
 
-TRACE_FILE = "trail.json"
+TRACE_FILE = "trace.json"
 MESSAGE, TIMER, START, INVOKE = "message", "timer", "start", "invoke"  # The kinds of input.
 
 MAX_STEPS = 20  # Per trace.
@@ -87,9 +88,9 @@ class TraceStep(Struct, frozen=True):
     """A step of a causal trace, as text: its input, its effects in order, and its state changes.
 
     Attributes:
-        ran: The less common functions that ran.
+        functions: The less common functions that ran.
         rank: The step's importance. 1 is the most important.
-        why: Why the step is shown, or "".
+        reason: Why the step is shown, or "".
         source: The sender of the input message.
         sent: When that message was sent.
         cause: The number of the step that sent it, if that step is in the trace.
@@ -99,12 +100,12 @@ class TraceStep(Struct, frozen=True):
     number: int
     time: Nanos
     node: NodeId
-    got: str
-    did: tuple[str, ...]
-    changed: tuple[str, ...]
-    ran: tuple[str, ...]
+    input: str
+    effects: tuple[str, ...]
+    state_changes: tuple[str, ...]
+    functions: tuple[str, ...]
     rank: int
-    why: str = ""
+    reason: str = ""
     source: NodeId = ""
     sent: Nanos | None = None
     cause: int | None = None
@@ -123,11 +124,8 @@ def load_causal_trace(run_dir: Path) -> CausalTrace | None:
     Raises:
         UserError: If the file cannot be read.
     """
-    return (
-        safe_read_json(run_dir / TRACE_FILE, CausalTrace)
-        if (run_dir / TRACE_FILE).exists()
-        else None
-    )
+    path = current_or_former_path(run_dir / TRACE_FILE)
+    return safe_read_json(path, CausalTrace) if path.exists() else None
 
 
 def select_invariant_steps(

@@ -9,11 +9,12 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.store.legacy_format import FORMER_FAILURE_JSON, former_path
 
 HEAD_BYTES = 1024
 RUN_DIRECTORY_NAME = re.compile(r"\d{8}T\d{6}\.\d{3}[-+\d]*")
@@ -29,15 +30,18 @@ _RESULTS_FILES = {
 }
 _MANIFEST = ".weaklink"
 
-# A report's signatures come after its headline, which may be long.
+# A report's signatures come after its summary, which may be long.
 _REPORT_HEAD_BYTES = 1 << 16
 _PAGE = re.compile(rb"<style>:root \{ color-scheme: light dark; --ink:")
 _PLOT = re.compile(rb'/svg" version="1.1">\s*<defs>')  # Matplotlib's output without its metadata
+_FAILURE_REPORT_FILES = {
+    "failure.html": _PAGE,
+    "failure.md": re.compile(rb"\n\*\*Likely to blame: "),
+    "failure.json": re.compile(rb'\A\{\s*"summary":.*"attribution":', re.DOTALL),
+}
 _REPORT_FILES = {
     "report.html": _PAGE,
-    "brief.html": _PAGE,
-    "brief.md": re.compile(rb"\n\*\*Likely to blame: "),
-    "brief.json": re.compile(rb'\A\{\s*"headline":.*"blame":', re.DOTALL),
+    **_FAILURE_REPORT_FILES,
     **dict.fromkeys(("timeline.svg", "latency.svg", "rate.svg", "messages.svg"), _PLOT),
     "anomalies/*.html": _PAGE,
     "anomalies/*.svg": _PLOT,
@@ -75,6 +79,22 @@ def check_report_files(run_dir: Path) -> None:
     for thumbnail in run_dir.glob("anomalies/*.png"):
         if not thumbnail.with_suffix(".svg").exists():
             raise _foreign_file_error(thumbnail)
+
+
+def check_failure_report_files(run_dir: Path) -> None:
+    """Raise ForeignFileError if a failure report would replace a user's file."""
+    for name, signature in _FAILURE_REPORT_FILES.items():
+        check_replaceable(run_dir / name, signature, _REPORT_HEAD_BYTES)
+
+
+def delete_former_failure_report(run_dir: Path) -> None:
+    """Delete the failure report that an earlier release wrote, but no user's file of that name."""
+    for name, signature in (_FAILURE_REPORT_FILES | {"failure.json": FORMER_FAILURE_JSON}).items():
+        path = former_path(run_dir / name)
+        with suppress(ForeignFileError, OSError):
+            check_replaceable(path, signature, _REPORT_HEAD_BYTES)
+            if path.is_file() and os.access(path, os.R_OK) and path.stat().st_size:
+                path.unlink()
 
 
 def check_replaceable(

@@ -33,6 +33,7 @@ from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.renames import RENAMED_CHECKERS
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
+from weaklink.harness.store.legacy_format import translate_fields
 from weaklink.harness.store.ownership import (
     ForeignFileError,
     check_results_directory,
@@ -46,7 +47,7 @@ HISTORY_FILE = "history.jsonl"
 RESULTS_FILE = "results.json"
 PLAN_FILE = "plan.yaml"
 SHRUNK_PLAN_FILE = "shrunk.yaml"  # The shrunk plan, in the original run's directory.
-FAILURE_REPORT_FILE = "brief.md"  # There are also .json and .html versions.
+FAILURE_REPORT_FILE = "failure.md"  # There are also .json and .html versions.
 CHOICES_FILE = "choices.json"  # The simulator's scheduling choices.
 
 # The first key of results.json. Files without it have signatures that were derived from messages.
@@ -71,7 +72,7 @@ class _ResultsSchema(Struct):
 
     results: dict[str, CheckOutcome] = {}
     duration_s: float = 0.0
-    exit: int = 0
+    exit_code: int = 0
     notes: list[RunNote | str] = []
     error: ErrorInfo | None = None
 
@@ -158,11 +159,13 @@ class RunDirectory:
         with self._recording_write_errors(RESULTS_FILE):
             write_json(self.path / RESULTS_FILE, serialize_result(result))
         for name, check in result.results.items():
-            cause = f": {check.cause}" if check.cause else ""
-            self.log(f"{name}: {check.verdict} (expected {check.expected}){cause}")
+            detail = f": {check.message}" if check.message else ""
+            self.log(f"{name}: {check.verdict} (expected {check.expected}){detail}")
         for note in result.notes:
             self.log(note.message)
-        self.log(f"exit {result.exit} after {result.duration_s} s; again: {result.command}")
+        self.log(
+            f"exit code {result.exit_code} after {result.duration_s} s; reproduce: {result.reproduce}"
+        )
         results_dir = self.path.parent.parent
         with self._recording_write_errors("latest"):
             update_symlink(self.path.parent / "latest", self.path.name)
@@ -222,7 +225,7 @@ def create_run_directory(
         (path / PLAN_FILE).write_text(dump_plan(plan, command), encoding="utf-8")
         run_dir = RunDirectory(path)
         run_dir.log(f"{plan.name}, seed {plan.seed}, {plan.driver}: started {started.isoformat()}")
-        run_dir.log(f"again: {command}")
+        run_dir.log(f"reproduce: {command}")
         update_symlink(results_dir / "current", f"{plan.name}/{path.name}")
     except OSError as error:
         message = error.strerror or str(error)
@@ -247,7 +250,7 @@ def save_provisional_results(run_dir: Path, result: RunResult) -> None:
 def serialize_result(result: RunResult) -> dict[str, Any]:
     """Return the contents of results.json, which omit the fields that exist only in memory."""
     fields: dict[str, Any] = msgspec.to_builtins(result, enc_hook=_encode_fallback, str_keys=True)
-    del fields["folder"], fields["situations"]
+    del fields["directory"], fields["state_coverage"]
     return {SIGNATURE_VERSION_KEY: SIGNATURE_VERSION, **fields}
 
 
@@ -315,9 +318,13 @@ def safe_read_bytes(path: Path) -> bytes:
 
 
 def safe_read_json(path: Path, type: type[T]) -> T:
-    """Read an untrusted JSON file as the given type. Raise UserError if that fails."""
+    """Read an untrusted JSON file as the given type, translating old field names.
+
+    Raises:
+        UserError: If the file cannot be read, or does not have that type.
+    """
     try:
-        return msgspec.json.decode(safe_read_bytes(path), type=type)
+        return msgspec.json.decode(translate_fields(path, safe_read_bytes(path)), type=type)
     except RecursionError:
         raise UserError(f"{path}: nested too deeply", code=ErrorCode.RESULTS_UNREADABLE) from None
     except JSON_DECODE_ERRORS as error:
@@ -354,9 +361,9 @@ def recover_run_result(
         if run_dir.name >= format_directory_name(since):
             with suppress(UserError, msgspec.MsgspecError):
                 saved = load_results(run_dir)
-                if saved.get("command") == command:
-                    result = msgspec.convert({**saved, "folder": None}, RunResult)
-                    return replace(result, folder=run_dir)
+                if saved.get("reproduce") == command:
+                    result = msgspec.convert({**saved, "directory": None}, RunResult)
+                    return replace(result, directory=run_dir)
     return None
 
 

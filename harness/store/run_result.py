@@ -46,12 +46,12 @@ class CheckOutcome(Struct, frozen=True):
 
     verdict: Verdict
     expected: Verdict
-    cause: str | None = None
+    message: str | None = None
     data: Mapping[str, Any] = {}
     anomalies: tuple[str, ...] = ()  # One sentence for each.
-    attempts: tuple[tuple[PartialLinearization, ...], ...] = ()
-    headline: str = ""
-    quotes: tuple[LogExcerpt, ...] = ()
+    partial_linearizations: tuple[tuple[PartialLinearization, ...], ...] = ()
+    summary: str = ""
+    log_excerpts: tuple[LogExcerpt, ...] = ()
     findings: tuple[Finding, ...] = ()
     is_property: bool = False
 
@@ -76,21 +76,21 @@ class RunResult(Struct, frozen=True):
         seed: The random seed.
         driver: The driver that executed the run.
         started: The start time, in ISO 8601 format.
-        folder: The run directory, or None if the run was not saved.
+        directory: The run directory, or None if the run was not saved.
         results: The outcome of each check, by name.
-        exit: 0 if all verdicts were as expected, 1 if one was not, 2 if one was unknown, and 255
+        exit_code: 0 if all verdicts were as expected, 1 if one was not, 2 if one was unknown, and 255
             after an error.
         duration_s: The wall-clock duration, in seconds.
         ops: The number of client operations.
-        command: The command that reproduces the run.
-        failure: The signature that identifies the failure across plans and seeds, or "".
-        headline: A one-sentence description of the failure, or "".
-        figures: Metrics of the run, by name.
+        reproduce: The command that reproduces the run.
+        signature: The signature that identifies the failure across plans and seeds, or "".
+        summary: A one-sentence description of the failure, or "".
+        metrics: Metrics of the run, by name.
         notes: Warnings, such as about a plot that could not be rendered.
         error: The error that prevented the run from finishing, if any.
-        stopped: Why the run was stopped early, or None.
-        situations: The combinations of cluster state and fault that the run reached.
-        reached: The coverage of each of the nodes' assertions.
+        stop_reason: Why the run was stopped early, or None.
+        state_coverage: The combinations of cluster state and fault that the run reached.
+        assertion_coverage: The coverage of each of the nodes' assertions.
     """
 
     plan: str
@@ -98,20 +98,20 @@ class RunResult(Struct, frozen=True):
     seed: int
     driver: DriverKind
     started: str
-    folder: Path | None
+    directory: Path | None
     results: Mapping[str, CheckOutcome]
-    exit: int
+    exit_code: int
     duration_s: float
     ops: int
-    command: str
-    failure: str = ""
-    headline: str = ""
-    figures: Mapping[str, Any] = {}
+    reproduce: str
+    signature: str = ""
+    summary: str = ""
+    metrics: Mapping[str, Any] = {}
     notes: tuple[RunNote, ...] = ()
     error: ErrorInfo | None = None
-    stopped: str | None = None
-    situations: frozenset[CoveragePoint] = frozenset()
-    reached: Mapping[str, AssertionCoverage] = {}
+    stop_reason: str | None = None
+    state_coverage: frozenset[CoveragePoint] = frozenset()
+    assertion_coverage: Mapping[str, AssertionCoverage] = {}
 
 
 def get_expected_verdict(name: str, expect: Mapping[str, str]) -> Verdict:
@@ -142,12 +142,12 @@ def compare_with_expected(
     return CheckOutcome(
         verdict=result.verdict,
         expected=get_expected_verdict(name, expect),
-        cause=result.cause,
+        message=result.message,
         data=result.data,
         anomalies=tuple(anomaly.description for anomaly in result.anomalies),
-        attempts=attempts if any(attempts) else (),
-        headline=result.headline or next((anomaly.headline for anomaly in result.anomalies), ""),
-        quotes=result.quotes,
+        partial_linearizations=attempts if any(attempts) else (),
+        summary=result.summary or next((anomaly.headline for anomaly in result.anomalies), ""),
+        log_excerpts=result.log_excerpts,
         findings=_get_findings(result),
     )
 
@@ -156,7 +156,7 @@ def _get_findings(result: CheckResult) -> tuple[Finding, ...]:
     """Return a result's findings, or derive one if a user-defined checker gave only a message."""
     if result.findings or result.verdict == Verdict.VALID:
         return result.findings
-    return (make_custom_finding(str(result.cause or result.headline)),)
+    return (make_custom_finding(str(result.message or result.summary)),)
 
 
 def make_custom_finding(message: str) -> Finding:
@@ -203,11 +203,11 @@ def describe_outcome(name: str, outcome: CheckOutcome) -> str:
     if outcome.verdict == Verdict.VALID:
         return f"{check} was expected to fail, but nothing wrong was found"
     if outcome.verdict == Verdict.UNKNOWN:
-        return f"no verdict from {check}: {first_clause(outcome.cause or 'it gave no reason')}"
-    summary = first_clause(outcome.cause or f"{check} failed")
+        return f"no verdict from {check}: {first_clause(outcome.message or 'it gave no reason')}"
+    summary = first_clause(outcome.message or f"{check} failed")
     if name == "invariants" and not outcome.has_code(ErrorCode.NODE_CRASHED):
         summary = f"an invariant is broken: {summary}"
-    return _truncate_headline(outcome.headline) or summary
+    return _truncate_headline(outcome.summary) or summary
 
 
 def describe_check(name: str, *, is_property: bool) -> str:

@@ -19,6 +19,7 @@ from weaklink.harness.history.antithesis_assertions import find_uncovered_assert
 from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.campaign_stats import FailureStats, RunTally, SavedRunSummary
+from weaklink.harness.store.legacy_format import current_or_former_path
 from weaklink.harness.store.run_directory import (
     FAILURE_REPORT_FILE,
     find_first_plot,
@@ -111,14 +112,14 @@ class FailureGroup(Struct, frozen=True):
 
     signature: str
     state: str
-    headline: str
+    summary: str
     explanation: str
     exit_code: int
     first_seen: datetime
     last_seen: datetime
     runs: int
     statuses: tuple[SessionStatus, ...]
-    command: str
+    reproduce: str
     run_dir: Path | None
     plot: Path | None
     report: Path | None
@@ -162,8 +163,8 @@ def load_triage(
     records: dict[str, FailureRecord] = {}
     with suppress(UserError):
         records = safe_read_json(results_dir / FAILURES_FILE, dict[str, FailureRecord])
-    run_dirs = {run.folder: results_dir / run.folder for run in runs if run.exit}
-    signatures = {signature for session in tallies for signature in session.seen}
+    run_dirs = {run.directory: results_dir / run.directory for run in runs if run.exit_code}
+    signatures = {signature for session in tallies for signature in session.failures}
     groups = [
         _build_failure_group(
             signature, tallies, records.get(signature, FailureRecord()), run_dirs, executable
@@ -186,7 +187,7 @@ def load_triage(
             g.signature,
         )
     )
-    uncovered = find_uncovered_assertions(tallies[-1].reached) if tallies else {}
+    uncovered = find_uncovered_assertions(tallies[-1].assertion_coverage) if tallies else {}
     return TriageReport(
         tuple(groups), tuple(map(_summarize_session, tallies)), tuple(runs), uncovered
     )
@@ -216,11 +217,11 @@ class _FailureTracker:
     def add_session(self, session: RunTally) -> SessionStatus:
         """Update the state with the next session. The first session must contain the failure."""
         retried = session.retried.get(self.signature, [])
-        if stats := session.seen.get(self.signature):
+        if stats := session.failures.get(self.signature):
             if self.state != RESOLVED:  # Passes while it was fixed must not lower its rate.
                 self.passed += self.passed_since
             self.passed_since.clear()
-            self.failed.update(stats.settings)
+            self.failed.update(stats.configurations)
             self.passed.update({config: session.passed.get(config, 0) for config in self.failed})
             self.state = {"": NEW, RESOLVED: REGRESSED}.get(self.state, ONGOING)
             return SessionStatus(self.state, stats.runs)
@@ -249,30 +250,34 @@ def _build_failure_group(
     run_dirs: Mapping[str, Path],
     executable: str,
 ) -> FailureGroup:
-    sightings = [session.seen[signature] for session in tallies if signature in session.seen]
-    start = next(i for i, session in enumerate(tallies) if signature in session.seen)
+    sightings = [
+        session.failures[signature] for session in tallies if signature in session.failures
+    ]
+    start = next(i for i, session in enumerate(tallies) if signature in session.failures)
     first_seen = min(
         sightings[0].first, campaign_stats.parse_datetime(record.first) or sightings[0].first
     )
-    tracker = _FailureTracker(signature, is_known=first_seen < tallies[start].began)
+    tracker = _FailureTracker(signature, is_known=first_seen < tallies[start].started)
     statuses = [SessionStatus("", 0)] * start + [
         tracker.add_session(session) for session in tallies[start:]
     ]
     runs = max(record.count, sum(stats.runs for stats in sightings))  # Old tallies get deleted.
-    example = next((stats for stats in sightings[::-1] if stats.folder in run_dirs), sightings[-1])
-    run_dir = run_dirs.get(example.folder)
+    example = next(
+        (stats for stats in sightings[::-1] if stats.directory in run_dirs), sightings[-1]
+    )
+    run_dir = run_dirs.get(example.directory)
     plot = find_first_plot(run_dir) if run_dir else None
     return FailureGroup(
         signature=signature,
         state=tracker.state,
-        headline=sanitize_line(example.headline or "A failure without a saved summary"),
+        summary=sanitize_line(example.summary or "A failure without a saved summary"),
         explanation=" ".join(_explain_state(tracker, tallies, first_seen, runs)),
-        exit_code=example.exit,
+        exit_code=example.exit_code,
         first_seen=first_seen,
         last_seen=sightings[-1].last,
         runs=runs,
         statuses=tuple(statuses),
-        command=_safe_repro_command(example.command, run_dir, executable),
+        reproduce=_safe_repro_command(example.reproduce, run_dir, executable),
         run_dir=run_dir,
         plot=plot.with_suffix(".png") if plot else None,
         report=_existing_file(run_dir, "report.html"),
@@ -287,7 +292,9 @@ def _explain_state(
 ) -> list[str]:
     """Return sentences that explain a failure group's state."""
     sightings = [
-        session.seen[tracker.signature] for session in tallies if tracker.signature in session.seen
+        session.failures[tracker.signature]
+        for session in tallies
+        if tracker.signature in session.failures
     ]
     session = tallies[-1]
     stats, retried = sightings[-1], session.retried.get(tracker.signature, [])
@@ -355,8 +362,8 @@ def _format_newly_failing_plans(
     *earlier, last = tallies
     return ", ".join(
         config.partition(" ")[0]
-        for config, failed in stats.settings.items()
-        if before and not any(config in other.settings for other in before)
+        for config, failed in stats.configurations.items()
+        if before and not any(config in other.configurations for other in before)
         if _expected_failures(
             failed, last.passed.get(config, 0), sum(n.passed.get(config, 0) for n in earlier)
         )
@@ -384,11 +391,12 @@ def _safe_repro_command(saved_command: str, run_dir: Path | None, executable: st
 
 
 def _existing_file(run_dir: Path | None, name: str) -> Path | None:
-    return run_dir / name if run_dir and (run_dir / name).is_file() else None
+    path = current_or_former_path(run_dir / name) if run_dir else None
+    return path if path and path.is_file() else None
 
 
 def _summarize_session(tally: RunTally) -> SessionSummary:
     codes = (EXIT_OK, EXIT_FAILED, EXIT_UNKNOWN, EXIT_ERROR)
-    passed, failed, unknown, errored = (tally.exits.get(code, 0) for code in codes)
-    runs = sum(tally.exits.values())
-    return SessionSummary(tally.began, tally.ended, runs, passed, failed, unknown, errored)
+    passed, failed, unknown, errored = (tally.exit_codes.get(code, 0) for code in codes)
+    runs = sum(tally.exit_codes.values())
+    return SessionSummary(tally.started, tally.ended, runs, passed, failed, unknown, errored)

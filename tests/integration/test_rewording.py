@@ -40,7 +40,7 @@ def test_rewording_changes_only_the_text(
 ) -> None:
     original, reworded = run_scenarios("original", group), run_scenarios("reworded", group)
 
-    assert {summary["exit"] for summary in original.values()} == exit_codes
+    assert {summary["exit_code"] for summary in original.values()} == exit_codes
     assert {summary["attribution"] for summary in original.values()} == attributions
     assert reworded.keys() == original.keys()
     for name in original:

@@ -151,12 +151,12 @@ def _run_plans(plans: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
             run = run_catching_errors(read_plan(source), options)
         if run.error:
             summary = {
-                "attribution": attribution.attribute_error(run.error).who,
-                "text": run.headline,
+                "attribution": attribution.attribute_error(run.error).component,
+                "text": run.summary,
             }
         else:
             summary = _summarize(*checked[-1], run.results, run.notes)
-        yield name, summary | {"signature": run.failure, "exit": run.exit}
+        yield name, summary | {"signature": run.signature, "exit_code": run.exit_code}
 
 
 def _check_histories() -> Iterator[tuple[str, dict[str, Any]]]:
@@ -180,7 +180,7 @@ def _check_histories() -> Iterator[tuple[str, dict[str, Any]]]:
     for name, result in results.items():
         if (outcome := compare_with_expected(name, result, {})).exit_code:
             summary = _summarize(History([]), {name: result}, {name: outcome}, ())
-            yield name, summary | {"exit": outcome.exit_code}
+            yield name, summary | {"exit_code": outcome.exit_code}
 
 
 def _summarize(history: Any, results: Any, outcomes: Any, notes: Any) -> dict[str, Any]:
@@ -197,8 +197,10 @@ def _summarize(history: Any, results: Any, outcomes: Any, notes: Any) -> dict[st
     notes = [note for note in notes if note.code != NoteCode.CONTROLLER_STALLED]  # Machine load.
     return {
         "signatures": [str(signature) for signature in failure_signatures(outcomes)],
-        "attribution": attribution.attribute_verdict(check, first, anomaly, history, notes).who,
-        "text": f"{format_headline(outcomes)} {first.cause}",
+        "attribution": attribution.attribute_verdict(
+            check, first, anomaly, history, notes
+        ).component,
+        "text": f"{format_headline(outcomes)} {first.message}",
     }
 
 

@@ -148,7 +148,7 @@ def _measure_in_child(path: Path, model: str, output_path: Path, explain: bool) 
         del check_times[0], read_times[0]
     measurement = CheckerMeasurement(
         result.verdict,
-        result.cause,
+        result.message,
         ", ".join(result.data.get("algorithms", ())),
         median(check_times),
         median(read_times),

@@ -38,7 +38,7 @@ from weaklink.checker.linearizability.search.state_table import MAX_TABLE_ENTRIE
 from weaklink.checker.models.base import Model, as_model
 from weaklink.checker.models.collections import StackModel
 
-JIT_ALGORITHM = "frontier kernel"  # The name of the compiled search in results.
+JIT_ALGORITHM = "frontier-jit"  # The name of the compiled search in results.
 
 # Estimated costs in plain Python: searching one operation of an easy key, one turn of both
 # searches, and computing one entry of a model's transition table.
@@ -95,9 +95,9 @@ def _search_collection(
     Only for a stack can the lazy-insert search have too many insertion points, so it is then
     interleaved with the stack-DAG search.
     """
-    searches = {"by answers": lazy_insert_search(LazyInsertScan(model, ops), progress)}
+    searches = {"lazy-insert": lazy_insert_search(LazyInsertScan(model, ops), progress)}
     if type(model) is StackModel:
-        searches["all stacks"] = stack_dag_search(EventScan(model, ops), progress)
+        searches["stack-dag"] = stack_dag_search(EventScan(model, ops), progress)
     return _interleave_searches(searches, ops, meter)
 
 

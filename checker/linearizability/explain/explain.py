@@ -67,7 +67,7 @@ MONITOR_EXPLAINERS: dict[
     str, Callable[[History, Any, Operation], ViolationExplanation]
 ] = {  # By monitor name.
     "unique values": registers.explain_violation,
-    "growing": counters_and_lists.explain_violation,
+    "append-only": counters_and_lists.explain_violation,
     "queue monitor": queues.explain_violation,
     "stack monitor": queues.explain_violation,
     "priority queue monitor": queues.explain_violation,

@@ -96,7 +96,7 @@ def find_partial_linearizations(
     return (
         *linearizations,
         *(
-            replace(candidate, whole=True)
+            replace(candidate, covers_full_prefix=True)
             for candidate in extra
             if candidate.steps not in known_steps
         ),

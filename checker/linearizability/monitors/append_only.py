@@ -40,9 +40,9 @@ from weaklink.checker.models.collections import AppendListModel
 from weaklink.checker.models.counter import CounterModel
 
 PHANTOM = "phantom"  # ops: the operation that saw a value that no operation can have produced
-DIVERGENT_READS = "lists that part"  # two reads
+DIVERGENT_READS = "divergent lists"  # two reads
 # ops: two operations that produced the same value, or a read that contains it twice and its append
-DUPLICATE = "done twice"
+DUPLICATE = "applied twice"
 # The first operation follows the second in the chain, but returned before the second was called. If
 # both are reads, a third operation is the update between them.
 OUT_OF_ORDER = "out of order"

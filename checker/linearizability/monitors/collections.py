@@ -32,13 +32,13 @@ from weaklink.checker.linearizability.search.common import run_to_completion
 from weaklink.checker.models.base import Model
 from weaklink.checker.models.collections import CollectionModel
 
-PHANTOM = "never put in"  # ops: the take, and the put if it was called too late
+PHANTOM = "never inserted"  # ops: the take, and the put if it was called too late
 TAKEN_TWICE = "taken twice"  # ops: the take that returned second, the first take, and the put
 
 MAX_ASSIGNMENTS = 2_000  # assignments of indeterminate takes to try for one prefix
 MAX_INTERVALS_TO_MINIMIZE = 60  # Larger conflicts are not minimized.
 
-INCONCLUSIVE = IntervalConflict("unsure", [])
+INCONCLUSIVE = IntervalConflict("inconclusive", [])
 
 # Takes the presence intervals and the takes that found the collection empty.
 ConflictFinder = Callable[

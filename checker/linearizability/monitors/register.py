@@ -50,12 +50,12 @@ from weaklink.checker.models.base import Model
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 
 PHANTOM = "phantom"
-IMPOSSIBLE_CAS_FAILURE = "impossible refusal"
+IMPOSSIBLE_CAS_FAILURE = "impossible cas failure"
 DOUBLE_CAS = "double cas"
 CAS_CYCLE = "cas cycle"
-ORDER_WITHIN_BLOCK = "order inside a block"
+ORDER_WITHIN_BLOCK = "order within a block"
 ORDER_BETWEEN_BLOCKS = "order between blocks"
-SPURIOUS_CAS_FAILURE = "refused though its value was there"
+SPURIOUS_CAS_FAILURE = "spurious cas failure"
 
 PYTHON_US_PER_OP = 2  # approximate cost of the uncompiled zone check, in microseconds
 # Most open operations return within this many ranks.

@@ -47,7 +47,7 @@ class LinearizabilityMonitor(Protocol):
 
 MONITORS: dict[str, LinearizabilityMonitor] = {  # keyed by the algorithm name used in results
     "unique values": register,
-    "growing": append_only,
+    "append-only": append_only,
     "queue monitor": CollectionMonitor(FifoQueueModel, queue.find_conflict),
     "stack monitor": CollectionMonitor(StackModel, stack.find_conflict),
     "set monitor": sets,

@@ -29,12 +29,12 @@ from weaklink.checker.models.base import Model, strict_key
 from weaklink.checker.models.collections import SetModel, element_keys
 
 PHANTOM = "never added"  # ops: the observer, and the add if it was called too late
-DUPLICATE = "twice in a read"  # ops: the read
-DIVERGENT_READS = "reads that part"  # ops: both reads
+DUPLICATE = "duplicate element"  # ops: the read
+DIVERGENT_READS = "divergent reads"  # ops: both reads
 # The first operation must follow the last, but returned before the last was called.
 OUT_OF_ORDER = "out of order"
 # ops: operations on one element, in a set with removes
-WRONG_MEMBERSHIP = "absent or there"
+WRONG_MEMBERSHIP = "wrong membership"
 
 OpsByElement = dict[Any, list[Operation]]
 _CALL, _RET = attrgetter("call"), attrgetter("ret")

@@ -18,7 +18,7 @@ from weaklink.checker.linearizability.monitors.bad_prefix import (
 from weaklink.checker.models.base import Model, strict_key
 from weaklink.checker.models.counter import UniqueIdsModel
 
-DUPLICATE_ID = "given twice"  # ops: two operations that returned the same ID, in return order
+DUPLICATE_ID = "duplicate id"  # ops: two operations that returned the same ID, in return order
 
 
 def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:

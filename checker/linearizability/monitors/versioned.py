@@ -53,12 +53,12 @@ from weaklink.checker.models.register import (
 )
 
 # Kinds of contradiction, in addition to those in append_only.py. Their `value` is a version.
-INVALID_RESPONSE = "an answer that its operation cannot give"
-CONFLICTING_VALUES = "two values of one version"  # ops: each value's source, except the initial one
+INVALID_RESPONSE = "invalid response"
+CONFLICTING_VALUES = "conflicting values"  # ops: each value's source, except the initial one
 # ops: the failed compare-and-set and, in a short history, the operations that it contradicts
-SPURIOUS_CAS_FAILURE = "refused though the version was right"
+SPURIOUS_CAS_FAILURE = "spurious version mismatch"
 
-INCONCLUSIVE = Contradiction("unsure", ())
+INCONCLUSIVE = Contradiction("inconclusive", ())
 
 MAX_OPS_TO_MINIMIZE = 300  # A spurious failure in a longer history is not minimized.
 

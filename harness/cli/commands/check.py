@@ -111,11 +111,11 @@ class HistoryReport(Struct, frozen=True, omit_defaults=True):
     ops: int
     check_ms: float
     total_ms: float
-    cause: str | None
+    message: str | None
     data: dict[str, Any] = {}
     notes: list[str] = []
     anomalies: tuple[dict[str, object], ...] = ()  # Each includes its conflict edges.
-    quotes: tuple[LogExcerpt, ...] = ()  # Errors that nodes reported.
+    log_excerpts: tuple[LogExcerpt, ...] = ()  # Errors that nodes reported.
     error: ErrorInfo | None = None  # Set if the file is unreadable.
     findings: tuple[Finding, ...] = ()
 
@@ -406,7 +406,7 @@ def _check_etcd_report(name: str, time_limit: int, memory_limit: int, *, as_json
             )
         return EXIT_USAGE
     data, op_count = dict(result.data), len(etcd_report.operations)
-    violations = tuple(data.pop("broken", ()))
+    violations = tuple(data.pop("violations", ()))
     report = HistoryReport(
         name,
         ETCD_MODEL,
@@ -414,7 +414,7 @@ def _check_etcd_report(name: str, time_limit: int, memory_limit: int, *, as_json
         op_count,
         _elapsed_ms(check_start),
         _elapsed_ms(start),
-        result.cause,
+        result.message,
         data,
     )
     if as_json:
@@ -422,11 +422,11 @@ def _check_etcd_report(name: str, time_limit: int, memory_limit: int, *, as_json
         return _EXIT_CODES[result.verdict]
     if result.verdict == Verdict.VALID and is_quiet():
         return EXIT_OK
-    reason = f": {result.headline or result.cause}" if result.cause else ""
+    reason = f": {result.summary or result.message}" if result.message else ""
     lines = [] if violations else summary.format_rows({ETCD_MODEL: [f"{result.verdict}{reason}"]})
     for violation in violations:
-        suffix = f" (the first of {violation['times']:,})" if violation["times"] > 1 else ""
-        lines.append(f"{violation['sentence']}{suffix}")
+        suffix = f" (the first of {violation['count']:,})" if violation["count"] > 1 else ""
+        lines.append(f"{violation['message']}{suffix}")
         lines += [f"  {location}" for location in format_locations(violation)]
     counts = [pluralize(data[f"{noun}s"], noun) for noun in ("revision", "event") if data]
     _print_summary(report, lines, counts)
@@ -489,16 +489,16 @@ def _check_file(file: str, options: CheckOptions) -> _CheckedFile:
         len(history.invocation_indices),
         _elapsed_ms(check_start),
         _elapsed_ms(start),
-        result.cause,
+        result.message,
         dict(result.data) if has_data else {},
         [
             *describe_assumptions(history, cas_mismatch=options.cas_mismatch),
             *_assumption_notes(result),
             *hint_notes,
         ],
-        quotes=(
-            *result.quotes,
-            *(quote for failure in node_failures.values() for quote in failure.quotes),
+        log_excerpts=(
+            *result.log_excerpts,
+            *(quote for failure in node_failures.values() for quote in failure.log_excerpts),
         ),
         findings=(
             *result.findings,
@@ -667,11 +667,11 @@ def _format_report(report: HistoryReport, checker_name: str) -> list[str]:
     statement = report.data.get("statement")
     if statement == f"{checker_name} {report.verdict}":  # The row already says this.
         statement = None
-    reasons = [sanitize_line(text) for text in (statement, report.cause) if text]
+    reasons = [sanitize_line(text) for text in (statement, report.message) if text]
     row = [
         ": ".join([report.verdict, *reasons[:1]]),
         *reasons[1:],
-        *map(strip_control_chars, format_log_excerpts(report.quotes, report.cause)),
+        *map(strip_control_chars, format_log_excerpts(report.log_excerpts, report.message)),
         *_format_staleness(report),
         *_format_unchecked_rules(report.data),
     ]
@@ -694,7 +694,7 @@ def _format_staleness(report: HistoryReport) -> list[str]:
 def _format_unchecked_rules(data: Mapping[str, Any]) -> list[str]:
     """List the rules that could not be checked, with one line for each reason."""
     by_reason: dict[str, list[str]] = {}
-    for rule, reason in data.get("not_judged", {}).items():
+    for rule, reason in data.get("not_checked", {}).items():
         by_reason.setdefault(reason, []).append(rule)
     return [f"not checked: {', '.join(rules)}: {reason}" for reason, rules in by_reason.items()]
 

@@ -290,7 +290,7 @@ class _Campaign:
                 )
         tolerated = self._tolerated_exit_codes()
         return combine_run_exit_codes(
-            [run.exit for run in self._outcomes if run.exit not in tolerated]
+            [run.exit_code for run in self._outcomes if run.exit_code not in tolerated]
         )
 
     def _load_saved_outcome(self, task: RunTask) -> RunResult | None:
@@ -327,7 +327,7 @@ class _Campaign:
             )
             paragraphs += self._format_unknown_reasons()
             paragraphs += _format_state_coverage(self._coverage, len(self._outcomes))
-            paragraphs += paragraph.format_uncovered_assertions(self._stats.reached)
+            paragraphs += paragraph.format_uncovered_assertions(self._stats.assertion_coverage)
             paragraph.print_totals(self._outcomes, paragraphs)
 
     def _tolerated_exit_codes(self) -> tuple[int, ...]:
@@ -336,7 +336,7 @@ class _Campaign:
         A fuzzing campaign tolerates unknown runs, unless every run is unknown.
         """
         may_be_unknown = EXIT_UNKNOWN in self._retention.passing_exit_codes
-        has_verdict = any(outcome.exit != EXIT_UNKNOWN for outcome in self._outcomes)
+        has_verdict = any(outcome.exit_code != EXIT_UNKNOWN for outcome in self._outcomes)
         return (EXIT_UNKNOWN,) if may_be_unknown and has_verdict else ()
 
     def _resolved_signatures(self) -> set[str]:
@@ -351,13 +351,13 @@ class _Campaign:
         """Format the most frequent reasons for unknown verdicts, one line each."""
         groups: dict[FailureSignature, tuple[str, list[RandomizedSettings]]] = {}
         for outcome, settings in zip(self._outcomes, self._unknown_settings, strict=True):
-            if outcome.exit == EXIT_UNKNOWN and outcome.failure not in self._failures:
+            if outcome.exit_code == EXIT_UNKNOWN and outcome.signature not in self._failures:
                 for name, check in outcome.results.items():
                     if check.exit_code == EXIT_UNKNOWN:
                         signature = FailureSignature.from_finding(
                             name, check.verdict, check.findings[0]
                         )
-                        _, runs = groups.setdefault(signature, (f"{name}: {check.cause}", []))
+                        _, runs = groups.setdefault(signature, (f"{name}: {check.message}", []))
                         runs.append(settings)
         return [
             f"unknown in {pluralize(len(runs), 'run')}: {reason}"
@@ -410,13 +410,13 @@ class _Campaign:
                 time_limit = min(MAX_SHRINK_TIME[mode], round(allotted_s * SECOND))
                 if time_limit < MIN_SHRINK_RUNS[mode] * failed.duration_s * SECOND:
                     continue
-                self._shrink_seconds[failed.failure] = time_limit / SECOND
-                assert failed.folder is not None
+                self._shrink_seconds[failed.signature] = time_limit / SECOND
+                assert failed.directory is not None
                 echo_progress(
                     f"{failed.plan}: shrinking the plan for up to {format_duration(time_limit)}",
                     err=True,
                 )
-                yield ShrinkTask(failed.failure, failed.folder, time_limit, now)
+                yield ShrinkTask(failed.signature, failed.directory, time_limit, now)
             else:
                 yield self._make_run_task(next(new_plans), self._overrides)
 
@@ -427,30 +427,30 @@ class _Campaign:
 
     def _record_run(self, task: RunTask, outcome: RunResult, settings: RandomizedSettings) -> None:
         self._in_flight.pop(task.command, None)
-        if task.is_shrunk_example and outcome.exit == EXIT_UNKNOWN:
+        if task.is_shrunk_example and outcome.exit_code == EXIT_UNKNOWN:
             return
-        for point in outcome.situations:
+        for point in outcome.state_coverage:
             self._coverage.setdefault(point, len(self._outcomes))
-        outcome = replace(outcome, situations=frozenset())
-        self._outcomes.append(replace(outcome, reached={}))  # `_stats` has the totals.
-        self._unknown_settings.append(settings if outcome.exit == EXIT_UNKNOWN else {})
+        outcome = replace(outcome, state_coverage=frozenset())
+        self._outcomes.append(replace(outcome, assertion_coverage={}))  # `_stats` has the totals.
+        self._unknown_settings.append(settings if outcome.exit_code == EXIT_UNKNOWN else {})
         if task.retried_signature:
-            self._stats.retried.setdefault(task.retried_signature, []).append(outcome.exit)
+            self._stats.retried.setdefault(task.retried_signature, []).append(outcome.exit_code)
         is_failure = (
-            outcome.failure in self._failures
-            or outcome.exit not in self._retention.passing_exit_codes
+            outcome.signature in self._failures
+            or outcome.exit_code not in self._retention.passing_exit_codes
         )
         started_at, run_dir = (
             datetime.fromisoformat(outcome.started),
-            self._register_run_dir(outcome.folder),
+            self._register_run_dir(outcome.directory),
         )
-        self._stats.add_run(outcome, started_at, run_dir, outcome.failure if is_failure else "")
-        if outcome.failure in self._failures:
-            self._failures[outcome.failure].runs.append(outcome)
+        self._stats.add_run(outcome, started_at, run_dir, outcome.signature if is_failure else "")
+        if outcome.signature in self._failures:
+            self._failures[outcome.signature].runs.append(outcome)
         elif is_failure:
-            self._failures[outcome.failure] = FailedRuns(task.plan, [outcome])
+            self._failures[outcome.signature] = FailedRuns(task.plan, [outcome])
             self._save_failures()
-            if outcome.exit == EXIT_FAILED and outcome.folder and not task.is_minimal:
+            if outcome.exit_code == EXIT_FAILED and outcome.directory and not task.is_minimal:
                 self._shrink_queue.append(outcome)
             notes = (
                 [
@@ -468,18 +468,18 @@ class _Campaign:
         if time.monotonic() - self._last_progress > LINE_INTERVAL_S:
             self._last_progress = time.monotonic()
             self._save_stats()
-            counts = paragraph.format_exit_counts([run.exit for run in self._outcomes])
+            counts = paragraph.format_exit_counts([run.exit_code for run in self._outcomes])
             echo_progress(f"runs so far: {counts}", err=True)
 
     def _record_shrink(self, signature: str, shrink_result: ShrinkResult) -> None:
         """Make the shrunk plan the example of its failure. The shrinker's runs are not counted."""
         self._failures[signature].shrink_result = shrink_result
-        run_dir = self._register_run_dir(shrink_result.outcome.folder)
+        run_dir = self._register_run_dir(shrink_result.outcome.directory)
         if shrink_result.reproductions:
-            failure_stats, run = self._stats.seen[signature], shrink_result.outcome
-            failure_stats.headline, failure_stats.command, failure_stats.folder = (
-                run.headline,
-                run.command,
+            failure_stats, run = self._stats.failures[signature], shrink_result.outcome
+            failure_stats.summary, failure_stats.reproduce, failure_stats.directory = (
+                run.summary,
+                run.reproduce,
                 run_dir,
             )
         self._save_failures()
@@ -491,8 +491,8 @@ class _Campaign:
         """
         if run_dir is None:
             return ""
-        self._stats.folders.append(f"{run_dir.parent.name}/{run_dir.name}")
-        return self._stats.folders[-1]
+        self._stats.directories.append(f"{run_dir.parent.name}/{run_dir.name}")
+        return self._stats.directories[-1]
 
 
 def _format_common_settings(runs: Sequence[RandomizedSettings]) -> str:
@@ -533,7 +533,7 @@ def _excuse_rejected_settings(
     check_results = {
         "node-crashes": compare_with_expected("node-crashes", CheckResult.unknown(finding), {})
     }
-    return replace(outcome, exit=EXIT_UNKNOWN, failure="", results=check_results)
+    return replace(outcome, exit_code=EXIT_UNKNOWN, signature="", results=check_results)
 
 
 def _execute_task(

@@ -228,7 +228,7 @@ def _file_issues(
         elif remaining and group.link not in dict(open_issues):
             remaining -= 1
             url = client.request("issues", **asdict(text.draft_issue(group, links)))["html_url"]
-            echo(f"filed {url}: {group.headline}")
+            echo(f"filed {url}: {group.summary}")
             yield group.signature, url
 
 

@@ -97,7 +97,7 @@ def run_maelstrom_test(flags: MaelstromFlags, *, as_json: bool) -> int:
             )
     finally:
         run.write_reports(outcomes, flags.results_dir, None)
-    return combine_run_exit_codes([outcome.exit for outcome in outcomes])
+    return combine_run_exit_codes([outcome.exit_code for outcome in outcomes])
 
 
 def plan_from_flags(flags: MaelstromFlags) -> Plan:

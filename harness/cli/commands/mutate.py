@@ -234,7 +234,9 @@ class _MutationTester:
         if any(outcome.effect for outcome in outcomes):
             outcomes += self._run_mutation(mutation, plans[TRIAL_RUNS:])
         exit_code, text, may_be_correct = self._summarize(mutation, outcomes)
-        detected = sum(outcome.run.exit == EXIT_FAILED for outcome in outcomes if outcome.effect)
+        detected = sum(
+            outcome.run.exit_code == EXIT_FAILED for outcome in outcomes if outcome.effect
+        )
         is_weak = 2 * detected <= len(outcomes) and not may_be_correct
         suggestion = self._find_suggestion(mutation, plans[:TRIAL_RUNS]) if is_weak else ()
         if suggestion and not any(outcome.effect for outcome in outcomes):
@@ -250,7 +252,7 @@ class _MutationTester:
     def _summarize(self, mutation: str, outcomes: Sequence[MutationOutcome]) -> _MutationSummary:
         """Summarize whether the plan detected a mutation."""
         mutated = [outcome.run for outcome in outcomes if outcome.effect]
-        exit_codes = Counter(run.exit for run in mutated)
+        exit_codes = Counter(run.exit_code for run in mutated)
         if not mutated:
             status = "not triggered" if outcomes else "not applicable"
             return _MutationSummary(EXIT_OK, f"{status}: {MUTATIONS[mutation].inapplicable_reason}")
@@ -295,7 +297,7 @@ class _MutationTester:
                 continue
             outcomes = self._run_tasks([MutationTask(plan, mutation) for plan in passing])
             detected = sum(
-                outcome.run.exit == EXIT_FAILED for outcome in outcomes if outcome.effect
+                outcome.run.exit_code == EXIT_FAILED for outcome in outcomes if outcome.effect
             )
             if 2 * detected > len(plans):
                 text = f"{suggestion.description}: then {detected} of {len(outcomes)} are detected"
@@ -306,12 +308,12 @@ class _MutationTester:
         """Run the plans without mutations, and return those that pass."""
         outcomes = self._run_tasks([MutationTask(plan) for plan in plans])
         self._baseline_failure = next(
-            (outcome.run.headline for outcome in outcomes if outcome.run.failure), ""
+            (outcome.run.summary for outcome in outcomes if outcome.run.signature), ""
         )
         return [
             plan
             for plan, outcome in zip(plans, outcomes, strict=True)
-            if outcome.run.exit == EXIT_OK
+            if outcome.run.exit_code == EXIT_OK
         ]
 
     def _run_tasks(self, tasks: Sequence[MutationTask]) -> list[MutationOutcome]:
@@ -349,7 +351,7 @@ def _execute_task(overrides: PlanOverrides, task: MutationTask) -> MutationOutco
             results_dir=overrides.results_dir, command=command, retention=Retention.NONE, hook=hook
         ),
     )
-    return MutationOutcome(hook.effect if hook else "", replace(run, situations=frozenset()))
+    return MutationOutcome(hook.effect if hook else "", replace(run, state_coverage=frozenset()))
 
 
 def _task_timeout(task: MutationTask) -> float:
@@ -364,9 +366,9 @@ def _format_fraction(count: int, mutated_runs: Sequence[RunResult]) -> str:
 def _unknown_reason(run: RunResult) -> str:
     """Return the reason why a run has no verdict."""
     messages = [
-        result.cause
+        result.message
         for result in run.results.values()
-        if result.exit_code == EXIT_UNKNOWN and result.cause
+        if result.exit_code == EXIT_UNKNOWN and result.message
     ]
     return str(next(filter(None, (*messages, run.error, *run.notes)), "no reason was recorded"))
 

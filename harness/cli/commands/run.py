@@ -119,10 +119,10 @@ def run_plans(
         write_reports(outcomes, overrides.results_dir, junit_path)
     if not as_json and len(outcomes) > 1:
         coverage_lines = summary.format_uncovered_assertions(
-            *(outcome.reached for outcome in outcomes)
+            *(outcome.assertion_coverage for outcome in outcomes)
         )
         summary.print_totals(outcomes, [*_format_failed_runs(outcomes), *coverage_lines])
-    return combine_run_exit_codes([outcome.exit for outcome in outcomes])
+    return combine_run_exit_codes([outcome.exit_code for outcome in outcomes])
 
 
 def run_and_print(
@@ -170,7 +170,9 @@ def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool, more_follow
     if as_json:
         error = {"error": asdict(outcome.error)} if outcome.error else {}
         echo_json(
-            serialize_run(plan, outcome.driver, outcome.folder, outcome.results, outcome.exit)
+            serialize_run(
+                plan, outcome.driver, outcome.directory, outcome.results, outcome.exit_code
+            )
             | error
         )
     else:
@@ -225,8 +227,8 @@ def replay_run(
     comparison_code, comparison = (
         _compare_histories(run_dir, outcome) if plan.driver.deterministic else (EXIT_OK, "")
     )
-    exit_code = combine_check_exit_codes([outcome.exit, comparison_code])
-    summary.print_run_summary(replace(outcome, exit=exit_code), plan, {"History": comparison})
+    exit_code = combine_check_exit_codes([outcome.exit_code, comparison_code])
+    summary.print_run_summary(replace(outcome, exit_code=exit_code), plan, {"History": comparison})
     write_reports([outcome], overrides.results_dir, None)
     return exit_code
 
@@ -261,11 +263,11 @@ def _compare_histories(run_dir: Path, outcome: RunResult) -> tuple[int, str]:
     The code is EXIT_FAILED if they differ, and EXIT_OK if they match or either is missing.
     """
     recorded_path = run_dir / HISTORY_FILE
-    if outcome.folder is None or not recorded_path.is_file():
+    if outcome.directory is None or not recorded_path.is_file():
         return EXIT_OK, f"not compared, because a {HISTORY_FILE} is missing"
     recorded, replayed = (
         safe_read_bytes(recorded_path),
-        safe_read_bytes(outcome.folder / HISTORY_FILE),
+        safe_read_bytes(outcome.directory / HISTORY_FILE),
     )
     if recorded == replayed:
         line_count = recorded.count(b"\n")
@@ -279,7 +281,7 @@ def _compare_histories(run_dir: Path, outcome: RunResult) -> tuple[int, str]:
     line_number = _first_difference(old_events, new_events)
     return EXIT_FAILED, (
         f"differs from the recording at line {line_number} ({recorded_path}, "
-        f"{outcome.folder / HISTORY_FILE}). Has the code changed since it was recorded?"
+        f"{outcome.directory / HISTORY_FILE}). Has the code changed since it was recorded?"
     )
 
 
@@ -290,8 +292,10 @@ def _first_difference(old: Sequence[bytes], new: Sequence[bytes]) -> int:
 
 def _format_failed_runs(outcomes: Sequence[RunResult]) -> list[str]:
     """Return one line for each run that did not pass, with the command that reproduces it."""
-    failed = [outcome for outcome in outcomes if outcome.exit]
-    return [f"{summary.STATUS_LABELS[run.exit]}  {run.plan}: {run.command}" for run in failed]
+    failed = [outcome for outcome in outcomes if outcome.exit_code]
+    return [
+        f"{summary.STATUS_LABELS[run.exit_code]}  {run.plan}: {run.reproduce}" for run in failed
+    ]
 
 
 def serialize_run(
@@ -306,15 +310,15 @@ def serialize_run(
         "plan": plan.name,
         "seed": plan.seed,
         "driver": driver,
-        "folder": str(run_dir) if run_dir else None,
+        "directory": str(run_dir) if run_dir else None,
         "results": {
             name: {
                 "verdict": check.verdict,
                 "expected": check.expected,
-                "cause": check.cause,
+                "message": check.message,
                 "findings": check.findings,
             }
             for name, check in results.items()
         },
-        "exit": exit_code,
+        "exit_code": exit_code,
     }

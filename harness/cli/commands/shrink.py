@@ -133,12 +133,12 @@ def run_shrink(name: str, *, max_time: str, results_dir: Path) -> int:
     result = shrink_saved_run(run_dir, time_limit, results_dir)
     if result is None:
         echo(f"nothing smaller was found in {format_duration(time_limit)}: the plan is unchanged")
-        return int(load_results(run_dir).get("exit", EXIT_FAILED))
-    if is_quiet() and result.outcome.exit == EXIT_OK:  # The summary would be omitted.
+        return int(load_results(run_dir).get("exit_code", EXIT_FAILED))
+    if is_quiet() and result.outcome.exit_code == EXIT_OK:  # The summary would be omitted.
         echo(result.summary)
     else:
         summary.print_run_summary(result.outcome, result.plan, {"Shrunk": result.summary})
-    return result.outcome.exit
+    return result.outcome.exit_code
 
 
 def shrink_saved_run(run_dir: Path, time_limit: Nanos, results_dir: Path) -> ShrinkResult | None:
@@ -217,19 +217,19 @@ def shrink_saved_run(run_dir: Path, time_limit: Nanos, results_dir: Path) -> Shr
         )
     if not shrunk_plan.driver.deterministic:  # A live run may not fail every time.
         summary_text += f"; fails in {reproductions} of {CONFIRMATION_RUNS} runs"
-    elif not reproductions and outcome.exit != EXIT_ERROR:
+    elif not reproductions and outcome.exit_code != EXIT_ERROR:
         reason = "state leaks between runs, or the code depends on the iteration order of a set"
         summary_text += f"; in a new process it DOES NOT fail: {reason}"
-    if reproductions and outcome.folder:
+    if reproductions and outcome.directory:
         explicit_plan = replace(plan, nemesis=extract_applied_faults(plan, stored.history))
         note = ShrinkSummary(
             summary_text,
             describe_removals(explicit_plan, shrunk_plan),
             run_dir.resolve().name,
-            outcome.folder.name,
+            outcome.directory.name,
         )
         with suppress(OSError, UserError):  # The shrunk plan is already saved.
-            save_shrink_summary(outcome.folder, note)
+            save_shrink_summary(outcome.directory, note)
             save_shrink_summary(run_dir, note)
     return ShrinkResult(shrunk_plan, is_minimal, outcome, reproductions, f"{summary_text}: {path}")
 
@@ -246,7 +246,7 @@ def _load_original_failure(
     checkers = {name: checker for name, checker in all_checkers.items() if name == signature.check}
     results = run_checkers(checkers, stored.history)
     return _make_failing_run(
-        plan, stored.history, results, stored.results.get("figures", {}), signature
+        plan, stored.history, results, stored.results.get("metrics", {}), signature
     )
 
 
@@ -312,8 +312,8 @@ def _confirm_shrunk_plan(
         if reproductions:
             reproductions += trials.run_once(plan) is not None
         else:
-            if outcome.folder:
-                delete_run_directory(outcome.folder)
+            if outcome.directory:
+                delete_run_directory(outcome.directory)
             outcome = execute(plan)
             reproductions = int(trials.reproduces_failure(outcome))
     return outcome, reproductions
@@ -322,8 +322,8 @@ def _confirm_shrunk_plan(
 def _discard_shrunk_plan(path: Path, outcome: RunResult, results_dir: Path) -> None:
     """Delete a shrunk plan and its run, and point `latest` back at the original run."""
     path.unlink()
-    if outcome.folder:
-        delete_run_directory(outcome.folder)
+    if outcome.directory:
+        delete_run_directory(outcome.directory)
         if RUN_DIRECTORY_NAME.fullmatch(path.parent.name):  # Not a renamed copy.
             with suppress(OSError):
                 update_symlink(results_dir / "latest", os.path.relpath(path.parent, results_dir))
@@ -343,7 +343,7 @@ def _record_schedule_choices(plan: Plan) -> dict[str, int]:
 def _count_faults(plan: Plan, outcome: RunResult) -> int:
     """Count the faults that a run applied. One entry of a plan can apply many."""
     try:
-        history = load_run(outcome.folder).history if outcome.folder else None
+        history = load_run(outcome.directory).history if outcome.directory else None
     except UserError:
         history = None
     return len(extract_applied_faults(plan, history) if history else plan.nemesis)
@@ -434,7 +434,7 @@ class _TrialRunner:
             return None  # The candidate is invalid, or the system cannot run it.
         if not self.reproduces_failure(outcome):
             return None
-        return _make_failing_run(plan, *captured[0], outcome.figures, self._signature)
+        return _make_failing_run(plan, *captured[0], outcome.metrics, self._signature)
 
     def reproduces_failure(self, outcome: RunResult) -> bool:
         """Return whether a run has the original failure, even if its plan expects that failure."""

@@ -246,8 +246,8 @@ def _store_remote_files(result: Any, files: FileContents) -> Any:
     second one is renamed.
     """
     outcome = getattr(result, "outcome", result)  # A ShrinkResult contains a RunResult.
-    if isinstance(outcome, RunResult) and outcome.folder:
-        remote_dir = outcome.folder
+    if isinstance(outcome, RunResult) and outcome.directory:
+        remote_dir = outcome.directory
         ensure_inside(remote_dir.parents[1], remote_dir.parent)
         local_dir = create_unique_directory(
             remote_dir.parent, datetime.fromisoformat(outcome.started)
@@ -260,7 +260,7 @@ def _store_remote_files(result: Any, files: FileContents) -> Any:
             else content
             for name, content in files.items()
         }
-        moved = replace(outcome, folder=plan_loader.relative_to_cwd(local_dir))
+        moved = replace(outcome, directory=plan_loader.relative_to_cwd(local_dir))
         result = moved if result is outcome else replace(result, outcome=moved)
     write_files(files)
     return result

@@ -111,17 +111,17 @@ def render_anomaly_page(
         sentence=sanitize_line(anomaly.description),
         facts=_list_anomaly_facts(anomaly, selection, context),
         notes=[sanitize_line(note) for note in anomaly.notes],
-        left_out=describe_omitted_ops(selection, len(context.calls)),
-        orders=[
+        omitted_note=describe_omitted_ops(selection, len(context.calls)),
+        linearizations=[
             _tabulate_linearization(i, linearization, context.calls)
             for i, linearization in enumerate(viewer_data.linearizations)
         ],
-        rungs=cycle,
+        cycle=cycle,
         kinds=list_edge_kinds(cycle),
-        core=[
+        counterexample=[
             _summarize_call(context.calls[i]) for i in anomaly.counterexample if i in context.calls
         ],
-        others=[(sanitize_line(title), file) for title, file in page_info.nav_links],
+        nav_links=[(sanitize_line(title), file) for title, file in page_info.nav_links],
     )
 
 
@@ -193,7 +193,11 @@ def _list_anomaly_facts(
 
 
 def _summarize_call(call: Call) -> dict[str, Any]:
-    return {"op": call.invoke.index, "what": format_call_label(call), "who": format_route(call)}
+    return {
+        "op": call.invoke.index,
+        "description": format_call_label(call),
+        "client": format_route(call),
+    }
 
 
 def _tabulate_linearization(
@@ -205,20 +209,20 @@ def _tabulate_linearization(
         "number": index + 1,
         "start": linearization.start,
         "assumed": linearization.assumed,
-        "whole": linearization.whole,
-        "earlier": linearization.earlier,
+        "covers_full_prefix": linearization.covers_full_prefix,
+        "omitted_steps": linearization.omitted_steps,
         "steps": [
             {**_summarize_call(calls[s.op]), "before": s.before, "after": s.after}
             for s in linearization.steps
         ],
-        "refusals": [
-            {**_summarize_call(calls[op]), "why": reason}
-            for op, reason, position in linearization.refusals
+        "illegal_next_ops": [
+            {**_summarize_call(calls[op]), "reason": reason}
+            for op, reason, position in linearization.illegal_next_ops
             if position == end
         ],
         "before": [
-            {**_summarize_call(calls[op]), "why": reason, "place": position}
-            for op, reason, position in linearization.refusals
+            {**_summarize_call(calls[op]), "reason": reason, "position": position}
+            for op, reason, position in linearization.illegal_next_ops
             if position != end
         ],
     }
@@ -259,7 +263,7 @@ class ViewerFaultBand(Struct, frozen=True):
     label: str
     start: Nanos
     end: Nanos
-    colour: str
+    color: str
 
 
 class ViewerStep(Struct, frozen=True):
@@ -279,20 +283,20 @@ class ViewerLinearization(Struct, frozen=True):
 
     start: str
     steps: tuple[ViewerStep, ...]
-    refusals: tuple[tuple[int, str, int], ...]
-    earlier: int
+    illegal_next_ops: tuple[tuple[int, str, int], ...]
+    omitted_steps: int
     assumed: bool
-    whole: bool
+    covers_full_prefix: bool
 
 
 class ViewerData(Struct, frozen=True):
     """The data for an anomaly page's script. Times are nanoseconds since the history's start.
 
-    `knots` defines the compressed time scale, as times and their positions from 0 to 1. `squeeze`
+    `knots` defines the compressed time scale, as times and their positions from 0 to 1. `compressed`
     is true if the counterexample would be hard to see on a linear scale.
     """
 
-    at: int
+    violating_op: int
     span: tuple[Nanos, Nanos]
     window: tuple[Nanos, Nanos]
     timed: bool
@@ -302,7 +306,7 @@ class ViewerData(Struct, frozen=True):
     linearizations: tuple[ViewerLinearization, ...]
     edges: tuple[tuple[int, int, str, str], ...]
     knots: tuple[tuple[Nanos, ...], tuple[float, ...]]
-    squeeze: bool
+    compressed: bool
     histogram: OutcomeHistogram
 
 
@@ -324,7 +328,7 @@ def build_viewer_data(
     positions = dict(anomaly.position_labels)
     knots, squeeze = _compute_scale_knots(anomaly, involved, span)
     return ViewerData(
-        at=anomaly.violating_op,
+        violating_op=anomaly.violating_op,
         span=span,
         window=window,
         timed=timed,
@@ -345,7 +349,7 @@ def build_viewer_data(
         ),
         edges=tuple((e.source, e.target, e.kind, _describe_edge(e)) for e in anomaly.edges),
         knots=knots,
-        squeeze=squeeze,
+        compressed=squeeze,
         histogram=histogram,
     )
 
@@ -450,12 +454,14 @@ def _build_linearization(
             ViewerStep(s.op, sanitize_line(s.before), sanitize_line(s.after), point)
             for s, point in zip(linearization.steps, point_times, strict=True)
         ),
-        refusals=tuple(
-            (r.op, sanitize_line(r.why), r.place) for r in linearization.refusals if r.op in calls
+        illegal_next_ops=tuple(
+            (r.op, sanitize_line(r.reason), r.position)
+            for r in linearization.illegal_next_ops
+            if r.op in calls
         ),
-        earlier=linearization.earlier,
+        omitted_steps=linearization.omitted_steps,
         assumed=linearization.assumed,
-        whole=linearization.whole,
+        covers_full_prefix=linearization.covers_full_prefix,
     )
 
 
@@ -533,7 +539,7 @@ def collect_involved_ops(anomaly: Anomaly, calls: Mapping[int, Call]) -> frozens
     ops = _collect_counterexample_ops(anomaly)
     for linearization in anomaly.partial_linearizations:
         ops |= {step.op for step in linearization.steps}
-        ops |= {illegal_op.op for illegal_op in linearization.refusals}
+        ops |= {illegal_op.op for illegal_op in linearization.illegal_next_ops}
     return frozenset(i for i in ops if i in calls)
 
 

@@ -55,7 +55,7 @@ class RunTableRow(Struct, frozen=True):
     plan: str
     outcome: str
     css_class: str
-    headline: str
+    summary: str
     seed: str
     driver: str
     duration: str
@@ -92,19 +92,19 @@ def write_index_pages(results_dir: Path, executable: str) -> Path:
         title=format_triage_title(triage),
         groups={state: groups for state, groups in groups_by_state.items() if groups},
         meaning=_STATE_DESCRIPTIONS,
-        causes=triage.groups,
-        nights=triage.sessions[-MAX_SESSIONS:][::-1],
-        earlier=max(0, len(triage.sessions) - MAX_SESSIONS),
-        unseen=triage.uncovered_assertions,
-        kept=len(triage.runs),
-        address=_get_safe_url,
+        all_groups=triage.groups,
+        sessions=triage.sessions[-MAX_SESSIONS:][::-1],
+        omitted_sessions=max(0, len(triage.sessions) - MAX_SESSIONS),
+        uncovered_assertions=triage.uncovered_assertions,
+        saved_count=len(triage.runs),
+        safe_url=_get_safe_url,
     )
     write_atomic(index_path, html)
     rows = [_build_run_row(results_dir, run) for run in reversed(triage.runs)]
     env = create_jinja_env()
     env.filters["several"], env.finalize = pluralize, None  # The rows are already sanitized.
     html = env.get_template("runs.html.j2").render(
-        style=stylesheet, rows=rows, at_first=INITIAL_ROW_COUNT
+        style=stylesheet, rows=rows, initial_rows=INITIAL_ROW_COUNT
     )
     write_atomic(runs_path, html)
     return index_path
@@ -125,19 +125,19 @@ def format_triage_title(triage: TriageReport) -> str:
 
 
 def _build_run_row(results_dir: Path, run: SavedRunSummary) -> RunTableRow:
-    is_finished = run.exit in EXIT_DESCRIPTIONS
-    has_report = os.path.exists(f"{results_dir}/{run.folder}/report.html")
+    is_finished = run.exit_code in EXIT_DESCRIPTIONS
+    has_report = os.path.exists(f"{results_dir}/{run.directory}/report.html")
     return RunTableRow(
         started=f"{run.start_time:%Y-%m-%d %H:%M:%S}",
         plan=sanitize_line(run.plan),
-        outcome=EXIT_DESCRIPTIONS.get(run.exit, "unfinished"),
-        css_class=_CSS_CLASS_BY_EXIT_CODE.get(run.exit, "unsure"),
-        headline=sanitize_line(run.headline or run.read_error),
+        outcome=EXIT_DESCRIPTIONS.get(run.exit_code, "unfinished"),
+        css_class=_CSS_CLASS_BY_EXIT_CODE.get(run.exit_code, "unsure"),
+        summary=sanitize_line(run.summary or run.read_error),
         seed=sanitize_line(str(run.seed)),
         driver=sanitize_line(run.driver),
         duration=f"{run.duration_s:.1f} s" if is_finished else "",
         op_count=f"{run.ops:,}" if is_finished else "",
-        link=quote(os.fsencode(f"{run.folder}/{'report.html' * has_report}")),
+        link=quote(os.fsencode(f"{run.directory}/{'report.html' * has_report}")),
     )
 
 

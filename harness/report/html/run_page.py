@@ -121,7 +121,7 @@ def build_verdict_rows(outcomes: Mapping[str, CheckOutcome]) -> list[VerdictRow]
     rows = []
     for name, outcome in outcomes.items():
         message = explain_outcome(
-            replace(outcome, cause=sanitize_line(outcome.cause or "")), outcomes
+            replace(outcome, message=sanitize_line(outcome.message or "")), outcomes
         )
         data = humanize_metrics(_to_builtins(outcome.data))
         rows.append(
@@ -315,16 +315,16 @@ def write_run_page(
         summary=verdict if verdict != page_heading else "",
         tone=css_class,
         warning=sanitize_line(warning),
-        planted=[sanitize_line(line) for line in describe_seeded_bugs(plan, system, outcomes)],
+        seeded_bugs=[sanitize_line(line) for line in describe_seeded_bugs(plan, system, outcomes)],
         facts=[*facts, *_list_run_facts(plan, system, history)],
         command=command,
-        has_brief=(run_dir / FAILURE_REPORT_FILE).is_file(),
+        has_failure_report=(run_dir / FAILURE_REPORT_FILE).is_file(),
         anomalies=[
             {
                 "title": a.title,
-                "sentence": a.sentence,
-                "core": a.op_descriptions,
-                "picture": _embed_svg(run_dir, a.plot_path, f"a{i}", a.sentence),
+                "description": a.sentence,
+                "operations": a.op_descriptions,
+                "plot": _embed_svg(run_dir, a.plot_path, f"a{i}", a.sentence),
                 "page": quote(a.page_path.relative_to(run_dir).as_posix()) if a.page_path else "",
                 "messages": _embed_svg(
                     run_dir, a.messages_path, f"m{i}", "messages around the error"
@@ -332,12 +332,12 @@ def write_run_page(
             }
             for i, a in enumerate(anomalies)
         ],
-        quotes=[excerpt for outcome in outcomes.values() for excerpt in outcome.quotes],
+        log_excerpts=[excerpt for outcome in outcomes.values() for excerpt in outcome.log_excerpts],
         checkers=rows,
         faults=[_build_fault_row(event, outages) for event in faults[:MAX_FAULTS]],
-        recovered=describe_recovery_times(outcomes),
-        faults_left_out=max(len(faults) - MAX_FAULTS, 0),
-        figures=[_embed_svg(run_dir, path, name, name) for name, path in plots],
+        recovery_times=describe_recovery_times(outcomes),
+        omitted_faults=max(len(faults) - MAX_FAULTS, 0),
+        plots=[_embed_svg(run_dir, path, name, name) for name, path in plots],
         notes=[sanitize_line(note) for note in notes],
         files=_list_run_files(run_dir),
     )
@@ -428,14 +428,14 @@ def _build_fault_row(event: NemesisEvent, outages: Mapping[int, str]) -> dict[st
     return {
         "time": format_time(event.invoked_at),
         "f": event.f,
-        "colour": get_fault_color(kind.name if kind else ""),
-        "shape": f"{event.description}, when {event.trigger}"
+        "color": get_fault_color(kind.name if kind else ""),
+        "description": f"{event.description}, when {event.trigger}"
         if event.trigger
         else event.description,
         "state": f"{state}: {event.reason}" if event.reason else state,
         "tone": css_class,
-        "proof": format_evidence(event.evidence),
-        "waits": outages.get(
+        "evidence": format_evidence(event.evidence),
+        "outage": outages.get(
             event.invoked_at if event.completed_at is None else event.completed_at, ""
         ),
     }

@@ -154,8 +154,8 @@ class _CausalTracePlot:
 
 def _describe_step(step: TraceStep) -> list[Sequence[str]]:
     """Return lines for a step's input, effects and state changes, each as a list of phrases."""
-    changed = [f"changes {part}" for part in step.changed[:1]] + list(step.changed[1:])
-    return [parts for parts in ([f"{step.node} {step.got}"], step.did, changed) if parts]
+    changed = [f"changes {part}" for part in step.state_changes[:1]] + list(step.state_changes[1:])
+    return [parts for parts in ([f"{step.node} {step.input}"], step.effects, changed) if parts]
 
 
 def _join_to_width(parts: Sequence[str], max_width: float, weight: str) -> str:

@@ -104,7 +104,7 @@ function describeRole(order, number, index) {
     const change = s.before === s.after ? `${s.before}, unchanged` : `${s.before} → ${s.after}`;
     lines.push([`step ${step + 1} of order ${number}: ${change}`, false]);
   }
-  for (const [op, why, position] of order.refusals) {
+  for (const [op, why, position] of order.illegal_next_ops) {
     if (op !== index) continue;
     const where = position === order.steps.length ? `cannot come next, at the end of order ${number}` : `could not come after step ${position}`;
     lines.push([`${where}: ${why}`, true]);
@@ -121,13 +121,13 @@ function computeStateCells(order, ops) {
     const last = cells[cells.length - 1];
     if (s.after !== last.state) { last.to = s.point; cells.push({ from: s.point, state: s.after }); }
   }
-  const illegalOp = order.refusals.length ? ops.find(o => o.index === order.refusals[0][0]) : undefined;
+  const illegalOp = order.illegal_next_ops.length ? ops.find(o => o.index === order.illegal_next_ops[0][0]) : undefined;
   const point = order.steps.length ? order.steps[order.steps.length - 1].point : -Infinity;
   const end = cells[cells.length - 1];
   if (!illegalOp) { end.to = null; return { cells, stop: null }; }
   const from = Math.max(illegalOp.start, point), to = illegalOp.end === null ? from : Math.max(illegalOp.end, from);
   end.to = (from + to) / 2;
-  return { cells, stop: { op: illegalOp, point: end.to, why: order.refusals[0][1] } };
+  return { cells, stop: { op: illegalOp, point: end.to, why: order.illegal_next_ops[0][1] } };
 }
 
 function zoomView(view, factor, middle) {
@@ -148,7 +148,7 @@ function start(document, window) {
   const linearScale = makeScale(data.span, [0, 1]), compressedScale = makeScale(data.knots[0], data.knots[1]);
   const hasGaps = data.knots[0].length > 2;
   const at = t => data.timed ? (t < 1e9 ? formatDuration(t) : formatTime(t, 1e6)) : `line ${t}`;
-  const ui = { squeeze: data.squeeze, full: false, order: data.linearizations.length ? 0 : -1, view: [0, 1], pinned: null, step: -1, width: 1000 };
+  const ui = { squeeze: data.compressed, full: false, order: data.linearizations.length ? 0 : -1, view: [0, 1], pinned: null, step: -1, width: 1000 };
   document.body.classList.add("scripted");
 
   function addSvg(name, attributes, parent, text) {
@@ -177,7 +177,7 @@ function start(document, window) {
   const shades = layer("shades"), axis = layer("axis", false), states = layer("states"), labels = layer("labels", false);
   const path = layer("path"), bars = layer("bars"), links = layer("links"), line = layer("line");
   const opElements = data.ops.map(op => {
-    const cls = `op ${op.outcome} c${op.emphasis}${op.index === data.at ? " at" : ""}`;
+    const cls = `op ${op.outcome} c${op.emphasis}${op.index === data.violating_op ? " at" : ""}`;
     const g = addSvg("g", { class: cls, "data-op": op.index, role: "button", "aria-label": op.text }, bars);
     if (op.emphasis) g.setAttribute("tabindex", "0");
     return { g, rect: addSvg("rect", { rx: 3 }, g), text: addSvg("text", {}, g), op };
@@ -217,7 +217,7 @@ function start(document, window) {
     for (const shade of data.fault_bands) {
       const x0 = Math.max(x(shade.start), LEFT), x1 = Math.min(x(shade.end), ui.width - RIGHT);
       if (x1 <= LEFT || x0 >= ui.width - RIGHT) continue;
-      addSvg("rect", { class: "shade", x: x0, y, width: Math.max(x1 - x0, 2), height: height - y, fill: shade.colour }, shades);
+      addSvg("rect", { class: "shade", x: x0, y, width: Math.max(x1 - x0, 2), height: height - y, fill: shade.color }, shades);
       if (x0 > free) { addSvg("text", { class: "shade-name", x: x0 + 3, y: y + 12 }, shades, truncate(shade.label, ui.width - RIGHT - x0 - 12, 6.6)); free = x0 + shade.label.length * 6.6; }
     }
   }
@@ -300,7 +300,7 @@ function start(document, window) {
     const sx = t => LEFT + (t - a) / (b - a) * extent, maxTotal = Math.max(1, ...data.histogram.ok.map((n, i) => n + data.histogram.info[i] + data.histogram.fail[i]));
     strip.setAttribute("width", ui.width); strip.replaceChildren();
     addSvg("text", { class: "lane", x: 2, y: 26 }, strip, LEFT === WIDE_LABELS ? "whole history" : "all");
-    for (const shade of data.fault_bands) addSvg("rect", { class: "shade", x: sx(shade.start), y: 0, width: Math.max(sx(shade.end) - sx(shade.start), 1), height: 40, fill: shade.colour }, strip);
+    for (const shade of data.fault_bands) addSvg("rect", { class: "shade", x: sx(shade.start), y: 0, width: Math.max(sx(shade.end) - sx(shade.start), 1), height: 40, fill: shade.color }, strip);
     for (let i = 0; i < bins; i++) {
       let y = 40;
       const total = (data.histogram.ok[i] + data.histogram.info[i] + data.histogram.fail[i]) / maxTotal;
@@ -312,7 +312,7 @@ function start(document, window) {
     addSvg("rect", { class: "loaded", x: sx(data.span[0]), y: 0, width: Math.max(sx(data.span[1]) - sx(data.span[0]), 2), height: 40 }, strip);
     const from = sx(scale().from(ui.view[0])), to = sx(scale().from(ui.view[1]));
     addSvg("rect", { class: "view", x: from, y: 1, width: Math.max(to - from, 3), height: 39, rx: 2 }, strip);
-    const error = byIndex.get(data.at);
+    const error = byIndex.get(data.violating_op);
     if (error) addSvg("line", { class: "err", x1: sx(error.start), x2: sx(error.start), y1: 0, y2: 44 }, strip);
   }
   strip.addEventListener("click", event => {
@@ -381,9 +381,9 @@ function start(document, window) {
   function selectOrder(number) {
     if (!data.linearizations[number]) return;
     ui.order = number; ui.step = -1;
-    const { whole, steps } = data.linearizations[number];
-    if (whole && !ui.full) toggle("full", $("all"));
-    if (whole) fit(Math.min(...steps.map(s => byIndex.get(s.op).start), data.window[0]), data.window[1]);
+    const { covers_full_prefix: coversFullPrefix, steps } = data.linearizations[number];
+    if (coversFullPrefix && !ui.full) toggle("full", $("all"));
+    if (coversFullPrefix) fit(Math.min(...steps.map(s => byIndex.get(s.op).start), data.window[0]), data.window[1]);
     for (const tab of document.querySelectorAll("#tabs button")) tab.setAttribute("aria-pressed", Number(tab.dataset.order) === number);
     for (const item of document.querySelectorAll("#orders article")) item.classList.toggle("shown", Number(item.dataset.order) === number);
     pin(ui.pinned === null ? null : byIndex.get(ui.pinned));
@@ -393,11 +393,11 @@ function start(document, window) {
     if (!order) return;
     const last = order.steps.length;  // One past the last step selects the illegal operation.
     ui.step = Math.min(Math.max(ui.step + delta, 0), last);
-    const index = ui.step < last ? order.steps[ui.step].op : (order.refusals[0] || [])[0];
+    const index = ui.step < last ? order.steps[ui.step].op : (order.illegal_next_ops[0] || [])[0];
     if (byIndex.has(index)) pin(byIndex.get(index));
   }
   function firstError() {
-    const op = byIndex.get(data.at);
+    const op = byIndex.get(data.violating_op);
     if (!op) return;
     const s = scale(), from = s.to(op.start), to = op.end === null ? from : s.to(op.end);
     const extent = Math.min(1, Math.max((to - from) * 6, (s.to(data.window[1]) - s.to(data.window[0])) / 6, 1e-6)), mid = (from + to) / 2;

@@ -106,8 +106,8 @@ PLAN = {
 
 def test_generator_log_message_appears_in_run_log(weaklink: RunPlanFixture) -> None:
     outcome = weaklink({**PLAN, "workload": logging_workload})
-    assert outcome.folder
-    assert "and so it begins" in (outcome.folder / "weaklink.log").read_text()
+    assert outcome.directory
+    assert "and so it begins" in (outcome.directory / "weaklink.log").read_text()
 
 
 def test_plan_in_code_accepts_classes_and_functions(weaklink: RunPlanFixture) -> None:
@@ -120,7 +120,7 @@ def test_plan_in_code_accepts_classes_and_functions(weaklink: RunPlanFixture) ->
     assert (
         fault_counts["installed"] > 1 and fault_counts["killed"] > 1 and fault_counts["stopped"] > 1
     )
-    assert outcome.command.startswith("pytest tests/integration/api/test_api.py::test_plan_in_code")
+    assert outcome.reproduce.startswith("pytest tests/integration/api/test_api.py::test_plan_in_code")
 
 
 def test_custom_checker_may_share_name_with_builtin(weaklink: RunPlanFixture) -> None:
@@ -141,7 +141,7 @@ def test_saved_plan_with_unmarked_component_says_what_to_mark(weaklink: RunPlanF
     with pytest.raises(
         PlanError, match=r"plan.yaml:\d+: .*register is not marked for use in plans"
     ):
-        weaklink(outcome.folder / "plan.yaml")
+        weaklink(outcome.directory / "plan.yaml")
 
 
 @pytest.mark.parametrize(

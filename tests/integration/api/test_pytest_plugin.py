@@ -34,7 +34,9 @@ def plan(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_fixture_runs_plan_and_saves_the_run(plan: Path, weaklink: Any, tmp_path: Path) -> None:
     result = weaklink(plan, "seed=3")
     assert result.seed == 3
-    assert result.folder.is_relative_to(tmp_path) and (result.folder / "history.jsonl").is_file()
+    assert (
+        result.directory.is_relative_to(tmp_path) and (result.directory / "history.jsonl").is_file()
+    )
 
 
 def test_fixture_fails_test_when_run_does_not_pass(plan: Path, weaklink: Any) -> None:

@@ -31,8 +31,8 @@ def run_named_plan(name: str, results: Path) -> tuple[Path, str]:
     """The folder of a run of this plan, and its headline."""
     plan = load_plan({"name": name, **SHORT_RUN_SETTINGS, **PLANS[name]})
     outcome = run_plan(plan, RunOptions(results_dir=results, command="again"))
-    assert outcome.folder and bool(outcome.headline) == (name != "passing")
-    return outcome.folder, outcome.headline
+    assert outcome.directory and bool(outcome.summary) == (name != "passing")
+    return outcome.directory, outcome.summary
 
 
 @pytest.mark.timeout(900)

@@ -104,7 +104,7 @@ def test_shrinking_uses_at_most_a_quarter_of_campaign_time(monkeypatch: pytest.M
     ) -> RunResult | None:
         if isinstance(task, fuzz.RunTask):
             now[0] += 3
-            return replace(first, failure=f"failure {next(runs)}")
+            return replace(first, signature=f"failure {next(runs)}")
         shrink_times_s.append(task.time_limit / SECOND + 1)
         now[0] += shrink_times_s[-1]
         return None
@@ -232,7 +232,9 @@ def test_program_rejecting_generated_settings_is_not_a_failure(
         broke = error_result(
             plan, now, None, task.command, error.with_context(log_path=f"{plan.seed}/node.log")
         )
-        return replace(broke, ops=ops) if plan.overrides else replace(passing_result, folder=None)
+        return (
+            replace(broke, ops=ops) if plan.overrides else replace(passing_result, directory=None)
+        )
 
     monkeypatch.setattr(fuzz, "_execute_task", fake_execute)
     Path("picky.yaml").write_text(PLAN_WITH_BATCH_FLAG)

@@ -291,16 +291,21 @@ def test_validate_confirms_valid_plan(capsys: Output) -> None:
 def test_run_prints_one_json_object_per_run(capsys: Output) -> None:
     assert main(["run", "toy", "--seed", "5", "--test-count", "2", "--json"]) == 0
     first, second = read_json_lines(capsys)
-    assert list(first) == ["plan", "seed", "driver", "folder", "results", "exit"]
-    assert (first["plan"], first["seed"], first["driver"], first["exit"]) == ("toy", 5, "sim", 0)
+    assert list(first) == ["plan", "seed", "driver", "directory", "results", "exit_code"]
+    assert (first["plan"], first["seed"], first["driver"], first["exit_code"]) == (
+        "toy",
+        5,
+        "sim",
+        0,
+    )
     assert first["results"]["linearizable"] == {
         "verdict": "valid",
         "expected": "valid",
-        "cause": None,
+        "message": None,
         "findings": [],
     }
     assert second["seed"] == 6
-    assert Path("results/latest").resolve() == Path(second["folder"]).resolve()
+    assert Path("results/latest").resolve() == Path(second["directory"]).resolve()
     assert Path("results/index.html").is_file()
 
 
@@ -352,7 +357,7 @@ def test_run_without_evidence_is_unknown_and_exits_2(
     assert main(["run", "toy", "--set", "system.bug=refuse-all", "--json"]) == 2
     (result,) = read_json_lines(capsys)
     assert result["results"]["linearizable"]["verdict"] == "unknown"
-    assert "too little observed" in result["results"]["linearizable"]["cause"]
+    assert "too little observed" in result["results"]["linearizable"]["message"]
 
 
 def test_run_error_exits_255_and_next_plan_still_runs(
@@ -363,14 +368,14 @@ def test_run_error_exits_255_and_next_plan_still_runs(
     Path("plans/bad.yaml").write_text(PLAN.replace("toy\n", "luckless:Broken\n", 2))
     assert main(["run", "bad", "toy", "--json"]) == 255
     bad, good = read_json_lines(capsys)
-    assert (bad["exit"], bad["results"], good["exit"]) == (255, {}, 0)
+    assert (bad["exit_code"], bad["results"], good["exit_code"]) == (255, {}, 0)
     assert bad["error"]["code"] == "user-code-error"
     assert bad["error"]["fields"]["exception"] == "RuntimeError"
-    assert json.loads(Path(bad["folder"], "results.json").read_text())["error"] == bad["error"]
-    log = Path(bad["folder"]) / "weaklink.log"
+    assert json.loads(Path(bad["directory"], "results.json").read_text())["error"] == bad["error"]
+    log = Path(bad["directory"]) / "weaklink.log"
     assert "Traceback" in log.read_text()
     assert 'raise RuntimeError("no such luck")' in log.read_text()
-    assert json.loads(log.with_name("results.json").read_text())["exit"] == 255
+    assert json.loads(log.with_name("results.json").read_text())["exit_code"] == 255
     for page in ("index.html", "runs.html"):
         page_html = Path("results", page).read_text()
         assert "no such luck" in page_html
@@ -380,11 +385,11 @@ def test_run_error_exits_255_and_next_plan_still_runs(
     monkeypatch.setattr(
         "weaklink.harness.report.write_report", lambda *_, error, **__: errors.append(error) or []
     )
-    assert main(["report", bad["folder"]]) == 0
+    assert main(["report", bad["directory"]]) == 0
     saved = json.loads(log.with_name("results.json").read_text())
     del saved["error"]  # Earlier versions saved only a message, as the first note.
     log.with_name("results.json").write_text(json.dumps(saved | {"notes": ["no such luck"]}))
-    assert main(["report", bad["folder"]]) == 0
+    assert main(["report", bad["directory"]]) == 0
     assert [error.code for error in errors] == ["user-code-error", "unclassified"]
 
 
@@ -713,7 +718,15 @@ def test_check_continues_after_an_unreadable_file(capsys: Output) -> None:
         ("nope.jsonl", "unknown", 0),
         ("stale.jsonl", "invalid", 2),
     ]
-    assert list(results[0]) == ["file", "model", "verdict", "ops", "check_ms", "total_ms", "cause"]
+    assert list(results[0]) == [
+        "file",
+        "model",
+        "verdict",
+        "ops",
+        "check_ms",
+        "total_ms",
+        "message",
+    ]
     assert main(["check", "good.jsonl", "stale.jsonl", "--model", "register"]) == 1
 
 
@@ -725,7 +738,7 @@ def test_check_prints_and_plots_counterexample(capsys: Output) -> None:
     assert Path("pics/stale/anomalies/1.svg").read_text().startswith("<?xml")
     assert main(["check", "stale.jsonl", "--model", "register", "--json"]) == 1
     (anomaly,) = json.loads(capsys.readouterr().out)["anomalies"]
-    assert anomaly["verified"] and anomaly["kind"] and len(anomaly["core"]) <= 6
+    assert anomaly["verified"] and anomaly["kind"] and len(anomaly["counterexample"]) <= 6
 
 
 def test_check_rejects_plot_path_that_is_not_a_directory(capsys: Output) -> None:
@@ -793,7 +806,9 @@ def test_check_verifies_zookeeper_guarantees(capsys: Output) -> None:
     assert "not checked: Z7, Z8, Z9: no node reported its log at the end" in out
     assert main(["check", "bad.jsonl", "--model", "zookeeper", "--json"]) == 1
     (result,) = read_json_lines(capsys)
-    assert result["cause"].startswith("reply differs from the state: getData /a by process 1 saw 2")
+    assert result["message"].startswith(
+        "reply differs from the state: getData /a by process 1 saw 2"
+    )
     assert result["data"]["names"] == {"reply differs from the state": 1}
 
 
@@ -823,7 +838,7 @@ def test_check_verifies_strict_serializability_of_list_append(capsys: Output) ->
     assert result["data"]["statement"] == (
         "not strict serializable, but strong session serializable"
     )
-    assert "T1 had returned 2 ms before T2 was called" in result["cause"]
+    assert "T1 had returned 2 ms before T2 was called" in result["message"]
 
 
 def test_list_append_check_reports_line_of_malformed_transaction(capsys: Output) -> None:

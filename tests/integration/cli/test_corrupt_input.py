@@ -41,8 +41,8 @@ def saved_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
         result = run_plan(
             short_plan, RunOptions(results_dir=results, retention=Retention.HISTORIES)
         )
-    assert result.folder is not None
-    return result.folder
+    assert result.directory is not None
+    return result.directory
 
 
 def test_corrupted_plan_builds_or_raises_user_error(seeds: Seeds, tmp_path: Path) -> None:

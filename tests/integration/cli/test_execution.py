@@ -28,7 +28,9 @@ def test_aborted_run_reports_its_own_directory_despite_later_run(
 
     monkeypatch.setattr("weaklink.harness.runner.run._drive_test", drive)
     try:
-        output = str(run_catching_errors(plan, RunOptions(results_dir=tmp_path, command="")).folder)
+        output = str(
+            run_catching_errors(plan, RunOptions(results_dir=tmp_path, command="")).directory
+        )
     except KeyboardInterrupt as interrupt:
         output = interrupt.__notes__[0]
     assert f"{tmp_path}/{plan.name}/2" in output
@@ -39,5 +41,5 @@ def test_aborted_run_has_a_failure_report(tmp_path: Path, monkeypatch: pytest.Mo
     run_dir = run_catching_errors(
         load_plan(find_bundled_plan("toy-split-brain")),
         RunOptions(results_dir=tmp_path, command=""),
-    ).folder
-    assert run_dir and "could not be finished: KeyError" in (run_dir / "brief.md").read_text()
+    ).directory
+    assert run_dir and "could not be finished: KeyError" in (run_dir / "failure.md").read_text()

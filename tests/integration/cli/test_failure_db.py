@@ -29,14 +29,14 @@ def make_failed_runs(
         seed=day,
         driver=DriverKind.SIM,
         started=f"2027-01-0{day}T00:00:00+00:00",
-        folder=run_dir,
+        directory=run_dir,
         results={},
-        exit=1,
+        exit_code=1,
         duration_s=1.0,
         ops=9,
-        command=f"weaklink run one --seed {day}",
+        reproduce=f"weaklink run one --seed {day}",
     )
-    shrunk_result = replace(outcome, command="weaklink run small")
+    shrunk_result = replace(outcome, reproduce="weaklink run small")
     shrunk = ShrinkResult(
         replace(plan, path=shrunk_path), True, shrunk_result, 1, "from 9 to 2 faults"
     )
@@ -155,7 +155,7 @@ def test_example_from_before_a_plan_was_corrected_is_not_retried(tmp_path: Path)
 
 def test_an_unknown_verdict_leaves_no_example(tmp_path: Path) -> None:
     inconclusive = make_failed_runs(run_dir=write_plan(tmp_path / "one/9/plan.yaml").parent)
-    inconclusive.runs = [replace(run, exit=2) for run in inconclusive.runs]
+    inconclusive.runs = [replace(run, exit_code=2) for run in inconclusive.runs]
     save_failures({LOST: inconclusive}, tmp_path)
     assert not saved_examples(tmp_path, PLAN)
 

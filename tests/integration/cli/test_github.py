@@ -169,7 +169,7 @@ def test_failure_gets_one_issue_and_another_if_it_regresses_after_close(
     (issue,) = github.issues
     assert f"[Issue]({issue['html_url']})" in summary
     assert issue["html_url"] in (RESULTS / "index.html").read_text()
-    shutil.rmtree(RESULTS / "nights")
+    shutil.rmtree(RESULTS / "sessions")
     shutil.rmtree(RESULTS / "a")
     for days_ago, runs in ((2, FAILS_OFTEN), (1, NEVER_FAILS), (0, FAILS_OFTEN)):
         record_session(days_ago, runs)

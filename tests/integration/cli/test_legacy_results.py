@@ -80,11 +80,11 @@ def test_known_failure_is_not_new_when_it_recurs(
     outcome = run_catching_errors(replace(saved_plan(name), seed=seed), options)
     next_day = load_triage(RESULTS).sessions[-1].end_time + timedelta(days=1)
     next_session = RunTally(next_day, next_day)
-    next_session.add_run(outcome, next_day, "", outcome.failure)
+    next_session.add_run(outcome, next_day, "", outcome.signature)
 
     groups = load_triage(RESULTS, unsaved=next_session).groups
 
-    (recurred,) = (group for group in groups if group.signature == outcome.failure)
+    (recurred,) = (group for group in groups if group.signature == outcome.signature)
     assert (recurred.state, recurred.runs, len(groups)) == (ONGOING, 2, 6)
 
 
@@ -129,7 +129,7 @@ def test_commands_that_run_plans_convert_first(
     monkeypatch.setattr("weaklink.harness.cli.failure_db.prune_old_results", lambda *_: None)
     Path("layouts.yaml").write_text(dump_plan(saved_plan("layouts")))
     assert main([*command, "layouts.yaml"]) == 1
-    signatures = {run.failure for run in load_triage(RESULTS).runs if run.plan == "layouts"}
+    signatures = {run.signature for run in load_triage(RESULTS).runs if run.plan == "layouts"}
     assert len(signatures) == 1 and signatures <= known_failures().keys()
     assert OLD_ERROR in known_failures()  # Another program's plan is not run.
 
@@ -251,7 +251,7 @@ def copy_run(name: str, number: int, old: str = "", new: str = "") -> Path:
 
 
 def read_signature(run_dir: Path) -> str:
-    return str(json.loads((run_dir / "results.json").read_text())["failure"])
+    return str(json.loads((run_dir / "results.json").read_text())["signature"])
 
 
 def test_crashes_with_one_old_signature_are_converted_separately(
@@ -266,10 +266,10 @@ def test_crashes_with_one_old_signature_are_converted_separately(
     known[old].examples.append(example)
     write_json(RESULTS / FAILURES_FILE, known)
     ((path, tally),) = (
-        (path, tally) for path, tally in load_tallies(RESULTS).items() if old in tally.seen
+        (path, tally) for path, tally in load_tallies(RESULTS).items() if old in tally.failures
     )
-    tally.folders += run_dirs
-    tally.seen[old].runs += len(copies)
+    tally.directories += run_dirs
+    tally.failures[old].runs += len(copies)
     write_json(path, tally)
     monkeypatch.setattr(legacy_results, "_rechecked_signature", lambda *_: "")
 
@@ -281,7 +281,9 @@ def test_crashes_with_one_old_signature_are_converted_separately(
     known = known_failures()
     assert {name: known[name].count for name in counts} == counts and old not in known
     assert known[template.format("Corrupt")].examples == [example]
-    assert {name: seen.runs for name, seen in load_tallies(RESULTS)[path].seen.items()} == counts
+    assert {
+        name: seen.runs for name, seen in load_tallies(RESULTS)[path].failures.items()
+    } == counts
 
 
 def test_run_with_another_record_does_not_inherit_a_signature() -> None:
@@ -342,7 +344,7 @@ def test_one_trusted_run_converts_all_runs_with_its_signature() -> None:
         shrunk = shutil.copytree(original, original.with_name(f"2027010{day + 1}T000000.000+0000"))
         (shrunk / "plan.yaml").write_text(dump_plan(replace(saved_plan("layouts"), seed=99)))
     convert_signatures(RESULTS, lambda plan: plan.name == "layouts" and plan.seed != 99)
-    (signature,) = {run.failure for run in load_triage(RESULTS).runs if run.plan == "layouts"}
+    (signature,) = {run.signature for run in load_triage(RESULTS).runs if run.plan == "layouts"}
     assert signature.endswith("craq-layout-conflict")
 
 

@@ -18,7 +18,7 @@ def saved_run(tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize(
-    "name", ["report.html", "brief.md", "brief.json", "rate.svg", "anomalies/1.png"]
+    "name", ["report.html", "failure.md", "failure.json", "rate.svg", "anomalies/1.png"]
 )
 def test_report_does_not_replace_a_file_of_the_user(saved_run: Path, name: str) -> None:
     (saved_run / name).parent.mkdir(exist_ok=True)
@@ -34,7 +34,7 @@ def test_report_replaces_its_own_files_in_a_copy_of_a_failed_run(
     plan = ROOT / "plans/demo/demo-zookeeper.yaml"
     main(["run", str(plan), "--driver=sim", "--time-limit=4s", "--set=expect.linearizable=valid"])
     copy = shutil.copytree("results/latest", tmp_path / "copy")
-    assert (copy / "brief.md").exists() and any(copy.glob("anomalies/*.html"))
+    assert (copy / "failure.md").exists() and any(copy.glob("anomalies/*.html"))
     assert main(["report", str(copy)]) == EXIT_OK
 
 

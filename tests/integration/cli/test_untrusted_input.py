@@ -177,7 +177,7 @@ def write_oversized_file(path: Path) -> None:
 
 
 def write_null_duration(path: Path) -> None:
-    path.write_text('{"exit": 0, "duration_s": null}')
+    path.write_text('{"exit_code": 0, "duration_s": null}')
 
 
 @pytest.mark.timeout(60)

@@ -47,7 +47,7 @@ def test_redis_observes_the_injected_clock_offset(tmp_path: Path, run_token: str
     evidence = result.results["faults-applied"].data["clock bump-clock"]
     assert evidence["moved_ms"] == evidence["off_ms"] == 30_000, evidence
     assert result.results["linearizable"].verdict == "valid"
-    assert result.folder and not list(result.folder.glob("*/data")), (
+    assert result.directory and not list(result.directory.glob("*/data")), (
         "kept only where something is wrong"
     )
     assert not wait_for_leaked_processes(run_token, 5)
@@ -133,7 +133,7 @@ def test_redis_loses_only_unsynced_writes_on_power_failure(
     assert not {
         check_name: check for check_name, check in result.results.items() if check.exit_code
     }
-    assert result.figures["disk"] == disk
+    assert result.metrics["disk"] == disk
     assert not mounts_under(tmp_path) and not wait_for_leaked_processes(run_token, 5)
 
 

@@ -124,9 +124,9 @@ def test_docs_example_is_linearizable_under_kill_and_pause(
     assert {name: check.verdict for name, check in result.results.items()} == dict.fromkeys(
         result.results, "valid"
     )
-    assert result.exit == 0 and result.results["faults-applied"].data["kill"]["installed"] >= 1
-    assert result.figures["node_peak_mb"] > 1
-    assert "tiny:" in (result.folder / "n1" / "node.log").read_text()
+    assert result.exit_code == 0 and result.results["faults-applied"].data["kill"]["installed"] >= 1
+    assert result.metrics["node_peak_mb"] > 1
+    assert "tiny:" in (result.directory / "n1" / "node.log").read_text()
     assert not find_processes(run_token)
 
 
@@ -149,11 +149,11 @@ def test_port_taken_during_restart_gives_unknown_verdict(
     with ExitStack() as stack:
         result = run_plan(plan, RunOptions(results_dir=tmp_path, retention=Retention.HISTORIES))
     crash_check = result.results["node-crashes"]
-    assert (result.exit, crash_check.verdict) == (EXIT_UNKNOWN, "unknown")
-    assert crash_check.cause.startswith(
+    assert (result.exit_code, crash_check.verdict) == (EXIT_UNKNOWN, "unknown")
+    assert crash_check.message.startswith(
         f"port {ports[0]} was taken by user {os.getuid()} while n1 was down: node n1 exited"
     )
-    rechecked = recheck_run(result.folder)
+    rechecked = recheck_run(result.directory)
     assert {name: check.verdict for name, check in rechecked.outcomes.items()} == {
         name: check.verdict for name, check in result.results.items()
     }

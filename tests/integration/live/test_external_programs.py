@@ -62,7 +62,7 @@ def test_unprivileged_user_gets_network_namespaces(tmp_path: Path) -> None:
         check=False,
     )
     assert process.returncode in (0, 2)  # a slow machine may have seen too little
-    metrics = json.loads((tmp_path / "kvd/latest/results.json").read_text())["figures"]
+    metrics = json.loads((tmp_path / "kvd/latest/results.json").read_text())["metrics"]
     assert (metrics["hosts"], metrics["fabric"]) == ("namespaces", "nft")
 
 
@@ -104,7 +104,7 @@ def test_store_without_writes_after_restart_fails_availability(
     result = run_until_conclusive(replace(plan, system=system, nodes=1, nemesis=(kill,)), tmp_path)
     available = result.results["availability"]
     assert available.verdict == "invalid"
-    assert "no write succeeded after" in (available.cause or "")
+    assert "no write succeeded after" in (available.message or "")
 
 
 def test_unmatched_log_healthcheck_is_reported(
@@ -156,7 +156,10 @@ def test_third_party_program_has_expected_verdict(name: str, tmp_path: Path) -> 
             r"From (Debian|PyPI|npm): .+", " ".join(map(Path.read_text, related_plans))
         )
         pytest.skip(f"{required} is not installed. {install_hint[0] if install_hint else ''}")
-    assert run_until_conclusive(load_plan(ROOT / f"plans/programs/{name}.yaml"), tmp_path).exit == 0
+    assert (
+        run_until_conclusive(load_plan(ROOT / f"plans/programs/{name}.yaml"), tmp_path).exit_code
+        == 0
+    )
 
 
 def test_init_creates_plan_from_command_alone(

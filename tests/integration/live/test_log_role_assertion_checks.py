@@ -54,15 +54,15 @@ def fake_node_plan(behavior: str) -> dict[str, Any]:
 
 def assert_restart_violations_reported(run: RunResult) -> None:
     """Both the log and the assertion are of n2's first restart, and are judged alike later."""
-    assert run.folder
-    kill = find_fault_intervals(load_run(run.folder).history)[0]
-    rechecked = recheck_run(run.folder).outcomes
+    assert run.directory
+    kill = find_fault_intervals(load_run(run.directory).history)[0]
+    rechecked = recheck_run(run.directory).outcomes
     for name in ("logs", "assertions"):
-        [excerpt] = run.results[name].quotes
+        [excerpt] = run.results[name].log_excerpts
         assert excerpt.node == "n2" and excerpt.time > kill.start
         assert rechecked[name] == run.results[name]
-    assert any(line.endswith("after") for line in run.results["logs"].quotes[0].lines)
-    assert run.results["assertions"].quotes[0].lines[1] == 'details: {"node": "n2"}'
+    assert any(line.endswith("after") for line in run.results["logs"].log_excerpts[0].lines)
+    assert run.results["assertions"].log_excerpts[0].lines[1] == 'details: {"node": "n2"}'
 
 
 @pytest.mark.parametrize("driver", ["live", "sim"])
@@ -79,7 +79,7 @@ def test_second_leader_is_a_violation_unless_seen_only_once(behavior: str, verdi
     verdicts = [run.results[name].verdict for name in ("single-leader", "logs", "assertions")]
     assert verdicts == [verdict, "valid", "valid"]
     assert not any("assertions-" in note.message for note in run.notes)
-    assert run.reached == {
+    assert run.assertion_coverage == {
         "pigs fly": "never true",
         "a node restarts": "seen",
         "a node starts once": "seen",
@@ -104,7 +104,7 @@ def test_assertions_of_maelstrom_program_are_checked(tmp_path: Path) -> None:
         "time_limit": "1s",
     }
     run = weaklink.run(plan, "rate=50", results_dir=tmp_path)
-    assert run.results["assertions"].cause == (
+    assert run.results["assertions"].message == (
         'the unreachable code "here" was reached on n0 while the nodes started'
     )
 
@@ -137,4 +137,4 @@ def test_assertions_of_go_program_are_checked(
     monkeypatch.chdir(journal_binary.parent)
     monkeypatch.setenv("BUG", bug)
     run = weaklink.run(ROOT / "docs/examples/journal.yaml", results_dir=tmp_path)
-    assert (run.failure, run.results["linearizable"].verdict) == (failure, "valid")
+    assert (run.signature, run.results["linearizable"].verdict) == (failure, "valid")

@@ -112,7 +112,7 @@ def test_correct_program_passes_and_seeded_bug_is_detected(
     assert not failed_checks(correct)
     buggy = run_program(tmp_path, path, workload=workload, nodes=5, args=["wrong"])
     assert check in failed_checks(buggy)
-    assert buggy.folder is not None and (buggy.folder / "messages.svg").exists()
+    assert buggy.directory is not None and (buggy.directory / "messages.svg").exists()
 
 
 def test_partition_of_unused_links_passes_with_a_note(tmp_path: Path) -> None:
@@ -169,8 +169,8 @@ def test_data_directory_survives_kill(tmp_path: Path) -> None:
         tmp_path, write_script(tmp_path, START_COUNTING_NODE), nodes=2, nemesis=(kills,)
     )
     assert not failed_checks(outcome)
-    assert outcome.folder is not None
-    logs = [(outcome.folder / node / "node.log").read_text() for node in ("n0", "n1")]
+    assert outcome.directory is not None
+    logs = [(outcome.directory / node / "node.log").read_text() for node in ("n0", "n1")]
     starts = [[line for line in log.splitlines() if "started" in line] for log in logs]
     assert starts == [["started x"], ["started x", "started xx"]]
 

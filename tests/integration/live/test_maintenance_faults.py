@@ -41,7 +41,7 @@ def run_with_fault(
 def test_rolling_restart_loses_nothing(tmp_path: Path) -> None:
     fault = {"fault": "restart", "targets": "all", "at": "1s", "node_interval": "200ms"}
     result = run_with_fault(tmp_path, fault)
-    assert result.exit == 0
+    assert result.exit_code == 0
     restarts = result.results["faults-applied"].data["restart"]
     assert restarts["terminated"] == restarts["installed"] > 0
 
@@ -64,7 +64,7 @@ def test_no_op_upgrade_is_reported_as_not_applied(tmp_path: Path) -> None:
     plan = replace(plan, time_limit=SECOND)
     result = run_plan(plan, RunOptions(results_dir=tmp_path, retention=Retention.HISTORIES))
     assert result.results["faults-applied"].verdict == "unknown"
-    assert "do not change how n2 is started" in str(result.results["faults-applied"].cause)
+    assert "do not change how n2 is started" in str(result.results["faults-applied"].message)
 
 
 def test_restore_loses_only_writes_after_backup(
@@ -77,7 +77,7 @@ def test_restore_loses_only_writes_after_backup(
         backup=["cp", log, "{backup}"],
         restore=["cp", "{backup}", log],
     )
-    assert result.exit == 0
+    assert result.exit_code == 0
     assert result.results["faults-applied"].data["restore"]["restored"] == 3
 
 
@@ -86,7 +86,7 @@ def test_failed_exec_command_is_reported(tmp_path: Path) -> None:
     fault = {"fault": "exec", "command": ["sh", "-c", script], "at": "1s"}
     result = run_with_fault(tmp_path, fault)
     assert result.results["node-crashes"].verdict == "invalid"
-    assert "exited with code 3" in str(result.results["node-crashes"].cause)
+    assert "exited with code 3" in str(result.results["node-crashes"].message)
     assert result.results["linearizable"].verdict == "valid"
 
 
@@ -96,7 +96,7 @@ def test_exec_command_inherits_user_pythonpath(
     monkeypatch.setenv("PYTHONPATH", "theirs")
     command = ["sh", "-c", 'echo "<$PYTHONPATH>"; exit 3']
     result = run_with_fault(tmp_path, {"fault": "exec", "command": command, "at": "100ms"})
-    assert "<theirs>" in str(result.results["node-crashes"].cause)
+    assert "<theirs>" in str(result.results["node-crashes"].message)
 
 
 @pytest.mark.real
@@ -105,7 +105,7 @@ def test_all_etcd_members_are_replaced_under_load(tmp_path: Path) -> None:
     fault = ComponentSpec("replace", {"targets": "all", "at": "1s"})
     plan = load_plan(ROOT / "plans/databases/etcd-faults.yaml")
     result = run_until_conclusive(replace(plan, nemesis=(fault,)), tmp_path)
-    assert result.exit == 0
+    assert result.exit_code == 0
     assert result.results["faults-applied"].data["replace"]["wiped"] == 3
 
 
@@ -114,5 +114,6 @@ def test_all_etcd_members_are_replaced_under_load(tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", ["etcd-restore", "etcd-upgrade-back"])
 def test_etcd_restore_and_downgrade_match_expected_verdicts(name: str, tmp_path: Path) -> None:
     assert (
-        run_until_conclusive(load_plan(ROOT / f"plans/databases/{name}.yaml"), tmp_path).exit == 0
+        run_until_conclusive(load_plan(ROOT / f"plans/databases/{name}.yaml"), tmp_path).exit_code
+        == 0
     )

@@ -108,11 +108,11 @@ def test_property_violation_names_the_affected_operations(tmp_path: Path) -> Non
     result = run_until_conclusive(plan, tmp_path)
     violation = result.results["what was noted is kept"]
     assert violation.verdict == "invalid"
-    assert "missing: 10, 20" in str(violation.cause)
-    assert result.folder and (result.folder / "anomalies/1.png").exists()
-    history = load_jsonl(result.folder / "history.jsonl")
+    assert "missing: 10, 20" in str(violation.message)
+    assert result.directory and (result.directory / "anomalies/1.png").exists()
+    history = load_jsonl(result.directory / "history.jsonl")
     results = run_checkers(build_recheck_checkers(plan, history), history)  # which asks nobody
-    assert results["what was noted is kept"].cause == violation.cause
+    assert results["what was noted is kept"].message == violation.message
 
 
 @pytest.mark.needs("network isolation")
@@ -121,7 +121,7 @@ def test_property_queries_bypass_partitions(tmp_path: Path) -> None:
     plan = load_plan(api_and_store_plan(nemesis=[{**partition, "at": "0s", "duration": "60s"}]))
     result = run_until_conclusive(plan, tmp_path)
     check = result.results["the store answers"]
-    assert check.verdict == "valid" and check.data["not answered"] == 0
+    assert check.verdict == "valid" and check.data["failed_queries"] == 0
 
 
 VIOLATIONS_BY_BUG = {

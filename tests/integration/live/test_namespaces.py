@@ -275,7 +275,7 @@ def test_missing_netem_falls_back_to_proxy_except_for_databases(
         recovery_time=0,
     )
     result = run_until_conclusive(plan, tmp_path / "a")
-    assert result.figures["fabric"] == "proxy"
+    assert result.metrics["fabric"] == "proxy"
     monkeypatch.syspath_prepend(str(ROOT / "docs" / "examples"))
     external_plan = replace(plan, system=ComponentSpec("tiny:Tiny"))
     with pytest.raises(

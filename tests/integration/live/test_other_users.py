@@ -83,7 +83,7 @@ def test_unauthenticated_traffic_is_counted_and_changes_no_verdict(
     assert {name: check.verdict for name, check in result.results.items()} == dict.fromkeys(
         result.results, "valid"
     )
-    refused = result.figures["connections_refused"]
+    refused = result.metrics["connections_refused"]
     assert refused > 9 and any(note.code == NoteCode.CONNECTIONS_REFUSED for note in result.notes)
 
 

@@ -25,8 +25,8 @@ SHORT_RUN_SETTINGS = [
 @pytest.mark.live
 def test_short_live_run_has_expected_verdict_and_report(tmp_path: Path) -> None:
     outcome = run_live_plan("toy-split-brain", tmp_path, 3, *SHORT_RUN_SETTINGS)
-    assert outcome.folder is not None
-    assert (outcome.folder / "report.html").exists()
+    assert outcome.directory is not None
+    assert (outcome.directory / "report.html").exists()
 
 
 @pytest.mark.live
@@ -69,4 +69,4 @@ def test_plan_in_namespaces_has_expected_verdict(name: str, tmp_path: Path) -> N
     }
     needs_netem = name in ("craq-packet", "raft-storm")  # which delay, double or reorder
     is_direct = not needs_netem or probe_capabilities()["packet delay (netem)"].available
-    assert outcome.figures["fabric"] == ("nft" if is_direct else "proxy")
+    assert outcome.metrics["fabric"] == ("nft" if is_direct else "proxy")

@@ -112,9 +112,9 @@ def test_run_of_etcd_writes_a_robustness_report_with_the_same_verdict(
     )
     result = run_until_conclusive(plan, tmp_path)
     check = result.results["etcd"]
-    assert check.verdict == verdict, check.cause
+    assert check.verdict == verdict, check.message
     assert check.data["events"] > 0 and check.data["unanswered_writes"] > 0
-    assert main(["check", f"{result.folder}/etcd-report"]) == exit_code
+    assert main(["check", f"{result.directory}/etcd-report"]) == exit_code
     assert not find_processes(run_token)
 
 
@@ -130,10 +130,10 @@ def test_bundled_tree_workload_runs_unchanged_on_zookeeper(tmp_path: Path, run_t
     )
     result = run_until_conclusive(plan, tmp_path)
     check = result.results["zookeeper"]
-    assert check.verdict == "valid", check.cause
+    assert check.verdict == "valid", check.message
     assert check.data["compared"] > 50
-    assert result.folder is not None
-    assert '"f":"watch","value":["' in (result.folder / "history.jsonl").read_text()
+    assert result.directory is not None
+    assert '"f":"watch","value":["' in (result.directory / "history.jsonl").read_text()
     assert not find_processes(run_token)
 
 
@@ -169,7 +169,7 @@ def test_rabbitmq_quorum_queue_loses_nothing_under_partition(
     # brokers restart
     plan = replace(make_plan("rabbitmq", queue, partition, **fields), recovery_time=15 * SECOND)
     result = run_until_conclusive(plan, tmp_path)
-    assert result.results["total-queue"].verdict == "valid", result.results["total-queue"].cause
+    assert result.results["total-queue"].verdict == "valid", result.results["total-queue"].message
     assert result.results["faults-applied"].data["partition"]["dropped"] > 0
     assert not find_processes(run_token)
 

@@ -66,7 +66,7 @@ def run_service(name: str, results: Path, bug: str = "") -> RunResult:
     "name", ["lock", *(pytest.param(name, marks=pytest.mark.real) for name in list(WORKLOADS)[:3])]
 )
 def test_correct_service_passes(name: str, tmp_path: Path) -> None:
-    assert run_service(name, tmp_path).exit == 0
+    assert run_service(name, tmp_path).exit_code == 0
 
 
 @pytest.mark.real
@@ -134,7 +134,7 @@ def test_transfers_in_sql_lose_no_money_when_the_server_is_killed(
     pytest.importorskip(module)
     plan = tmp_path / "sql.yaml"
     plan.write_text(SQL_PLAN.format(command=json.dumps(" ".join(command.split("\n"))), url=url))
-    assert run_until_conclusive(load_plan(plan), tmp_path).exit == 0
+    assert run_until_conclusive(load_plan(plan), tmp_path).exit_code == 0
     broken = plan.read_text().replace("money + {amount}", "money + 1")
     plan.write_text(broken)
     assert run_until_conclusive(load_plan(plan), tmp_path).results["bank"].verdict == "invalid"

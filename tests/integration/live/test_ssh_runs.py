@@ -98,8 +98,8 @@ def test_remote_plan_has_expected_verdict(name: str, sshd: SshTestServers, tmp_p
     assert not {
         check_name: check for check_name, check in outcome.results.items() if check.exit_code
     }
-    assert outcome.folder is not None
-    assert {p.parent.name for p in outcome.folder.rglob("node.log")} >= {"n1", "n2", "n3"}
+    assert outcome.directory is not None
+    assert {p.parent.name for p in outcome.directory.rglob("node.log")} >= {"n1", "n2", "n3"}
 
 
 @pytest.mark.parametrize(
@@ -148,8 +148,8 @@ def test_remote_nodes_get_clean_environment_and_commands_are_logged(
     }
     with caplog.at_level(logging.DEBUG, "weaklink"):
         result = run_plan(load_plan(plan), RunOptions(results_dir=tmp_path))
-    assert result.folder
-    log = (result.folder / "worker1/node.log").read_text()
+    assert result.directory
+    log = (result.directory / "worker1/node.log").read_text()
     assert "NAMED=1" in log and "HOME=/tmp/weaklink-" in log and "SSH_CONNECTION" not in log
     assert any(line.startswith("ssh://") and "sleep 100" in line for line in caplog.messages)
 

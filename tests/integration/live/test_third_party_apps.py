@@ -25,7 +25,10 @@ def test_third_party_app_has_expected_verdict(name: str, tmp_path: Path) -> None
         texts = [path.read_text() for path in PLANS if path.stem.startswith(program)]
         install_hint = re.search(r"From (PyPI|npm): `.+?`", " ".join(" ".join(texts).split()))
         pytest.skip(f"{program} is not installed. {install_hint[0] if install_hint else ''}")
-    assert run_until_conclusive(load_plan(ROOT / f"plans/services/{name}.yaml"), tmp_path).exit == 0
+    assert (
+        run_until_conclusive(load_plan(ROOT / f"plans/services/{name}.yaml"), tmp_path).exit_code
+        == 0
+    )
 
 
 def test_third_party_plans_are_at_most_40_lines() -> None:

@@ -46,7 +46,7 @@ def test_plan_gives_its_expected_verdicts(path: Path, seeds: Seeds) -> None:
             unexpected = {
                 name: result
                 for name, result in unexpected.items()
-                if not any(cause in (result.cause or "") for cause in tolerated_causes)
+                if not any(cause in (result.message or "") for cause in tolerated_causes)
             }
         assert not unexpected
 
@@ -59,8 +59,8 @@ def test_every_error_code_is_registered_with_matching_definiteness(
     outcome = run_plan(
         plan, RunOptions(results_dir=tmp_path, started=STARTED, retention=Retention.HISTORIES)
     )
-    assert outcome.folder is not None
-    completions = [c.completion for c in load_run(outcome.folder).history.calls if c.completion]
+    assert outcome.directory is not None
+    completions = [c.completion for c in load_run(outcome.directory).history.calls if c.completion]
     unsuccessful = [op for op in completions if op.type in ("fail", "info")]
     assert unsuccessful
     for op in unsuccessful:
@@ -72,8 +72,8 @@ def test_system_that_rejects_everything_is_unknown_not_valid() -> None:
     plan = load_plan(ROOT / "plans/demo/toy-split-brain.yaml", ["system.bug=refuse-all"])
     outcome = run_plan(plan, RunOptions(started=STARTED))
     assert outcome.results["linearizable"].verdict == "unknown"
-    assert TOO_LITTLE_OBSERVED in (outcome.results["linearizable"].cause or "")
-    assert outcome.exit == 2
+    assert TOO_LITTLE_OBSERVED in (outcome.results["linearizable"].message or "")
+    assert outcome.exit_code == 2
 
 
 @pytest.mark.parametrize("schedule", [{"interval": "60s"}, {"at": "30s", "duration": "1s"}])
@@ -83,8 +83,8 @@ def test_fault_scheduled_after_the_end_makes_the_run_unknown(
     plan = load_plan(ROOT / "plans/craq/craq-kill-tail.yaml", ["time_limit=5s"])
     late = ComponentSpec("kill", {"targets": "tail", **schedule})
     outcome = run_plan(replace(plan, nemesis=(late,)), RunOptions(started=STARTED))
-    assert outcome.results["faults-applied"].cause == (
+    assert outcome.results["faults-applied"].message == (
         "the run ended before the first `kill` fault "
         "(increase --time-limit or schedule the fault earlier)"
     )
-    assert outcome.exit == 2
+    assert outcome.exit_code == 2

@@ -28,8 +28,8 @@ def run_bundled_plan(name: str, results: Path, *overrides: str, driver: str = "s
         plan, RunOptions(results_dir=results, started=STARTED, retention=Retention.HISTORIES)
     )
     assert not {check: result for check, result in outcome.results.items() if result.exit_code}
-    assert outcome.folder is not None
-    return load_run(outcome.folder).history
+    assert outcome.directory is not None
+    return load_run(outcome.directory).history
 
 
 def last_read_offsets(history: History, node: str) -> list[int]:

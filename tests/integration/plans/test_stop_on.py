@@ -29,12 +29,12 @@ def run_until_violation(tmp_path: Path, driver: str = "sim") -> Path:
     outcome = run_plan(
         plan, RunOptions(results_dir=tmp_path, started=STARTED, retention=Retention.HISTORIES)
     )
-    assert outcome.exit == 0 and outcome.folder is not None
+    assert outcome.exit_code == 0 and outcome.directory is not None
     assert outcome.results["linearizable"].verdict == "invalid"
     assert "convergence" not in outcome.results
-    assert outcome.stopped is not None
+    assert outcome.stop_reason is not None
     assert [note.code for note in outcome.notes] == [NoteCode.STOPPED_EARLY]
-    return outcome.folder
+    return outcome.directory
 
 
 def test_run_stops_deterministically_at_first_violation_and_heals(tmp_path: Path) -> None:
@@ -60,7 +60,7 @@ def test_a_live_run_ends_at_its_first_violation(tmp_path: Path) -> None:
 def test_run_without_violation_continues_to_its_time_limit(tmp_path: Path) -> None:
     plan = load_plan(find_bundled_plan("raft-kv"), ["stop_on=invalid", "time_limit=8s"])
     outcome = run_plan(plan, RunOptions(started=STARTED))
-    assert outcome.stopped is None and "convergence" in outcome.results
+    assert outcome.stop_reason is None and "convergence" in outcome.results
 
 
 def test_stop_on_without_an_online_checker_is_a_plan_error() -> None:

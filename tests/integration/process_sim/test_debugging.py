@@ -78,7 +78,7 @@ def saved_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
         patch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])
         run_dir = weaklink.run(
             ROOT / "docs/examples/kvd.yaml", *SHORT_RUN_OVERRIDES, results_dir=results
-        ).folder
+        ).directory
     assert run_dir
     return run_dir
 

@@ -197,7 +197,7 @@ def test_store_passes_generated_plans_with_power_failures(seeds: Seeds) -> None:
     plan = load_plan(KVD, ["driver=sim", f"nemesis={POWER_FAILURES}", "nemesis_interval=1s"])
     for seed in seeds(1):
         result = run_plan(generate_plan([plan], seed))
-        assert result.exit in (EXIT_OK, EXIT_UNKNOWN), result.failure
+        assert result.exit_code in (EXIT_OK, EXIT_UNKNOWN), result.signature
 
 
 def test_simulation_runs_with_a_disk_of_over_a_thousand_files(tmp_path: Path) -> None:

@@ -143,7 +143,7 @@ def test_postgresql_recovers_from_graceful_restart(tmp_path: Path) -> None:
     result = run_plan(
         build.load_plan(file), RunOptions(results_dir=tmp_path, retention=Retention.FAILURES)
     )
-    assert result.exit == 0, result.notes
+    assert result.exit_code == 0, result.notes
 
 
 SHOP_FAULTS = [
@@ -220,7 +220,7 @@ def test_postgresql_statements_interleave_reproducibly(tmp_path: Path) -> None:
             replace(races, seed=seed), RunOptions(results_dir=tmp_path / results, started=now)
         )
 
-    first = next(result for seed in range(8) if (result := run(seed, "one")).failure)
+    first = next(result for seed in range(8) if (result := run(seed, "one")).signature)
     violated = [name for name, result in first.results.items() if result.verdict != "valid"]
     assert violated == ["nobody draws a number while another statement does"]
     run(first.seed, "another")

@@ -90,8 +90,8 @@ def run_without_report(
 
 
 def read_node_log(result: RunResult, node: str = "n1") -> str:
-    assert result.folder
-    return (result.folder / node / "node.log").read_text()
+    assert result.directory
+    return (result.directory / node / "node.log").read_text()
 
 
 def test_node_crash_fails_the_run_and_its_log_is_saved() -> None:
@@ -99,8 +99,8 @@ def test_node_crash_fails_the_run_and_its_log_is_saved() -> None:
         make_store_plan(on_request="time.monotonic() < 100_001.9 or os._exit(os.write(1, b'bye'))"),
         Retention.FAILURES,
     )
-    assert result.exit == 1
-    assert "n1 exited unexpectedly (exit code 3)" in str(result.results["node-crashes"].cause)
+    assert result.exit_code == 1
+    assert "n1 exited unexpectedly (exit code 3)" in str(result.results["node-crashes"].message)
     assert read_node_log(result) == "bye"
 
 
@@ -128,7 +128,7 @@ def test_restore_and_exec_faults_run_in_simulated_time() -> None:
         )
     )
     assert result.results["faults-applied"].data["restore"]["restored"] == 1
-    assert "exited with code 1: 2031-05-06" in str(result.results["node-crashes"].cause)
+    assert "exited with code 1: 2031-05-06" in str(result.results["node-crashes"].message)
     assert result.results["linearizable"].verdict != "invalid"
 
 
@@ -168,7 +168,7 @@ def test_generated_faults_last_long_enough_for_startup_and_timeouts() -> None:
 def test_link_with_total_packet_loss_acts_as_a_partition() -> None:
     fault = {"fault": "packet", "targets": "n1", "loss": 1.0, "at": "500ms", "duration": "1s"}
     result = run_without_report(make_store_plan(nemesis=fault))
-    assert result.exit == 0 and result.results["faults-applied"].data["packet"]["lost"]
+    assert result.exit_code == 0 and result.results["faults-applied"].data["packet"]["lost"]
 
 
 def test_writes_outside_data_directory_are_isolated_and_reported(tmp_path: Path) -> None:
@@ -188,7 +188,7 @@ open("old", "a").write(", new"), os.unlink("gone"), subprocess.run(["cat", "old"
         pytest.skip(skip_reasons[0])
     assert sorted(os.listdir()) == ["gone", "old", "plan.yaml", "results", "store.py"]
     assert (Path("old").read_text(), read_node_log(result)) == ("old", "old, new")
-    assert Path(f"{result.folder}/elsewhere/{tmp_path}/old").read_text() == "old, new"
+    assert Path(f"{result.directory}/elsewhere/{tmp_path}/old").read_text() == "old, new"
     listed_paths = f"n1/mine, ~/.mine of n1, {tmp_path}/db, {tmp_path}/gone, {tmp_path}/old"
     assert any(
         note.message.endswith(f"discarded after the run: {listed_paths}") for note in result.notes
@@ -215,8 +215,10 @@ def test_secret_reaches_the_program_but_is_never_saved(monkeypatch: pytest.Monke
     result = run_without_report(
         make_store_plan(system={"environment": environment, "command": command}, time_limit="100ms")
     )
-    assert result.folder and read_node_log(result) == "terc3s False\n"
-    assert not [f for f in result.folder.rglob("*") if f.is_file() and b"s3cret" in f.read_bytes()]
+    assert result.directory and read_node_log(result) == "terc3s False\n"
+    assert not [
+        f for f in result.directory.rglob("*") if f.is_file() and b"s3cret" in f.read_bytes()
+    ]
     monkeypatch.delenv("TOKEN")
     with pytest.raises(PlanError, match="TOKEN"):
-        build.load_built_plan(result.folder / "plan.yaml")
+        build.load_built_plan(result.directory / "plan.yaml")

@@ -164,9 +164,9 @@ def test_saved_choices_reproduce_the_history(
     def run_with_options(**options: Any) -> tuple[bytes, dict[str, int]]:
         variant = replace(plan, driver_options=options, recovery_time=0)
         result = run_plan(variant, RunOptions(results_dir=tmp_path, retention=Retention.HISTORIES))
-        assert result.folder
-        choices = json.loads((result.folder / "choices.json").read_text())
-        return (result.folder / "history.jsonl").read_bytes(), choices
+        assert result.directory
+        choices = json.loads((result.directory / "choices.json").read_text())
+        return (result.directory / "history.jsonl").read_bytes(), choices
 
     history, choices = run_with_options()
     assert {"delay", "sync"} <= {name.split()[1] for name in choices}

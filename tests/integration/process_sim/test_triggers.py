@@ -118,7 +118,7 @@ def test_triggered_kill_exposes_non_atomic_file_write(driver, trigger, descripti
 )
 def test_a_program_that_renames_its_file_into_place_passes(driver, trigger):
     result, history = run_with_history(make_store_plan(trigger, is_fixed=True, driver=driver))
-    assert result.exit == 0, result.headline
+    assert result.exit_code == 0, result.summary
     assert [event for event in nemesis_events(history) if event.trigger]
 
 

@@ -21,6 +21,6 @@ def run_until_conclusive(
     for factor in (1, 2, 4, 8):
         extended_plan = replace(plan, time_limit=factor * plan.time_limit)
         result = run_plan(extended_plan, RunOptions(results_dir=results, retention=retention))
-        if result.exit != EXIT_UNKNOWN:
+        if result.exit_code != EXIT_UNKNOWN:
             break
     return result

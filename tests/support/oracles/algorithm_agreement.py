@@ -98,7 +98,7 @@ def compare_algorithms(
     }
     if result.verdict != verdict:
         return AgreementReport(
-            valid, verdicts, f"check says {result.verdict} ({result.cause}), not {verdict}"
+            valid, verdicts, f"check says {result.verdict} ({result.message}), not {verdict}"
         )
     model, ops = encode_for_search(registered_model, history)
     verdicts.update(_run_searches(model, ops, thorough))
@@ -155,7 +155,7 @@ def _run_searches(
             for suffix, bits in (("", native_depth_first.MAX_OPEN_OPS), (", without a dive", 0)):
                 with mock.patch.object(native_depth_first, "MAX_OPEN_OPS", bits):
                     verdict = run_compiled_search(model, steps)
-                verdicts[f"frontier kernel, by {source}{suffix}"] = verdict
+                verdicts[f"frontier-jit, by {source}{suffix}"] = verdict
     if thorough and (is_small or model.name not in SLOW_MODELS):
         verdicts["frontier, bare model"] = run_search(frontier_search, MinimalModel(model), ops)
     return verdicts
@@ -165,11 +165,11 @@ def run_collection_searches(model: Any, ops: Sequence[Operation]) -> dict[str, A
     """What the searches for queues, stacks and lists say, where it is one."""
     verdicts = {}
     if type(model) in PUT_OPERATIONS:
-        verdicts["by answers"] = _finish_search(
+        verdicts["lazy-insert"] = _finish_search(
             lazy_insert_search(LazyInsertScan(model, ops), SearchProgress())
         )
     if type(model) is StackModel:
-        verdicts["all stacks"] = run_search(stack_dag_search, model, ops)
+        verdicts["stack-dag"] = run_search(stack_dag_search, model, ops)
     return verdicts
 
 

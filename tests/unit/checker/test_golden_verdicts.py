@@ -127,8 +127,8 @@ def test_recorded_histories_match_known_and_golden_verdicts(request: Any) -> Non
         for row in rows
     ]
     for row, result in zip(rows, results, strict=True):
-        assert result.verdict == row["verdict"], (row["file"], result.cause)
-        assert (result.cause is None) == (result.verdict == Verdict.VALID)
+        assert result.verdict == row["verdict"], (row["file"], result.message)
+        assert (result.message is None) == (result.verdict == Verdict.VALID)
         assert bool(result.anomalies) == (result.verdict == Verdict.INVALID)
     compare_with_golden("recorded", results, request)
 

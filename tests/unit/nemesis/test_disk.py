@@ -172,5 +172,5 @@ def test_disk_fault_without_effect_is_reported_as_not_applied(
         ],
     )
     assert (
-        FaultsAppliedChecker(["disk"]).check(history, UnlimitedBudget()).cause == expected_message
+        FaultsAppliedChecker(["disk"]).check(history, UnlimitedBudget()).message == expected_message
     )

@@ -102,7 +102,7 @@ def test_wipe_that_never_happened_gives_unknown_verdict() -> None:
     healed = fault_op(5, "start", fault="kill", state="healed", proof={"removed": 1})
     wiped = fault_op(5, "start", fault="kill", state="healed", proof={"wiped": 1, "records": 3})
     result = FaultsAppliedChecker().check(build_history(installed, healed), UnlimitedBudget())
-    assert (result.verdict, result.cause) == (
+    assert (result.verdict, result.message) == (
         "unknown",
         "kill was configured to wipe disks, but wiped none",
     )

@@ -116,7 +116,7 @@ def run_and_check(name: str, seed: int, bug_probability: float = 0, **options: A
 def test_correct_store_is_valid_despite_lost_responses(name: str, seeds: Seeds) -> None:
     for seed in seeds(10):
         result = run_and_check(name, seed)
-        assert result.verdict == "valid", result.cause
+        assert result.verdict == "valid", result.message
 
 
 @pytest.mark.parametrize(
@@ -131,7 +131,7 @@ def test_correct_store_is_valid_despite_lost_responses(name: str, seeds: Seeds) 
 def test_seeded_bug_is_detected(name: str, expected_message: str, seeds: Seeds) -> None:
     for seed in seeds(3):
         result = run_and_check(name, seed, bug_probability=0.3)
-        assert result.verdict == "invalid" and expected_message in str(result.cause)
+        assert result.verdict == "invalid" and expected_message in str(result.message)
 
 
 def test_duplicate_delivery_is_noted_or_forbidden() -> None:
@@ -147,5 +147,5 @@ def test_duplicate_delivery_is_noted_or_forbidden() -> None:
     allowed, forbidden = check_queue(), check_queue(duplicates=False)
     assert allowed.verdict == "valid"
     assert warn_duplicate_deliveries({"queue": allowed})[0].code == NoteCode.DUPLICATE_DELIVERIES
-    assert forbidden.verdict == "invalid" and "had already dequeued" in str(forbidden.cause)
+    assert forbidden.verdict == "invalid" and "had already dequeued" in str(forbidden.message)
     assert warn_duplicate_deliveries({"queue": forbidden}) == []

@@ -94,7 +94,7 @@ def run_and_check(name: str, seed: int, duration: int, loss_probability: float =
 def test_correct_store_is_valid(name: str, seeds: Seeds) -> None:
     for seed in seeds(3):
         result = run_and_check(name, seed, SECOND)
-        assert result.verdict == "valid", result.cause
+        assert result.verdict == "valid", result.message
 
 
 @pytest.mark.parametrize("name", PLANS)
@@ -114,7 +114,7 @@ def run_workload_plan(name: str, *overrides: str) -> Mapping[str, Any]:
 def test_short_run_on_bundled_system_reaches_a_verdict(name: str, seeds: Seeds) -> None:
     for seed in seeds(3):
         results = run_workload_plan(name, f"seed={seed}", "time_limit=3s", "nemesis=[]")
-        assert not {check: result.cause for check, result in results.items() if result.exit_code}
+        assert not {check: result.message for check, result in results.items() if result.exit_code}
 
 
 @pytest.mark.parametrize(("name", "seed"), [("set-full", 42210045), ("causal", 1069)])

@@ -104,8 +104,8 @@ def test_correct_store_is_linearizable_despite_lost_responses(
 ):
     for seed in seeds(2):
         result = check(run_workload(make_workload(seed), failing=0.1), KvModel())
-        assert result.verdict == "valid", result.cause
-        assert set(result.data["algorithms"]) == {"growing", "unique values"}
+        assert result.verdict == "valid", result.message
+        assert set(result.data["algorithms"]) == {"append-only", "unique values"}
 
 
 @pytest.mark.parametrize(
@@ -113,14 +113,14 @@ def test_correct_store_is_linearizable_despite_lost_responses(
 )
 def test_duplicated_operation_is_detected(kind, expected_message):
     result = check(run_workload(make_workload(kinds=[kind], keys=1), twice=0.05), KvModel())
-    assert result.verdict == "invalid" and expected_message in result.cause
+    assert result.verdict == "invalid" and expected_message in result.message
 
 
 def test_indeterminate_increments_are_counted_when_needed():
     result = check(
         run_workload(make_workload(kinds=["counter"], keys=1), 4, failing=0.3), KvModel()
     )
-    assert (result.verdict, result.data["algorithms"]) == ("valid", {"growing": 1})
+    assert (result.verdict, result.data["algorithms"]) == ("valid", {"append-only": 1})
 
 
 def test_final_reads_cover_every_key_on_every_node():

@@ -31,7 +31,7 @@ def test_partially_applied_transfer_is_detected(bug: str, verdict: str) -> None:
         load_plan(ROOT / "plans/raft/raft-bank.yaml", overrides), RunOptions(started=STARTED)
     )
     result = outcome.results["bank"]
-    assert result.verdict == verdict, result.cause
+    assert result.verdict == verdict, result.message
     assert result.data["read-count"] > 50
 
 
@@ -63,7 +63,7 @@ def test_long_fork_is_detected(lag: int, verdict: str) -> None:
         generator, 5, latency=lambda rng: rng.randrange(1, 20 * MS), respond=LaggingReplicas(lag)
     )
     result = workload.checkers["long-fork"].check(History(ops), UnlimitedBudget())
-    assert result.verdict == verdict, result.cause
+    assert result.verdict == verdict, result.message
     assert result.data["reads-count"] > 50
 
 

@@ -40,7 +40,7 @@ from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
 
-SEARCH_VIOLATION_KIND = "no order"
+SEARCH_VIOLATION_KIND = "no linearization"
 NO_ORDER_SUFFIX = ", which no order of the operations allows"
 OP_NOUNS = {"txn": "transaction", "cas": "compare-and-set", "get": "read", "contains": "lookup"}
 MAX_LISTED_STATES = 6  # Per message.

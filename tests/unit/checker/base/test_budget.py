@@ -69,20 +69,20 @@ def test_wall_clock_is_a_second_limit() -> None:
 
 def test_an_unknown_verdict_says_how_to_raise_the_limit(capsys: pytest.CaptureFixture[str]) -> None:
     file = DATA / "histories/slow-stack.jsonl"
-    cause = api.check(file, "stack", time_limit=1e-9).cause or ""
+    cause = api.check(file, "stack", time_limit=1e-9).message or ""
     assert cause.startswith("processor time limit of 1 ns: ")
     assert cause.endswith(". To allow more time, raise time_limit")
     cause = (
         api.check(
             repeated_values.generate_history(Random(0), "stack", 2000), "stack", memory_limit=1000
-        ).cause
+        ).message
         or ""
     )
     assert cause.endswith(". To allow more memory, raise memory_limit")
     assert main.main(["check", str(file), "--model", "stack", "--timeout", "1ns"]) == 2
     assert "To allow more time, raise --timeout" in " ".join(capsys.readouterr().out.split())
     (result,) = run_checkers({"it": LinearizabilityChecker(StackModel())}, load(file), 1).values()
-    assert (result.cause or "").endswith("`weaklink check RUN` with a longer --timeout")
+    assert (result.message or "").endswith("`weaklink check RUN` with a longer --timeout")
 
 
 def test_exceeding_memory_limit_expires_budget() -> None:

@@ -27,11 +27,11 @@ def test_time_staleness_is_measured_from_the_overwrite() -> None:
     assert check_staleness(*sequential_writes(4), stale, bound=19).verdict == Verdict.VALID
     result = check_staleness(*sequential_writes(4), stale, bound=18)
     assert result.verdict == Verdict.INVALID
-    assert result.cause == (
+    assert result.message == (
         "read by process 1 returned 2 at 51 ms, 20 ms after write 3 by process 0 had been "
         "acknowledged; reads may be at most 18 ms behind"
     )
-    assert result.headline == (
+    assert result.summary == (
         "stale read: a read returned 2 after 3 had been written, more than 18 ms earlier"
     )
     labels = [e.label for e in result.anomalies[0].edges if e.kind == "rt"]
@@ -43,7 +43,7 @@ def test_version_staleness_is_counted_at_invocation() -> None:
     stale = ok_op(50, 51, 1, "read", [1])
     assert check_staleness(*appended, stale, versions=3).verdict == Verdict.VALID
     result = check_staleness(*appended, stale, versions=2)
-    assert result.cause == (
+    assert result.message == (
         "read by process 1 returned [1] at 51 ms, 10 ms after append 4 by process 0 had been "
         "acknowledged: 3 versions behind, where 2 versions are allowed"
     )
@@ -53,7 +53,7 @@ def test_register_versions_are_counted_without_positions() -> None:
     stale = ok_op(50, 51, 1, "read", 1)
     assert check_staleness(*sequential_writes(4), stale, versions=3).verdict == Verdict.VALID
     result = check_staleness(*sequential_writes(4), stale, versions=2)
-    assert result.verdict == Verdict.INVALID and (result.cause or "").endswith(
+    assert result.verdict == Verdict.INVALID and (result.message or "").endswith(
         "; 2 versions are allowed"
     )
 
@@ -95,7 +95,7 @@ def test_without_a_bound_only_impossible_reads_are_invalid() -> None:
         == Verdict.INVALID
     )
     future = check_staleness(ok_op(1, 2, 1, "read", 1), *sequential_writes(1))
-    assert (future.cause or "").endswith("before write 1 was called")
+    assert (future.message or "").endswith("before write 1 was called")
 
 
 def test_non_monotonic_reads_at_a_node_are_reported() -> None:
@@ -107,11 +107,11 @@ def test_non_monotonic_reads_at_a_node_are_reported() -> None:
     ]
     assert check_staleness(*appended, *reads[:2], monotone=True).verdict == Verdict.VALID
     result = check_staleness(*appended, *reads, monotone=True)
-    assert result.cause == (
+    assert result.message == (
         "read by process 2 through n1 returned [1] at 42 ms, 11 ms after a read by process 1 "
         "through n1 had returned [1, 2]: the node went back to an older version"
     )
-    assert result.headline == "a node went back to an older version"
+    assert result.summary == "a node went back to an older version"
     assert result.anomalies[0].violation_label == "went back"
     assert check_staleness(*appended, *reads).verdict == Verdict.VALID
 
@@ -133,4 +133,4 @@ def test_staleness_metrics_are_reported() -> None:
 def test_unsupported_operations_are_unknown() -> None:
     history = history_from_rows((0, 0, "invoke", "enqueue", 1))
     result = BoundedStalenessChecker().check(history, UnlimitedBudget())
-    assert result.verdict == Verdict.UNKNOWN and "enqueue" in (result.cause or "")
+    assert result.verdict == Verdict.UNKNOWN and "enqueue" in (result.message or "")

@@ -29,6 +29,6 @@ def test_checker_agrees_with_brute_force(kind: str, seeds: Seeds) -> None:
         result = BoundedStalenessChecker(bound=bound, versions=versions).check(
             history, UnlimitedBudget()
         )
-        context = f"{bound} {versions} {history.ops} {result.cause}"
+        context = f"{bound} {versions} {history.ops} {result.message}"
         assert result.verdict == (Verdict.VALID if expected else Verdict.INVALID), context
     assert 0.15 < invalid_count / seeds.case_count < 0.85

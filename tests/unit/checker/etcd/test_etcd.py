@@ -189,7 +189,7 @@ def test_only_the_seeded_violation_is_reported(message: str, inject: Any) -> Non
     inject(ops, watch)
     result = check_ops(ops, watch)
     assert result.verdict == "invalid"
-    assert [violation["sentence"] for violation in result.data["broken"]] == [message]
+    assert [violation["message"] for violation in result.data["violations"]] == [message]
 
 
 def test_every_guarantee_has_a_seeded_violation() -> None:
@@ -245,7 +245,9 @@ def test_one_indeterminate_delete_does_not_fill_two_gaps() -> None:
     ops[2]["Output"] = ops[4]["Output"] = etcd_reports.TIMEOUT_ERROR
     assert check_ops(ops, store.make_watch()).verdict == "valid"
     del ops[4]
-    assert "no request can have created revision 5" in str(check_ops(ops, store.make_watch()).cause)
+    assert "no request can have created revision 5" in str(
+        check_ops(ops, store.make_watch()).message
+    )
 
 
 def test_watch_of_all_keys_must_not_skip_a_revision() -> None:
@@ -256,7 +258,7 @@ def test_watch_of_all_keys_must_not_skip_a_revision() -> None:
         op["Output"] = etcd_reports.TIMEOUT_ERROR
     watch = store.make_watch()
     del watch["Responses"][:-1]
-    assert str(check_ops(ops, watch).cause).startswith("resumable: the watch missed revision 2")
+    assert str(check_ops(ops, watch).message).startswith("resumable: the watch missed revision 2")
 
 
 def test_initially_nonempty_store_is_unknown() -> None:
@@ -268,13 +270,13 @@ def test_initially_nonempty_store_is_unknown() -> None:
     )
     ops[-4]["Output"] = etcd_reports.TIMEOUT_ERROR
     result = check_ops(ops[-4:])
-    assert result.verdict == "unknown" and "not empty at the start" in str(result.cause)
+    assert result.verdict == "unknown" and "not empty at the start" in str(result.message)
 
 
 def test_report_without_responses_is_unknown() -> None:
     ops, _ = run_sequentially()
     ops[0]["Output"] = etcd_reports.TIMEOUT_ERROR
-    assert check_ops(ops).cause == "too little observed: no request received a response"
+    assert check_ops(ops).message == "too little observed: no request received a response"
 
 
 def test_gap_search_timeout_is_unknown() -> None:
@@ -293,7 +295,7 @@ def test_gap_search_timeout_is_unknown() -> None:
     ops[-1]["Output"]["Range"]["Count"] = 1
     result = check_report(EtcdReport(InMemoryRecords(ops), InMemoryRecords()), ExpiringBudget())
     assert result.verdict == "unknown"
-    assert str(result.cause).startswith(
+    assert str(result.message).startswith(
         "time limit while searching for the unanswered request that"
     )
 
@@ -364,8 +366,8 @@ def test_json_names_member_key_and_line_of_an_indented_file(
         == 1
     )
     (violation,) = json.loads(capsys.readouterr().out)["anomalies"]
-    location = violation["places"][0]
-    assert (violation["key"], violation["revision"], violation["got"]) == ("a", 2, "no key")
+    location = violation["locations"][0]
+    assert (violation["key"], violation["revision"], violation["actual"]) == ("a", 2, "no key")
     assert location["member"] == "bf19ae4419db00dc"
     lines = Path(location["file"]).read_text().splitlines()
     assert json.loads("".join(lines[location["line"] - 1 :])) == ops[2]

@@ -224,14 +224,14 @@ def test_invalid_keys_are_listed_earliest_first() -> None:
     result = check(build_history(*parts), CasRegisterModel)
     assert result.data["invalid_keys"] == ["k6", "k3", "k0"]
     assert [a.key for a in result.anomalies] == ["k6", "k3", "k0"]
-    assert result.cause is not None
-    assert result.cause.endswith("(and 2 more keys)")
+    assert result.message is not None
+    assert result.message.endswith("(and 2 more keys)")
 
 
 def test_single_key_model_rejects_several_keys() -> None:
     history = build_history(ok_op(0, 1, 0, "write", 1, key=1), ok_op(2, 3, 0, "write", 1, key=2))
     result = check(history, CasRegisterModel, split=None)
-    assert (result.verdict, "partition the history by key" in str(result.cause)) == (
+    assert (result.verdict, "partition the history by key" in str(result.message)) == (
         Verdict.UNKNOWN,
         True,
     )
@@ -359,21 +359,21 @@ def test_unsupported_operation_is_unknown() -> None:
     result = check(build_history(ok_op(0, 1, 0, "cas", [1, 2])), RegisterModel)
     assert result.verdict == Verdict.UNKNOWN
     known = "read (or get), write (or put)"
-    assert result.cause == f"operation 0: the model has no operation 'cas'; it supports {known}"
+    assert result.message == f"operation 0: the model has no operation 'cas'; it supports {known}"
     assert check_verdict(build_history(ok_op(0, 1, 0, "cas", 3))) == Verdict.UNKNOWN
 
 
 def test_response_that_does_not_match_invocation_is_malformed() -> None:
     written = build_history([(0, 0, "invoke", "write", 1), (1, 0, "ok", "write", 2)])
     cause = "operation 0: write was invoked with 1, but completed with 2"
-    assert check(written, CasRegisterModel).cause == cause
+    assert check(written, CasRegisterModel).message == cause
     silent = build_history([(0, 0, "invoke", "write", 1), (1, 0, "ok", "write", None)])
     assert check_verdict(silent) == Verdict.VALID
     for seen in (1, None):
         paired = build_history(
             [(0, 0, "invoke", "read", [7, None]), (1, 0, "ok", "read", [7, seen])]
         )
-        cause = check(paired, CasRegisterModel).cause or ""
+        cause = check(paired, CasRegisterModel).message or ""
         assert cause.endswith(
             "if values are [key, value], partition them by key (--partition-by key)"
         )
@@ -384,7 +384,7 @@ def test_response_with_different_key_is_malformed(count: int) -> None:
     rows = [ok_op(10 * i, 10 * i + 1, 0, "write", i, key=i % 3) for i in range(count)]
     crossed = [(1e6, 9, "invoke", "read", None, {"key": 1}), (1e6, 9, "ok", "read", 1, {"key": 2})]
     result = check(build_history(*rows, crossed), CasRegisterModel)
-    assert result.cause == f"operation {2 * count}: invoked with key 1, but completed with key 2"
+    assert result.message == f"operation {2 * count}: invoked with key 1, but completed with key 2"
 
 
 def test_too_deeply_nested_value_is_malformed() -> None:
@@ -392,7 +392,7 @@ def test_too_deeply_nested_value_is_malformed() -> None:
     for _ in range(2000):
         deep = [deep]
     result = check(build_history(ok_op(0, 1, 0, "write", deep)), CasRegisterModel)
-    assert (result.verdict, result.cause) == (
+    assert (result.verdict, result.message) == (
         Verdict.UNKNOWN,
         "a value in the history is nested too deeply",
     )
@@ -405,7 +405,7 @@ def test_unique_option_rejects_duplicate_writes() -> None:
     twice = build_history(ok_op(0, 1, 0, "write", 1), ok_op(2, 3, 0, "cas", [1, 1]))
     result = unique.check(twice, UnlimitedBudget())
     assert result.verdict == Verdict.UNKNOWN
-    assert result.cause == ("operations 0 and 2 both write 1, but written values must be unique")
+    assert result.message == ("operations 0 and 2 both write 1, but written values must be unique")
     assert check_verdict(twice) == Verdict.VALID
 
 
@@ -474,13 +474,13 @@ def test_time_limit_gives_unknown_with_progress_and_hard_operations(
     budget = TimeBudget(lambda: next(ticks), 20)
     result = LinearizabilityChecker(CasRegisterModel()).check(history, budget)
     assert result.verdict == Verdict.UNKNOWN
-    assert result.cause is not None
-    assert result.cause.startswith(
+    assert result.message is not None
+    assert result.message.startswith(
         'processor time limit of 20 ns: 3 of 4 keys decided, all linearizable; key "x": '
         "linearizable until "
     )
     assert (
-        '; hardest to order: cas 0 -> 1 of key "x" by process 1 (had no answer), ' in result.cause
+        '; hardest to order: cas 0 -> 1 of key "x" by process 1 (had no answer), ' in result.message
     )
     (undecided,) = result.data["undecided"]
     assert undecided["key"] == "x" and undecided["operations"] == 285
@@ -503,8 +503,8 @@ def test_a_memory_limit_ends_in_unknown() -> None:
     checker = LinearizabilityChecker(CasRegisterModel(), memory_limit=100_000)
     result = checker.check(hard_history(), UnlimitedBudget())
     assert result.verdict == Verdict.UNKNOWN
-    assert result.cause is not None
-    assert result.cause.startswith("memory limit of 97.7 KB: not decided; linearizable until ")
+    assert result.message is not None
+    assert result.message.startswith("memory limit of 97.7 KB: not decided; linearizable until ")
 
 
 def test_unexplained_verdict_names_operation_but_has_no_anomalies() -> None:
@@ -514,7 +514,7 @@ def test_unexplained_verdict_names_operation_but_has_no_anomalies() -> None:
     unexplained = check(history, CasRegisterModel, explain=False)
     assert (unexplained.verdict, unexplained.anomalies) == (Verdict.INVALID, ())
     assert (
-        unexplained.cause
+        unexplained.message
         == "read by process 1 returned 1 at 5 ms, which no order of the operations allows"
     )
     assert unexplained.data == check(history, CasRegisterModel).data

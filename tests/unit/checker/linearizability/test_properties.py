@@ -130,4 +130,4 @@ def test_correct_register_causes_no_false_positive(seeds: Seeds) -> None:
             rng, rng.randint(2, 12), 150, rng.choice((0.0, 0.02, 0.1))
         )
         result = check(history, "cas-register", time_limit=20)
-        assert result.verdict == Verdict.VALID, result.cause
+        assert result.verdict == Verdict.VALID, result.message

@@ -32,7 +32,7 @@ def test_reference_object_causes_no_false_positive(name: str, seeds: Seeds) -> N
             rng, reference_objects.REFERENCE_OBJECTS[name](rng), 25
         )
         result = check(history, reference_objects.make_model(name))
-        assert result.verdict == Verdict.VALID, (seed, result.cause, history.ops)
+        assert result.verdict == Verdict.VALID, (seed, result.message, history.ops)
 
 
 @pytest.mark.parametrize("name", reference_objects.REFERENCE_OBJECTS)
@@ -46,7 +46,7 @@ def test_long_mutated_histories_get_verdict_and_explanation(name: str, seeds: Se
         result = check(history, reference_objects.make_model(name))
         verdicts.add(result.verdict)
         assert result.verdict != Verdict.INVALID or (
-            result.cause and result.anomalies[0].counterexample
+            result.message and result.anomalies[0].counterexample
         )
     assert verdicts == {Verdict.VALID, Verdict.INVALID}
 
@@ -229,7 +229,7 @@ def test_append_to_a_map_is_invalid() -> None:
 def test_duplicate_id_is_explained() -> None:
     first = [(0, 0, "invoke", "generate", None), (1, 0, "ok", "generate", "a")]
     second = [(0, 1, "invoke", "generate", None), (5, 1, "ok", "generate", "a")]
-    assert check(build_history(first, second), "unique-ids").cause == (
+    assert check(build_history(first, second), "unique-ids").message == (
         'generate by process 1 returned "a" at 5 ms, 4 ms after generate by process 0 had '
         'returned "a"'
     )
@@ -269,7 +269,7 @@ def test_malformed_operation_is_unknown_with_message(
 ) -> None:
     result = check(build_history(row), name)
     assert result.verdict == Verdict.UNKNOWN
-    assert result.cause is not None and re.search(message, result.cause), result.cause
+    assert result.message is not None and re.search(message, result.message), result.message
 
 
 @pytest.mark.parametrize(

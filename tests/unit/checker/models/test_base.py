@@ -95,7 +95,7 @@ def test_optional_members_of_example_model_are_used(account_module_dir: Path) ->
         == Verdict.VALID
     )
     malformed = check(build_history(ok_op(0, 1, 0, "deposit", "x")), "account:Told")
-    assert (malformed.verdict, malformed.cause) == (
+    assert (malformed.verdict, malformed.message) == (
         Verdict.UNKNOWN,
         "operation 0: a deposit takes an amount, not 'x'",
     )
@@ -178,7 +178,9 @@ def test_step_that_returns_legal_and_state_pair_is_reported(
 
     found = check(build_history(*DEPOSIT_AND_WITHDRAW), PairStateModel())
     assert found.verdict == verdict
-    assert ("should return only the next state" in str(found.cause)) == (verdict == Verdict.UNKNOWN)
+    assert ("should return only the next state" in str(found.message)) == (
+        verdict == Verdict.UNKNOWN
+    )
 
 
 class FourAccountBankModel:

@@ -32,5 +32,5 @@ def test_sum_compares_equal_as_integer_or_float(
 def test_value_both_written_and_summed_is_listed_once() -> None:
     both = keyed_op(0, 3, 0, "write", 2, 2), keyed_op(1, 2, 1, "increment", 2, None, "info")
     history = build_history(*both, keyed_op(1, 2, 2, "delete"), keyed_op(4, 5, 0, "read", None, 9))
-    states = str(check(history, "kv").cause).split("could only have been ")[1]
+    states = str(check(history, "kv").message).split("could only have been ")[1]
     assert states.count("2") == 1

@@ -41,4 +41,4 @@ def test_unusual_values_do_not_crash_any_model(name: str, seeds: Seeds) -> None:
     for seed in seeds(30):
         rng = random.Random(seed)
         result = check(build_history(*random_unusual_ops(rng, MODELS[name]())), name)
-        assert result.verdict != Verdict.UNKNOWN or result.cause, seed
+        assert result.verdict != Verdict.UNKNOWN or result.message, seed

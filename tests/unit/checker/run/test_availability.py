@@ -100,7 +100,7 @@ def test_availability_enforces_optional_limit() -> None:
     history = build_history(ok_op(0, 1, 0, "read", 1), ok_op(2, 900, 0, "read", 1))
     result = run_checker(AvailabilityChecker(max_outage="500ms"), history)
     assert result.verdict == Verdict.INVALID
-    assert result.cause == (
+    assert result.message == (
         "no operation succeeded for 898 ms, starting at 2 ms; the limit is 500 ms"
     )
     assert run_checker(AvailabilityChecker(max_outage=1), history).verdict == Verdict.VALID
@@ -119,7 +119,7 @@ def test_system_that_never_recovers_is_invalid() -> None:
     ):
         result = run_checker(AvailabilityChecker(), build_history(*served, *failed, *faults))
         assert result.verdict == Verdict.INVALID
-        assert result.cause == f"no operation succeeded after 909 ms, though {reason}"
+        assert result.message == f"no operation succeeded after 909 ms, though {reason}"
     for later in (
         ok_op(9000, 9001, 0, "read", 1),
         fault_op(9000, "start-partition", fault="partition", state="installed"),

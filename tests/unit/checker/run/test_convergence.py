@@ -42,7 +42,7 @@ def test_convergence(dumps: dict[str, str], verdict: str, cause: str | None) -> 
     rows = [*ok_op(0, 1, 0, "read", 1, node="n1"), *ok_op(2, 3, 0, "read", 1, node="n2")]
     history = history_from_rows(*rows, dumps={node: dump(digest) for node, digest in dumps.items()})
     result = run_checker(ConvergenceChecker(), history)
-    assert (result.verdict, result.cause) == (verdict, cause)
+    assert (result.verdict, result.message) == (verdict, cause)
 
 
 def test_lagging_node_is_unknown_and_diverged_node_is_invalid() -> None:
@@ -52,7 +52,7 @@ def test_lagging_node_is_unknown_and_diverged_node_is_invalid() -> None:
     def verdict(third: NodeState) -> tuple[str, str | None]:
         history = history_from_rows(dumps={"n1": full, "n2": full, "n3": third})
         result = run_checker(ConvergenceChecker(["n1", "n2", "n3"]), history)
-        return result.verdict, result.cause
+        return result.verdict, result.message
 
     assert verdict(NodeState([1], None, "b")) == (
         Verdict.UNKNOWN,
@@ -77,7 +77,7 @@ def test_differing_keys_are_named(n1_state: Any, n2_state: Any, expected: str) -
     history = history_from_rows(
         dumps={"n1": NodeState([1], n1_state, "a"), "n2": NodeState([2], n2_state, "b")}
     )
-    cause = run_checker(ConvergenceChecker(), history).cause
+    cause = run_checker(ConvergenceChecker(), history).message
     assert cause == f"nodes hold different states at the end: [n1] | [n2]; {expected}"
 
 
@@ -103,7 +103,7 @@ def test_lag_is_measured_by_log_index_after_snapshot() -> None:
             dumps={"n1": full, "n2": full, "n3": NodeState(third, None, "b")}
         )
         result = run_checker(ConvergenceChecker(["n1", "n2", "n3"]), history)
-        return result.verdict, result.cause
+        return result.verdict, result.message
 
     assert verdict([]) == (Verdict.UNKNOWN, "n3 has 0 of 102 log entries at the end")
     assert verdict(log_entries(60, 90)) == (

@@ -31,7 +31,7 @@ def partition_events(start: float, end: float, package: str = "", **evidence: in
 def test_applied_faults_are_valid_with_metrics() -> None:
     history = build_history(partition_events(0, 10, dropped=3), partition_events(20, 30, dropped=4))
     assert run_checker(FaultsAppliedChecker(), history) == CheckResult(
-        Verdict.VALID, None, {"partition": {"asked": 2, "installed": 2, "dropped": 7}}
+        Verdict.VALID, None, {"partition": {"scheduled": 2, "installed": 2, "dropped": 7}}
     )
     assert (
         run_checker(FaultsAppliedChecker(), build_history(ok_op(0, 1, 0, "read", 1))).verdict
@@ -82,7 +82,7 @@ def test_applied_faults_are_valid_with_metrics() -> None:
 )
 def test_unapplied_faults_are_unknown(rows: list[Any], cause: str) -> None:
     result = run_checker(FaultsAppliedChecker(), build_history(rows))
-    assert (result.verdict, result.cause) == (Verdict.UNKNOWN, cause)
+    assert (result.verdict, result.message) == (Verdict.UNKNOWN, cause)
 
 
 def test_kills_and_pauses_count_as_applied_when_started() -> None:
@@ -98,7 +98,7 @@ def test_expected_fault_that_was_never_scheduled_is_unknown() -> None:
     result = run_checker(
         FaultsAppliedChecker(["kill"]), build_history(partition_events(0, 10, dropped=1))
     )
-    assert (result.verdict, result.cause) == (
+    assert (result.verdict, result.message) == (
         Verdict.UNKNOWN,
         "the run ended before the first `kill` fault "
         "(increase --time-limit or schedule the fault earlier)",

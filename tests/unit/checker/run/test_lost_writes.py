@@ -26,7 +26,7 @@ def check_lost_writes(*lines: tuple[Any, ...], duplicates: bool = False) -> Chec
 def test_acknowledged_element_missing_from_final_reads_is_lost() -> None:
     result = check_lost_writes(("add", "ok", 1), ("add", "ok", 2), ("elements", "ok", [2]))
     assert result.verdict == Verdict.INVALID
-    assert result.cause == "1 of 2 acknowledged elements are lost: 1, acknowledged from 1 ns on"
+    assert result.message == "1 of 2 acknowledged elements are lost: 1, acknowledged from 1 ns on"
     assert result.data["lost"] == 1 and result.data["acknowledged"] == 2
 
 
@@ -45,7 +45,7 @@ def test_element_missing_at_one_node_is_reported() -> None:
         ("elements", "ok", [0, 1, 2, 3, 4], "n2"),
     )
     assert result.verdict == Verdict.INVALID
-    assert result.cause == (
+    assert result.message == (
         "1 of 6 acknowledged elements are lost: 5, acknowledged from 11 ns on; "
         "4 of 6 acknowledged elements are missing at n1: 1, 2, 3 and 1 more, "
         "acknowledged from 3 ns on"
@@ -55,7 +55,7 @@ def test_element_missing_at_one_node_is_reported() -> None:
 
 def test_read_before_the_last_add_is_unknown() -> None:
     result = check_lost_writes(("add", "ok", 1), ("elements", "ok", [1]), ("add", "ok", 2))
-    assert result.verdict == Verdict.UNKNOWN and "not read after" in str(result.cause)
+    assert result.verdict == Verdict.UNKNOWN and "not read after" in str(result.message)
 
 
 def test_indeterminate_element_may_be_present_or_absent() -> None:
@@ -83,7 +83,7 @@ def test_phantom_element_is_reported_alongside_lost_one() -> None:
     assert (
         check_lost_writes(("add", "ok", 1), ("elements", "ok", [1, 7])).verdict == Verdict.INVALID
     )
-    both = check_lost_writes(("add", "ok", 1), ("elements", "ok", [7])).cause
+    both = check_lost_writes(("add", "ok", 1), ("elements", "ok", [7])).message
     assert both and "are lost: 1" in both and both.endswith("that no client had added: 7")
 
 
@@ -105,6 +105,6 @@ def test_duplicate_element_is_invalid_unless_allowed() -> None:
     lines = (("add", "ok", 1), ("elements", "ok", [1, 1]), ("elements", "ok", [1]))
     result = check_lost_writes(*lines)
     assert result.verdict == Verdict.INVALID and result.data["duplicated"] == 1
-    assert result.cause == "1 element is present more than once: 1"
+    assert result.message == "1 element is present more than once: 1"
     assert result.anomalies[0].violation_label == "1 is there twice"
     assert check_lost_writes(*lines, duplicates=True).verdict == Verdict.VALID

@@ -55,8 +55,8 @@ def test_two_leaders_of_a_term_are_an_error_even_one_after_the_other() -> None:
         role_event("n3", "leader", 3),
     )
     result = check_node_reports(*lines)["single-leader"]
-    assert (result.verdict, result.cause) == ("invalid", "n1 and n3 both led term 3 at 3 s")
-    assert result.headline == "n1 and n3 both led term 3"
+    assert (result.verdict, result.message) == ("invalid", "n1 and n3 both led term 3 at 3 s")
+    assert result.summary == "n1 and n3 both led term 3"
 
 
 @pytest.mark.parametrize(
@@ -191,4 +191,4 @@ def test_unreadable_log_is_unknown() -> None:
     result = check_node_reports(
         observation("logged", None, node="n1", error="n1/node.log: too large")
     )["logs"]
-    assert (result.verdict, result.cause) == ("unknown", "n1/node.log: too large")
+    assert (result.verdict, result.message) == ("unknown", "n1/node.log: too large")

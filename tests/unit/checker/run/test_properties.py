@@ -65,7 +65,7 @@ def test_acknowledged_orders_are_required_and_indeterminate_optional() -> None:
         == "valid"
     )
     result = check_property(EVENTUALLY_PROPERTY, *orders, query_result(20, [[2]]))
-    assert result.verdict == "invalid" and "1 of 1 missing: 1, still after 30 s" in result.cause
+    assert result.verdict == "invalid" and "1 of 1 missing: 1, still after 30 s" in result.message
     (anomaly,) = result.anomalies
     assert anomaly.violation_label == "missing" and anomaly.counterexample == (0,)
 
@@ -107,8 +107,8 @@ def test_failed_query_is_ignored_unless_all_queries_failed() -> None:
         == "valid"
     )
     result = check_property(ALWAYS_PROPERTY, *orders, failed_query)
-    assert result.verdict == "unknown" and "every query failed: connection" in result.cause
-    assert check_property(ALWAYS_PROPERTY, *orders).cause == "the query never ran"
+    assert result.verdict == "unknown" and "every query failed: connection" in result.message
+    assert check_property(ALWAYS_PROPERTY, *orders).message == "the query never ran"
 
 
 def test_function_property_checks_the_whole_history() -> None:
@@ -120,7 +120,7 @@ def test_function_property_checks_the_whole_history() -> None:
     result = FunctionPropertyChecker("p", lambda h: f"{len(h.ops)} ops").check(
         history, default_budget()
     )
-    assert (result.verdict, result.cause) == ("invalid", "0 ops")
+    assert (result.verdict, result.message) == ("invalid", "0 ops")
     assert FunctionPropertyChecker("p", None).check(history, default_budget()).verdict == "unknown"
 
 

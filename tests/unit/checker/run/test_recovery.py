@@ -41,7 +41,7 @@ def availability_cause(
     return (
         AvailabilityChecker(placement=ClientPlacement(NODES, 3))
         .check(build_history(*rows), UnlimitedBudget())
-        .cause
+        .message
     )
 
 

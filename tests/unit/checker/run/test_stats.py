@@ -53,4 +53,4 @@ def test_stats_and_availability_are_unknown_if_every_operation_fails() -> None:
     history = build_history(*(failed_op(i, i + 0.5, 0, "read", "refused") for i in range(50)))
     for checker in (StatsChecker(), AvailabilityChecker()):
         result = run_checker(checker, history)
-        assert (result.verdict, result.cause) == (Verdict.UNKNOWN, "no operation succeeded")
+        assert (result.verdict, result.message) == (Verdict.UNKNOWN, "no operation succeeded")

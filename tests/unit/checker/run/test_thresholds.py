@@ -67,7 +67,10 @@ def test_enough_evidence_is_valid() -> None:
 )  # fmt: skip
 def test_too_little_evidence_is_unknown(parts: list[Any], shortfall: str) -> None:
     result = check_thresholds(build_history(*parts))
-    assert (result.verdict, result.cause) == (Verdict.UNKNOWN, f"too little observed: {shortfall}")
+    assert (result.verdict, result.message) == (
+        Verdict.UNKNOWN,
+        f"too little observed: {shortfall}",
+    )
 
 
 def test_fault_that_left_no_majority_needs_no_operation_during_it() -> None:

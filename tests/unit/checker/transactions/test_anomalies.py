@@ -193,12 +193,12 @@ def test_reports_anomaly_name_and_strongest_satisfied_model(case: str) -> None:
     assert result.verdict == Verdict.INVALID
     assert name in result.data["names"]
     assert result.data["strongest"] == strongest
-    assert (result.cause or "").startswith(f"{name} (")
+    assert (result.message or "").startswith(f"{name} (")
 
 
 def test_cycle_is_reported_with_one_sentence_and_its_edges() -> None:
     result = check_history(CASES["read skew"][2])
-    assert result.cause == (
+    assert result.message == (
         'G-single (read skew), so not read atomic: T2 read "y" as [1], with T1\'s 1; T2 read "x" '
         "as [], without T1's 1 (T1 is process 0 at 0 ns, T2 is process 1 at 0 ns)"
     )
@@ -219,8 +219,8 @@ def test_realtime_anomaly_reports_time_gap_and_active_fault() -> None:
         list_txn(2, 9, 10, "rx1"),
     )
     result = check_history(history)
-    assert "T1 had returned 3 ms before T2 was called" in (result.cause or "")
-    assert "after kill" in (result.cause or "")
+    assert "T1 had returned 3 ms before T2 was called" in (result.message or "")
+    assert "after kill" in (result.message or "")
 
 
 def test_handles_many_readers_and_many_unobserved_writers() -> None:
@@ -247,7 +247,7 @@ def test_long_cycle_is_truncated_in_message_and_plot() -> None:
         rows.append([(0, i, "invoke", "txn", micro_ops), (9, i, "ok", "txn", completed)])
     result = check_history(txn_history(*rows))
     assert result.data["names"] == {"G1c": 1}
-    assert "and so on over 30 transactions back to T1" in (result.cause or "")
+    assert "and so on over 30 transactions back to T1" in (result.message or "")
     (anomaly,) = result.anomalies
     assert len(anomaly.counterexample) == 7
 
@@ -259,7 +259,7 @@ def test_a_correct_history_is_strict_serializable() -> None:
         list_txn(2, 10, 11, "rx12 ry1"),
     )
     result = check_history(history)
-    assert (result.verdict, result.cause) == (Verdict.VALID, None)
+    assert (result.verdict, result.message) == (Verdict.VALID, None)
     assert result.data["statement"] == "strict serializable"
     assert set(result.data["models"].values()) == {Verdict.VALID}
 
@@ -300,7 +300,7 @@ def test_a_list_that_ends_with_null_is_explained() -> None:
         (3, 1, "ok", "txn", [["r", "x", [1, None]]]),
     ]
     assert 'read "x" as [1, ' in str(
-        check_history(txn_history(list_txn(0, 0, 1, "ax1"), read)).cause
+        check_history(txn_history(list_txn(0, 0, 1, "ax1"), read)).message
     )
 
 
@@ -335,7 +335,7 @@ def test_write_conflict_on_unread_key_violates_snapshot_isolation() -> None:
     history = txn_history(list_txn(0, 0, 9, "rx ay1 az1"), list_txn(1, 0, 9, "ry ax1 az2"))
     result = check_history(history, level="snapshot isolation")
     assert result.verdict == Verdict.INVALID
-    assert 'T1 wrote "z" before T2, as T1 read "x" as [], without T2\'s 1' in (result.cause or "")
+    assert 'T1 wrote "z" before T2, as T1 read "x" as [], without T2\'s 1' in (result.message or "")
     assert result.data["strongest"] == "strong prefix"
 
 
@@ -374,8 +374,8 @@ def test_malformed_transaction_is_unknown_with_line_number(
     )
     result = check_history(history)
     assert result.verdict == Verdict.UNKNOWN
-    assert message in (result.cause or "")
-    assert (result.cause or "").startswith("line ")
+    assert message in (result.message or "")
+    assert (result.message or "").startswith("line ")
 
 
 def test_an_empty_history_is_strict_serializable() -> None:

@@ -92,7 +92,7 @@ def test_stale_read_is_serializable_but_not_linearizable_per_key() -> None:
     stale = txn_history(list_txn(0, 1, 2, "ay1 ax1"), list_txn(1, 3, 4, "rx"))
     result = TransactionChecker("serializable,linearizable-keys").check(stale, UnlimitedBudget())
     assert result.data["statement"] == "not linearizable for each key, but serializable"
-    assert "so not linearizable for each key: T1 had returned 1 ms before T2" in str(result.cause)
+    assert "so not linearizable for each key: T1 had returned 1 ms before T2" in str(result.message)
 
 
 def test_linearizable_keys_agree_with_brute_force() -> None:
@@ -260,7 +260,7 @@ def test_duplicate_of_allowed_element_is_reported(allow: str, stray: str, suffix
 def test_disallowed_element_is_reported_with_unfiltered_list(seen: str) -> None:
     lists = txn_history(*SETUP_TXNS[:-1], list_txn(2, 7, 8, f"rx{seen}"))
     result = TransactionChecker(allow="G1a").check(lists, UnlimitedBudget())
-    assert f"as [{', '.join(seen)}], with 9, which was never written" in str(result.cause)
+    assert f"as [{', '.join(seen)}], with 9, which was never written" in str(result.message)
 
 
 @pytest.mark.parametrize(

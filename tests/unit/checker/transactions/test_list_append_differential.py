@@ -184,7 +184,7 @@ def test_correct_database_has_no_false_positives(seeds: Seeds) -> None:
                 transactional_database.SerializableStore, seed, rng.randint(1, 60), profile
             )
         )
-        assert result.verdict == Verdict.VALID, result.cause
+        assert result.verdict == Verdict.VALID, result.message
 
 
 @pytest.mark.parametrize(
@@ -226,7 +226,7 @@ def test_weak_database_shows_its_expected_anomaly(
         names = result.data["names"].keys()
         detections += expected in names
         if satisfied_level is not None:
-            assert result.data["models"][satisfied_level] == Verdict.VALID, result.cause
+            assert result.data["models"][satisfied_level] == Verdict.VALID, result.message
         if allowed is not None:
             base_names = {name.removesuffix("-realtime").removesuffix("-process") for name in names}
             assert base_names <= allowed

@@ -84,7 +84,7 @@ def test_reports_strongest_satisfied_level(sessions: tuple[str, ...], strongest:
 
 def test_cycle_is_reported_with_message_and_edges() -> None:
     result = check_sessions(*WRITE_SKEW)
-    assert result.cause == (
+    assert result.message == (
         "G2-item (write skew), so not serializable: "
         'T1 read "y" as null before T2 overwrote it; T2 read "x" as null before T1 overwrote it '
         "(T1 is process 0 at 1 ms, T2 is process 1 at 2 ms)"
@@ -119,20 +119,21 @@ def test_cycle_is_reported_with_message_and_edges() -> None:
 )
 def test_message_explains_each_kind_of_violation(sessions: tuple[str, ...], message: str) -> None:
     result = check_sessions(*sessions)
-    assert result.cause is not None and message in result.cause
+    assert result.message is not None and message in result.message
 
 
 def test_uncheckable_history_is_unknown_with_line_number() -> None:
     result = check_sessions("wx1", "wx1", "rx1")
     assert result.verdict == Verdict.UNKNOWN
-    assert result.cause == (
+    assert result.message == (
         "line 6: this transaction read 1, which several transactions wrote; "
         "written values must be unique"
     )
     mixed_ops = [Op(i, 0, i, "invoke", "txn", [[f, "x", 1]]) for i, f in enumerate(("w", "append"))]
     result = TransactionChecker().check(History(mixed_ops), UnlimitedBudget())
     assert (
-        result.cause == 'line 2: the micro-operations in this history must be r and w, not "append"'
+        result.message
+        == 'line 2: the micro-operations in this history must be r and w, not "append"'
     )
 
 

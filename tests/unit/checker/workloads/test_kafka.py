@@ -164,7 +164,7 @@ def test_unseen_message_is_lost_only_if_log_was_polled_to_end() -> None:
     assert check_rows(*first).verdict == "unknown"
     result = check_rows(*first, *poll(0, {}))
     assert result.verdict == "invalid"
-    assert result.cause is not None and result.cause.startswith(
+    assert result.message is not None and result.message.startswith(
         'unseen: no client polled message "b"'
     )
     assert result.data["unseen"] == {"unseen": {"x": 2}, "messages": {"x": ["b", "c"]}}

@@ -90,7 +90,7 @@ def test_malformed_response_is_reported_with_line_number() -> None:
     malformed = ADD, info(ADD, ["malformed", "answered 'add' with {}"], node="n1")
     result = check_ops(WellFormedResponseChecker(), ok_op("echo", "a"), malformed)
     assert result.verdict == "invalid"
-    assert result.cause == "line 4: node n1 answered 'add' with {}"
+    assert result.message == "line 4: node n1 answered 'add' with {}"
     assert [anomaly.violating_op for anomaly in result.anomalies] == [2]  # so that it is drawn
 
 

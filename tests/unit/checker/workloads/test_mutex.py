@@ -55,4 +55,4 @@ def test_lock_stuck_after_indeterminate_release_is_unknown() -> None:
     result = MutexChecker().check(
         build_history(TWO_ACQUIRES[0], release_op(11, 1, "info"), *rejected), UnlimitedBudget()
     )
-    assert result.verdict == "unknown" and "may hold the lock forever" in str(result.cause)
+    assert result.verdict == "unknown" and "may hold the lock forever" in str(result.message)

@@ -312,7 +312,7 @@ def test_keys_are_checked_independently_as_in_jepsen(tmp_path: Path) -> None:
     reads = (*ok_op(0, "read", "[5 nil]", "[5 [1]]"), *ok_op(0, "read", "[6 nil]", "[6 []]"))
     result = check_ops(tmp_path, "set", *adds, *reads, split_key=True)
     assert result.verdict == INVALID
-    assert result.cause == "key 6: process 0 did not read 1, though process 0 had added it before"
+    assert result.message == "key 6: process 0 did not read 1, though process 0 had added it before"
     assert result.data["failures"] == [6]
     assert result.data["results"]["5"]["ok"] == "#{1}"
 
@@ -343,7 +343,7 @@ def test_reports_have_jepsens_fields(tmp_path: Path) -> None:
 
 def test_value_drained_twice_is_reported_as_duplicate(tmp_path: Path) -> None:
     result = check_ops(tmp_path, "unordered-queue", *ENQUEUES, *ok_op(0, "drain", "nil", "[1 1]"))
-    assert result.headline == "the queue delivered 1 more often than it was enqueued"
+    assert result.summary == "the queue delivered 1 more often than it was enqueued"
 
 
 def test_bank_reports_partially_observed_transfer(tmp_path: Path) -> None:
@@ -351,6 +351,7 @@ def test_bank_reports_partially_observed_transfer(tmp_path: Path) -> None:
         tmp_path, "bank:10", TRANSFER[0], *ok_op(1, "read", "nil", "{0 0, 1 5}"), TRANSFER[1]
     )
     assert (
-        result.cause is not None and "may have seen half of a transfer: process 0's" in result.cause
+        result.message is not None
+        and "may have seen half of a transfer: process 0's" in result.message
     )
     assert result.anomalies[0].counterexample == (0, 1)

@@ -100,7 +100,7 @@ def test_correct_history_has_no_false_positives(mode: str, seeds: Seeds) -> None
             read_ratio=rng.choice((0.1, 0.3, 0.5, 0.8)),
         )  # fmt: skip
         result = check_history(LOG_MODES[mode](service.run(rng.randint(20, 250))))
-        assert result.verdict == Verdict.VALID, result.cause
+        assert result.verdict == Verdict.VALID, result.message
 
 
 def test_deleting_znode_implies_children_are_gone_without_log() -> None:
@@ -122,15 +122,15 @@ def test_watch_need_not_fire_if_logs_end_before_session_moves() -> None:
 
 def test_complete_logs_check_all_rules_and_most_replies() -> None:
     data = check_history(FakeZkEnsemble(7, sessions=5).run(600)).data
-    assert data["judged"] == ALL_RULES and data["not_judged"] == {}
+    assert data["judged"] == ALL_RULES and data["not_checked"] == {}
     assert data["compared"] > 500
     assert data["watches_fired"] > 20 and data["log_entries"] > 300
 
 
 def test_reports_rules_skipped_without_logs() -> None:
     data = check_history(History(FakeZkEnsemble(7).run(200).ops)).data
-    assert set(data["not_judged"]) >= {"Z7", "Z8", "Z9"}
-    assert data["not_judged"]["Z8"] == "no node reported its log at the end"
+    assert set(data["not_checked"]) >= {"Z7", "Z8", "Z9"}
+    assert data["not_checked"]["Z8"] == "no node reported its log at the end"
 
 
 # --- one bug each
@@ -261,7 +261,7 @@ def test_z3_detects_wrong_stat_field(field: str) -> None:
     stat[field] = wrong.get(field, stat[field] + 1 if isinstance(stat[field], int) else None)
     corrupted = replace_op(history, index, value=stat)
     assert anomaly_names(corrupted) == ["reply differs from the state"]
-    assert f"had {field} " in (check_history(corrupted).cause or "")
+    assert f"had {field} " in (check_history(corrupted).message or "")
 
 
 def test_z3_detects_wrong_data() -> None:
@@ -279,7 +279,7 @@ def test_z3_detects_missing_child() -> None:
         history, index, value=[history.ops[index].value[0][1:], history.ops[index].value[1]]
     )
     result = check_history(corrupted)
-    assert result.verdict == Verdict.INVALID and "did not see child" in (result.cause or "")
+    assert result.verdict == Verdict.INVALID and "did not see child" in (result.message or "")
 
 
 def test_z3_detects_wrong_error_code() -> None:
@@ -370,7 +370,7 @@ def test_z7_reports_how_logs_differ() -> None:
     corrupted = edit_logs(FakeZkEnsemble(3).run(200), lambda line: None)
     line = next(line for line in corrupted.node_states["n2"].log if line["type"] == "create")
     line["time"] += 1
-    cause = check_history(corrupted).cause or ""
+    cause = check_history(corrupted).message or ""
     assert f"(time {line['time'] - 1}), and n2 the same (time {line['time']}); 1 entries" in cause
 
 
@@ -404,7 +404,7 @@ def test_z8_detects_acknowledged_write_missing_from_log() -> None:
 
     result = check_history(edit_logs(history, forget))
     assert "acknowledged write lost" in result.data["names"]
-    assert (result.cause or "").startswith("acknowledged write lost: setData ")
+    assert (result.message or "").startswith("acknowledged write lost: setData ")
 
 
 @pytest.mark.parametrize(

@@ -55,7 +55,7 @@ def test_omitted_reply_fields_cause_no_false_positives(case: str, seeds: Seeds) 
         history = service.run(rng.randint(40, 100))
         for mode in ("whole logs", "no logs", rng.choice(list(LOG_MODES))):
             result = check_history(drop_fields(LOG_MODES[mode](history), fields, probability, rng))
-            assert result.verdict == "valid", (mode, result.cause)
+            assert result.verdict == "valid", (mode, result.message)
 
 
 def test_session_id_need_not_be_a_zxid() -> None:
@@ -148,7 +148,7 @@ def test_node_logs_load_from_log_jsonl_alone(tmp_path: Path) -> None:
     log: list[Any] = loaded.node_states["n1"].log
     assert [line["index"] for line in log] == list(range(1, len(log) + 1))
     data = check_history(loaded).data
-    assert data["not_judged"].keys().isdisjoint({"Z7", "Z8", "Z9"})
+    assert data["not_checked"].keys().isdisjoint({"Z7", "Z8", "Z9"})
 
 
 @pytest.mark.parametrize("code", ["bad-version", "node-exists"])

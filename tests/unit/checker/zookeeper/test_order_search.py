@@ -41,7 +41,7 @@ def test_search_agrees_with_brute_force(tree: bool, seeds: Seeds) -> None:
             result = check_by_search(
                 ZooKeeperHistoryIndex(history), UnlimitedBudget(), real_time=real_time
             )
-            assert result.verdict == expected, (real_time, result.cause, history.ops)
+            assert result.verdict == expected, (real_time, result.message, history.ops)
             verdicts[f"{real_time=} {expected}"] += 1
     assert len(verdicts) == 4 and min(verdicts.values()) > seeds.case_count / 5, verdicts
     required = {*COMMON_FEATURES, *(TREE_FEATURES if tree else REGISTER_FEATURES)}
@@ -230,7 +230,7 @@ def test_reports_shortest_invalid_prefix() -> None:
     result = check_by_search(ZooKeeperHistoryIndex(history), UnlimitedBudget())
     (anomaly,) = result.anomalies
     assert history.ops[anomaly.violating_op].time == 4 * MS
-    assert anomaly.description == result.cause
+    assert anomaly.description == result.message
     assert "read /kx by process 1 returned nothing at 5 ms" in anomaly.description
 
 
@@ -238,7 +238,7 @@ def test_reports_read_of_znode_that_was_never_created() -> None:
     history = build_history(tree_read_op(0, 0, "exists", "/a", {"version": 0}))
     assert (
         "exists /a by process 0 found the znode"
-        in check_by_search(ZooKeeperHistoryIndex(history), UnlimitedBudget()).cause
+        in check_by_search(ZooKeeperHistoryIndex(history), UnlimitedBudget()).message
     )
 
 
@@ -254,7 +254,7 @@ def test_expired_budget_makes_result_unknown() -> None:
         ),
         ExpiredBudget(),
     )
-    assert result.verdict == "unknown" and "time limit of 1 s" in (result.cause or "")
+    assert result.verdict == "unknown" and "time limit of 1 s" in (result.message or "")
 
 
 def test_malformed_operation_makes_result_unknown() -> None:
@@ -263,11 +263,11 @@ def test_malformed_operation_makes_result_unknown() -> None:
             ZooKeeperHistoryIndex(build_history(ok_op(0, 1, 0, f, value))), UnlimitedBudget()
         )
         assert result.verdict == "unknown" and f"not ZooKeeper requests: {f}" in (
-            result.cause or ""
+            result.message or ""
         )
     assert "dequeue" in (
         check_by_search(
             ZooKeeperHistoryIndex(build_history(ok_op(0, 1, 0, "dequeue", 3))), UnlimitedBudget()
-        ).cause
+        ).message
         or ""
     )

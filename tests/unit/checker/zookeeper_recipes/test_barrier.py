@@ -104,22 +104,22 @@ FULL_ROUND = [*BOTH_ENTER, *BOTH_COMPUTE, *BOTH_LEAVE]
 def test_complete_round_is_valid():
     result = check_barrier(*FULL_ROUND)
     assert result.verdict == "valid"
-    assert (result.data["rounds"], result.data["whole"], result.data["lost"]) == (1, 1, 0)
+    assert (result.data["rounds"], result.data["complete"], result.data["lost"]) == (1, 1, 0)
 
 
 def test_starting_before_all_invoked_enter_is_invalid():
     result = check_barrier(enter(0, 2, 1, 1, 2), enter(3, 4, 2, 5, 6))
-    assert ENTERED_EARLY.name in result.data["broken"]
-    assert "only 1 of 2 had asked to enter: participant 2 had not" in str(result.cause)
+    assert ENTERED_EARLY.name in result.data["violations"]
+    assert "only 1 of 2 had asked to enter: participant 2 had not" in str(result.message)
     assert {edge.kind for edge in result.anomalies[0].edges} == {"rt", "barrier"}
 
 
 def test_starting_at_zxid_before_all_entered_is_invalid():
     result = check_barrier(enter(0, 9, 1, 1, 2), enter(1, 8, 2, 5, 6))
-    assert result.data["broken"] == {ENTERED_EARLY.name: 1}
+    assert result.data["violations"] == {ENTERED_EARLY.name: 1}
     assert (
         "process 1 began round 1 at zxid 1:2, though process 2 entered it only at zxid 1:5"
-        in str(result.cause)
+        in str(result.message)
     )
 
 
@@ -140,16 +140,16 @@ def test_leaving_while_another_znode_exists_is_invalid():
     result = check_barrier(
         *BOTH_ENTER, *BOTH_COMPUTE, leave(9, 10, 1, 6, 6), leave(11, 13, 2, 8, 8)
     )
-    assert result.data["broken"] == {LEFT_EARLY.name: 1}
-    assert "deleted its znode only at zxid 1:8" in str(result.cause)
+    assert result.data["violations"] == {LEFT_EARLY.name: 1}
+    assert "deleted its znode only at zxid 1:8" in str(result.message)
     assert len(result.anomalies[0].counterexample) == 3
 
 
 def test_leaving_while_another_still_computes_is_invalid():
     slow = [compute(6, 20, 2, 9), op_with_outcome(21, 22, "leave", 2, "fail")]
     result = check_barrier(*BOTH_ENTER, compute(6, 7, 1, 4), leave(9, 10, 1, 6, 6), *slow)
-    assert result.data["broken"] == {LEFT_EARLY.name: 1}
-    assert "which had entered at zxid 1:2, computed only at zxid 1:9" in str(result.cause)
+    assert result.data["violations"] == {LEFT_EARLY.name: 1}
+    assert "which had entered at zxid 1:2, computed only at zxid 1:9" in str(result.message)
 
 
 @pytest.mark.parametrize("outcome", ["info", "fail"])
@@ -180,9 +180,9 @@ def test_overlapping_rounds_are_invalid():
     following = enter(14, 17, 1, 8, 10, round_=2, process=11)
     other = op_with_outcome(14, 15, "enter", 2, "info", round_=2, process=12)
     result = check_barrier(*BOTH_ENTER, *BOTH_COMPUTE, departure, slow_leave, following, other)
-    assert result.data["broken"] == {ROUNDS_OVERLAP.name: 1}
+    assert result.data["violations"] == {ROUNDS_OVERLAP.name: 1}
     assert "process 11 began round 2 at zxid 1:10, while process 2 was still in round 1" in str(
-        result.cause
+        result.message
     )
 
 
@@ -211,7 +211,7 @@ def test_waiting_for_last_participant_is_not_a_stall():
 def test_round_not_starting_after_all_invoked_enter_is_a_stall():
     result = check_progress(enter(0, 9 * SECOND_MS, 1, 1, 3), enter(10, 9 * SECOND_MS, 2, 2, 3))
     assert result.verdict == "invalid"
-    assert "waited 8.99 s for round 1 to begin" in str(result.cause)
+    assert "waited 8.99 s for round 1 to begin" in str(result.message)
 
 
 def test_round_not_ending_is_a_stall_unless_fault_is_active():

@@ -66,7 +66,7 @@ CONFIG_1, CONFIG_2 = configure_ok(0, 1, 1, 5), configure_ok(10, 11, 2, 15)
 )
 def test_complete_monotonic_configurations_are_valid(parts: list[Any]) -> None:
     result = check_config(*parts)
-    assert (result.verdict, result.data["broken"]) == ("valid", {})
+    assert (result.verdict, result.data["violations"]) == ("valid", {})
 
 
 @pytest.mark.parametrize(
@@ -94,13 +94,13 @@ def test_mixed_stale_or_early_configuration_reports_its_rule(
 ) -> None:
     result = check_config(*parts)
     assert result.verdict == "invalid"
-    assert result.cause is not None and result.cause.startswith(rule.name)
+    assert result.message is not None and result.message.startswith(rule.name)
 
 
 def test_mixed_configuration_report_shows_both_configurations() -> None:
     history = build_history(CONFIG_1, CONFIG_2, read(9, 12, [1, 2, 2], 14))
     result = ConfigRecipeChecker().check(history, UnlimitedBudget())
-    assert result.cause == (
+    assert result.message == (
         "mixed configuration: process 1 read [1, 2, 2] of key 1: of 3 parts 1 of 1 and 2 of 2, so "
         "process 0 was writing 2 meanwhile, and the reader did not retry"
     )
@@ -164,7 +164,7 @@ def test_correct_histories_have_no_false_positives(seeds: Seeds) -> None:
         parts = random_valid_ops(Random(seed))
         result = check_config(*parts)
         valid += result.verdict == "valid"
-        assert result.verdict != "invalid", (result.cause, parts)
+        assert result.verdict != "invalid", (result.message, parts)
     assert valid > seeds.case_count / 3
 
 

@@ -76,7 +76,7 @@ INCREMENT_1, INCREMENT_2 = increment(0, 1, 0, 1, 5), increment(2, 3, 1, 2, 8)
 )
 def test_correct_counter_histories_are_valid(parts: list[Any]) -> None:
     result = check_counter(*parts)
-    assert (result.verdict, result.data["broken"]) == ("valid", {})
+    assert (result.verdict, result.data["violations"]) == ("valid", {})
 
 
 @pytest.mark.parametrize(
@@ -117,13 +117,13 @@ def test_lost_or_duplicated_increment_reports_its_rule(
 ) -> None:
     result = check_counter(*parts)
     assert result.verdict == "invalid"
-    assert result.cause is not None and result.cause.startswith(rule.name)
+    assert result.message is not None and result.message.startswith(rule.name)
 
 
 def test_lost_update_report_shows_both_increments() -> None:
     history = build_history(INCREMENT_1, increment(0.5, 3, 1, 1, 8))
     result = CounterRecipeChecker().check(history, UnlimitedBudget())
-    assert result.cause == (
+    assert result.message == (
         "lost update: process 0 and process 1 both made 1 of counter 1, at zxid 1:5 and at "
         "zxid 1:8: the "
         "second was based on the value before the first, which is lost"
@@ -178,4 +178,4 @@ def test_retry_check_is_unknown_if_an_increment_did_not_succeed() -> None:
     result = CounterRetryChecker().check(
         build_history(INCREMENT_1, indeterminate_increment(0, 1, 1)), UnlimitedBudget()
     )
-    assert (result.verdict, result.cause) == ("unknown", "1 of 2 increments succeeded")
+    assert (result.verdict, result.message) == ("unknown", "1 of 2 increments succeeded")

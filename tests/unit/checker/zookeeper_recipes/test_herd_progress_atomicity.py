@@ -50,7 +50,7 @@ def test_one_wakeup_per_acquire_is_not_a_herd_effect():
 def test_many_wakeups_per_acquire_are_a_herd_effect():
     result = run_checker(HerdEffectChecker(1.5), *lock_cycles(20, 3))
     assert result.verdict == "invalid"
-    assert "60 wake-ups for 20 acquires" in str(result.cause)
+    assert "60 wake-ups for 20 acquires" in str(result.message)
 
 
 def test_wakeups_are_only_counted_without_a_limit():
@@ -152,7 +152,7 @@ def test_read_of_partial_update_is_invalid_and_names_writer():
         LockAtomicityChecker(), crashed, acquire(10, 11, 1), make_op(12, 13, 1, "read", [7, None])
     )
     assert result.verdict == "invalid"
-    assert "process 0 crashed after it had written 7 to 1 of 2 znodes" in str(result.cause)
+    assert "process 0 crashed after it had written 7 to 1 of 2 znodes" in str(result.message)
     assert result.anomalies[0].violating_op == 6
 
 

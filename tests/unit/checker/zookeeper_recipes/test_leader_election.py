@@ -63,8 +63,8 @@ def test_consecutive_leaders_are_valid():
 
 def test_stale_leader_write_after_newer_leader_write_is_invalid():
     result = check_leader(lead(0, 1, 0, 5), *SECOND_TERM, write(12, 13, 0, 3, 11))
-    assert result.data["broken"] == {LEADER_VOCABULARY.stale_write_rule.name: 1}
-    assert "process 0 kept writing though its session had ended" in str(result.cause)
+    assert result.data["violations"] == {LEADER_VOCABULARY.stale_write_rule.name: 1}
+    assert "process 0 kept writing though its session had ended" in str(result.message)
 
 
 def test_rejected_stale_leader_write_is_valid():
@@ -78,24 +78,24 @@ def test_rejected_stale_leader_write_is_valid():
 
 def test_leader_that_leads_before_another_resigns_is_invalid():
     result = check_leader(FIRST_TERM[0], FIRST_TERM[1], resign(4, 5, 0, 12), *SECOND_TERM)
-    assert result.data["broken"] == {LEADER_VOCABULARY.two_holders_rule.name: 1}
+    assert result.data["violations"] == {LEADER_VOCABULARY.two_holders_rule.name: 1}
     assert "process 1 led at zxid 1:8, though process 0, which led from zxid 1:5 on" in str(
-        result.cause
+        result.message
     )
 
 
 def test_leader_whose_znode_is_older_than_an_earlier_leaders_is_invalid():
     older = [lead(0, 9, 0, 5, held_zxid=11), write(10, 12, 0, 1, 12)]
     result = check_leader(*older, lead(1, 2, 1, 7, held_zxid=8))
-    assert result.data["broken"] == {OLDER_LEADER_ELECTED.name: 1}
-    assert "process 0 with token 1:5 was the first in line at zxid 1:11" in str(result.cause)
+    assert result.data["violations"] == {OLDER_LEADER_ELECTED.name: 1}
+    assert "process 0 with token 1:5 was the first in line at zxid 1:11" in str(result.message)
 
 
 def test_two_leaders_at_same_zxid_are_invalid():
     result = check_leader(
         lead(0, 3, 0, 5, held_zxid=8), lead(1, 4, 1, 7, held_zxid=8), write(5, 6, 1, 1, 9)
     )
-    assert OLDER_LEADER_ELECTED.name in result.data["broken"]
+    assert OLDER_LEADER_ELECTED.name in result.data["violations"]
 
 
 def test_delayed_responses_do_not_change_leader_order():
@@ -105,13 +105,13 @@ def test_delayed_responses_do_not_change_leader_order():
 
 def test_decreasing_token_is_invalid():
     result = check_leader(lead(0, 1, 0, 5), write(2, 3, 0, 1, 6), lead(6, 7, 1, 4, held_zxid=7))
-    assert TOKEN_NOT_INCREASING.name in result.data["broken"]
+    assert TOKEN_NOT_INCREASING.name in result.data["violations"]
 
 
 def test_leader_write_accepted_in_another_session_is_invalid():
     result = check_leader(lead(0, 1, 0, 5), write(2, 3, 0, 1, 6, session="s9"))
-    assert result.data["broken"] == {LEADER_OUTLIVED_SESSION.name: 1}
-    assert "accepted in session s9" in str(result.cause)
+    assert result.data["violations"] == {LEADER_OUTLIVED_SESSION.name: 1}
+    assert "accepted in session s9" in str(result.message)
 
 
 def test_reports_failover_time_for_crashed_and_paused_leaders():

@@ -65,9 +65,11 @@ def test_stale_token_write_after_newer_write_is_reported():
     history = build_history(acquire(0, 1, 0, 5), *TWO_HOLDERS[3:], late)
     result = check_lock(history)
     assert result.verdict == "invalid"
-    assert result.data["broken"] == {LOCK_VOCABULARY.stale_write_rule.name: 1}
-    assert result.cause.startswith(LOCK_VOCABULARY.stale_write_rule.name)
-    assert "write 3 of key 1 by process 0 with token 1:5 was accepted at zxid 1:11" in result.cause
+    assert result.data["violations"] == {LOCK_VOCABULARY.stale_write_rule.name: 1}
+    assert result.message.startswith(LOCK_VOCABULARY.stale_write_rule.name)
+    assert (
+        "write 3 of key 1 by process 0 with token 1:5 was accepted at zxid 1:11" in result.message
+    )
     anomaly = result.anomalies[0]
     assert history.ops[anomaly.violating_op].value == 3
     assert {e.kind for e in anomaly.edges} == {"rt", "order", "token"}
@@ -77,12 +79,12 @@ def test_write_with_an_older_token_at_the_zxid_of_a_newer_write_is_invalid():
     result = check_lock(
         build_history(acquire(0, 1, 0, 5), *TWO_HOLDERS[3:], write(12, 13, 0, 3, 9))
     )
-    assert result.data["broken"] == {LOCK_VOCABULARY.stale_write_rule.name: 1}
+    assert result.data["violations"] == {LOCK_VOCABULARY.stale_write_rule.name: 1}
 
 
 def test_two_holders_at_one_zxid_are_invalid_though_the_first_never_released():
     result = check_lock(build_history(acquire(0, 1, 0, 5, held_zxid=8), *TWO_HOLDERS[3:]))
-    assert result.data["broken"] == {LOCK_VOCABULARY.two_holders_rule.name: 1}
+    assert result.data["violations"] == {LOCK_VOCABULARY.two_holders_rule.name: 1}
 
 
 def test_stale_write_rejected_by_fencing_is_valid_and_counted():
@@ -107,7 +109,7 @@ def test_stale_write_before_newer_write_is_valid_with_fencing():
 def test_stale_write_after_new_holder_is_invalid_without_fencing():
     result = check_lock(build_history(*STALE_WRITE_FIRST), fencing=False)
     assert result.verdict == "invalid"
-    assert "process 1 had held it with token 1:8 since zxid 1:8" in result.cause
+    assert "process 1 had held it with token 1:8 since zxid 1:8" in result.message
 
 
 def test_writes_are_ordered_by_zxid_not_response_time():
@@ -119,14 +121,14 @@ def test_duplicate_token_is_invalid():
     result = check_lock(
         build_history(acquire(0, 1, 0, 5), acquire(0.5, 2, 1, 5), write(3, 4, 1, 1, 9))
     )
-    assert result.data["broken"] == {TOKEN_REUSED.name: 1}
+    assert result.data["violations"] == {TOKEN_REUSED.name: 1}
 
 
 def test_decreasing_token_is_invalid():
     result = check_lock(
         build_history(acquire(0, 1, 0, 5), write(2, 3, 0, 1, 6), acquire(6, 7, 1, 4))
     )
-    assert result.data["broken"] == {TOKEN_NOT_INCREASING.name: 1}
+    assert result.data["violations"] == {TOKEN_NOT_INCREASING.name: 1}
 
 
 def test_tokens_of_concurrent_acquires_may_be_in_any_order():
@@ -142,8 +144,8 @@ def test_acquire_before_previous_release_is_invalid():
         release(6, 7, 0, 10),
     )
     result = check_lock(history)
-    assert result.data["broken"] == {LOCK_VOCABULARY.two_holders_rule.name: 1}
-    assert "released it only at zxid 1:10" in result.cause
+    assert result.data["violations"] == {LOCK_VOCABULARY.two_holders_rule.name: 1}
+    assert "released it only at zxid 1:10" in result.message
 
 
 def test_holder_with_ended_session_is_not_a_second_holder():

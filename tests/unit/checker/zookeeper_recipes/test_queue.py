@@ -83,7 +83,7 @@ TAKE_A, TAKE_B, DRAINED = take(4, 5, 0, 0, 7), take(6, 7, 1, 1, 9), empty_take(2
 )
 def test_lossless_fifo_histories_are_valid(parts: list[Any]) -> None:
     result = check_queue(*parts)
-    assert (result.verdict, result.data["broken"]) == ("valid", {})
+    assert (result.verdict, result.data["violations"]) == ("valid", {})
 
 
 @pytest.mark.parametrize(
@@ -140,13 +140,13 @@ def test_lost_duplicated_or_reordered_item_reports_its_rule(
 ) -> None:
     result = check_queue(*parts)
     assert result.verdict == "invalid"
-    assert result.cause is not None and result.cause.startswith(rule.name)
+    assert result.message is not None and result.message.startswith(rule.name)
 
 
 def test_duplicate_take_report_shows_both_takes() -> None:
     history = build_history(PUT_A, TAKE_A, take(4.5, 7, 1, 0, 9), DRAINED)
     result = QueueRecipeChecker().check(history, UnlimitedBudget())
-    assert result.cause == (
+    assert result.message == (
         "taken twice: process 0 and process 1 both took item 0 of queue 1, at zxid 1:7 and "
         "at zxid 1:9"
     )
@@ -158,7 +158,7 @@ def test_duplicate_take_report_shows_both_takes() -> None:
 
 def test_lost_item_report_includes_evidence() -> None:
     result = check_queue(PUT_A, PUT_B, TAKE_A, DRAINED)
-    assert result.cause == (
+    assert result.message == (
         "item lost: process 11 had put 101 as item 1 of queue 1 at zxid 1:5, but process 9 "
         "found the "
         "queue empty, and no client had tried to take 1 by then"
@@ -227,8 +227,8 @@ def test_correct_histories_have_no_false_positives(seeds: Seeds) -> None:
     for seed in seeds(400):
         parts = random_valid_ops(Random(seed))
         result = check_queue(*parts)
-        if result.cause != "nothing was taken":
-            assert result.verdict == "valid", (result.cause, parts)
+        if result.message != "nothing was taken":
+            assert result.verdict == "valid", (result.message, parts)
 
 
 @pytest.mark.parametrize("mutation", ["again", "never", "swapped"])

@@ -20,7 +20,7 @@ SIGNATURE = 'craq: node-crashes: node-crashed(output="KeyError")'
 VALID = CheckOutcome(Verdict.VALID, Verdict.VALID)
 UNKNOWN = CheckOutcome(Verdict.UNKNOWN, Verdict.VALID, "too few operations")
 STALE_READ = CheckOutcome(
-    Verdict.INVALID, Verdict.VALID, "details", anomalies=("details",), headline="stale read: n3"
+    Verdict.INVALID, Verdict.VALID, "details", anomalies=("details",), summary="stale read: n3"
 )
 
 
@@ -28,11 +28,11 @@ def summarize(check: CheckOutcome | None, test_count: int = 1) -> str:
     """Format the summary of a run with this check, or of one that timed out if it is None."""
     (plan,) = load_plans(["demo-craq"], PlanOverrides())
     error = ErrorInfo(ErrorCode.WORKER_TIMEOUT, "the run did not finish")
-    run = replace(error_result(plan, datetime.now(UTC), None, COMMAND, error), failure=SIGNATURE)
+    run = replace(error_result(plan, datetime.now(UTC), None, COMMAND, error), signature=SIGNATURE)
     if check:
         results = {"linearizable": check}
         headline = format_headline(results)
-        run = replace(run, results=results, exit=check.exit_code, headline=headline, error=None)
+        run = replace(run, results=results, exit_code=check.exit_code, summary=headline, error=None)
     return format_run_summary(run, replace(plan, test_count=test_count))
 
 

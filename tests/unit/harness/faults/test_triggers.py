@@ -53,7 +53,7 @@ def run_history(plan: Plan) -> History:
     snapshots: list[Any] = []
     now = datetime.now(UTC)
     result = run_plan(plan, RunOptions(started=now, on_status=lambda _, ops: snapshots.append(ops)))
-    assert result.exit == 0, result.headline
+    assert result.exit_code == 0, result.summary
     return History(snapshots[-1])
 
 

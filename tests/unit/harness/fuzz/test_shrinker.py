@@ -44,8 +44,8 @@ FAULTS = [
 
 def run_and_load_history(plan: Plan, directory: Path) -> History:
     result = run_plan(plan, RunOptions(results_dir=directory, retention=Retention.HISTORIES))
-    assert result.folder is not None
-    return load_run(result.folder).history
+    assert result.directory is not None
+    return load_run(result.directory).history
 
 
 def applied_faults(history: History) -> list[tuple[str, str, int]]:
@@ -91,7 +91,7 @@ def start_shrinking(plan: Plan) -> tuple[FailingRun, shrink._TrialRunner]:
     captured: list[tuple[History, Mapping[str, CheckResult]]] = []
     result = run_plan(plan, RunOptions(on_checked=lambda *args: captured.append(args)))
     signature = failure_signatures(result.results)[0]
-    first = shrink._make_failing_run(plan, *captured[0], result.figures, signature)
+    first = shrink._make_failing_run(plan, *captured[0], result.metrics, signature)
     return first, shrink._TrialRunner(signature, first, timeout_s=600)
 
 
@@ -142,7 +142,7 @@ def test_shrinking_removes_faults_and_ops_without_a_false_positive(bug: str, wor
         minimal.op_count,
     )
     correct = run_plan(replace(plan, system=ComponentSpec("raft")))
-    assert correct.exit == 0, correct.headline
+    assert correct.exit_code == 0, correct.summary
 
 
 @pytest.mark.parametrize("workload", ["cas-register", "bank"])

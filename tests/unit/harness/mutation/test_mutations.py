@@ -160,7 +160,7 @@ def failed_checks_in_memory(
     )
     for check, checker in workload.checkers.items():
         result = checker.check(History(ops), UnlimitedBudget())
-        assert result.verdict != "unknown", result.cause
+        assert result.verdict != "unknown", result.message
         if result.verdict == "invalid":
             yield check
 

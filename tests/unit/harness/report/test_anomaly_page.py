@@ -103,15 +103,15 @@ def test_page_embeds_ops_linearizations_faults_and_summary() -> None:
     assert anomaly.description in text
     assert {op["index"]: op["emphasis"] for op in page_data["ops"]} == {0: 2, 2: 2, 6: 0, 7: 2}
     (order,) = page_data["linearizations"]
-    assert order["whole"] is False
+    assert order["covers_full_prefix"] is False
     assert [(s["op"], s["before"], s["after"]) for s in order["steps"]] == [
         (0, "nothing", "4"),
         (2, "4", "7"),
     ]
-    assert order["refusals"] == [[7, "returned 4, but the value is 7", 2]]
+    assert order["illegal_next_ops"] == [[7, "returned 4, but the value is 7", 2]]
     assert [shade["label"] for shade in page_data["fault_bands"]] == ["partition x"]
     assert page_data["lanes"][0]["label"] == "process 0 → n1"
-    assert page_data["at"] == anomaly.violating_op
+    assert page_data["violating_op"] == anomaly.violating_op
     assert sum(page_data["histogram"]["ok"]) == 4
     assert "returned 4, but the value is 7" in text  # also for readers without scripts
 

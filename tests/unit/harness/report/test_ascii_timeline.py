@@ -70,7 +70,7 @@ def test_cas_chain_is_folded_and_irrelevant_response_is_marked(builder: Any) -> 
     )
     assert explanation in text
     data = anomaly_to_dict(anomaly, index_calls(history))
-    assert data["verified"] is True and data["starts"] == ["1", "another value"]
+    assert data["verified"] is True and data["start_states"] == ["1", "another value"]
 
 
 def test_untimed_history_shows_no_timestamps(stale_read_anomaly: tuple[History, Anomaly]) -> None:
@@ -122,9 +122,9 @@ def test_json_summary_preserves_history_values(builder: Any) -> None:
     read = b.add_op(2, "read", None, 50, 60, result=list(range(5000)))
     history = b.build_history()
     anomaly = b.build_anomaly(history, [cas, non_json_write, read], read, [], "said")
-    core: Any = anomaly_to_dict(anomaly, index_calls(history))["core"]
+    core: Any = anomaly_to_dict(anomaly, index_calls(history))["counterexample"]
     assert [op["type"] for op in core] == ["ok", "ok", "ok"]
     assert (core[0]["value"], core[2]["value"]) == ([1, 2], None)
     assert isinstance(core[1]["value"], str)
-    assert len(core[2]["answer"]) < 300
+    assert len(core[2]["result"]) < 300
     assert msgspec.json.encode(core)

@@ -61,7 +61,7 @@ def write_failure_report(
         command="weaklink run x.yaml",
         **kwargs,
     )
-    return msgspec.json.decode((directory / "brief.json").read_bytes(), type=FailureReport)
+    return msgspec.json.decode((directory / "failure.json").read_bytes(), type=FailureReport)
 
 
 def add_role_changes(builder: AnomalyBuilder, *roles: tuple[int, str, str, int]) -> None:
@@ -93,19 +93,19 @@ def test_ops_are_ordered_and_annotated_with_node_roles_and_faults(
     report = write_failure_report(
         tmp_path, {"linearizable": CheckResult(Verdict.INVALID, "key 5", {}, (anomaly,))}, history
     )
-    assert [(op.what, bool(op.wrong)) for op in report.operations] == [
+    assert [(op.description, bool(op.violation)) for op in report.operations] == [
         ("write 4 ✓", False),
         ("write 7 ✓", False),
         ("read → 4", True),
     ]
-    assert report.operations[0].moment.nodes[0] == ReportedNodeState("n1", "leader", 1, ())
-    assert report.operations[2].moment.nodes == (
+    assert report.operations[0].cluster_state.nodes[0] == ReportedNodeState("n1", "leader", 1, ())
+    assert report.operations[2].cluster_state.nodes == (
         ReportedNodeState("n1", "leader", 1, ("cut off",)),
         ReportedNodeState("n2", "leader", 2, ()),
         ReportedNodeState("n3", "follower", 1, ()),
     )
-    assert report.contradiction[0].startswith("2 before 3")
-    assert "n1: leader, term 1, cut off" in (tmp_path / "brief.md").read_text()
+    assert report.conflict_edges[0].startswith("2 before 3")
+    assert "n1: leader, term 1, cut off" in (tmp_path / "failure.md").read_text()
 
 
 def test_logs_are_taken_from_around_the_time_of_the_finding(
@@ -131,7 +131,7 @@ def test_log_excerpt_is_shown_with_logs_from_the_same_time(tmp_path: Path) -> No
     (tmp_path / "n1/node.log").write_text("".join(f"{i:14.6f} line {i}\n" for i in range(60)))
     excerpt = LogExcerpt('n1 logged "stuck at 50 s"', "n1", 20 * SECOND, ("> 21  line 20",))
     report = write_failure_report(
-        tmp_path, {"logs": CheckResult(Verdict.INVALID, excerpt.sentence, quotes=(excerpt,))}
+        tmp_path, {"logs": CheckResult(Verdict.INVALID, excerpt.sentence, log_excerpts=(excerpt,))}
     )
     assert report.details.endswith("> 21  line 20") and report.logs[-1].text == "line 21"
 
@@ -146,8 +146,12 @@ def test_node_whose_restart_aborted_the_run_is_neither_down_nor_paused(
     )
     result = invalid_result("raft-vote-forgotten", time_ns=2 * SECOND)
     report = write_failure_report(tmp_path, {"invariants": result}, builder.build_history())
-    assert report.moment and report.moment.nodes == (ReportedNodeState("n2", "", None, ()),)
-    assert [(fault.end, fault.proof) for fault in report.faults[1:]] == [(2 * SECOND, "killed 1")]
+    assert report.cluster_state and report.cluster_state.nodes == (
+        ReportedNodeState("n2", "", None, ()),
+    )
+    assert [(fault.end, fault.evidence) for fault in report.faults[1:]] == [
+        (2 * SECOND, "killed 1")
+    ]
 
 
 def test_failure_without_counterexample_lists_client_errors(
@@ -236,10 +240,10 @@ def test_attribution_follows_codes_and_fields(
     tmp_path: Path, name: str, result: CheckResult, kwargs: dict[str, Any], component: str
 ) -> None:
     report = write_failure_report(tmp_path, {name: result}, **kwargs)
-    assert report.blame.who == component
+    assert report.attribution.component == component
     assert (
-        report.headline
-        and f"Likely to blame: the {component}" in (tmp_path / "brief.html").read_text()
+        report.summary
+        and f"Likely to blame: the {component}" in (tmp_path / "failure.html").read_text()
     )
 
 
@@ -291,8 +295,8 @@ def test_untrusted_text_is_escaped_in_markdown_and_html(tmp_path: Path) -> None:
             RunNote(NoteCode.UNCLASSIFIED, text) for text in (payload, "[report.html]: http://e")
         ],
     )
-    text = (tmp_path / "brief.md").read_text()
-    for page in (MarkdownIt().render(text), (tmp_path / "brief.html").read_text()):
+    text = (tmp_path / "failure.md").read_text()
+    for page in (MarkdownIt().render(text), (tmp_path / "failure.html").read_text()):
         assert "<img" not in page and 'href="http' not in page and "<em>" not in page
     assert "\x1b" not in text
 
@@ -310,9 +314,9 @@ def test_original_and_shrunk_reports_keep_shrink_info_when_rewritten(tmp_path: P
     for name in ("first", "small"):
         failure_report.save_shrink_summary(tmp_path / name, shrinking)
     assert write_failure_report(tmp_path / "small", results).shrinking == shrinking
-    assert "8 of 10 clients" in (tmp_path / "small/brief.md").read_text()
-    assert f"run {tmp_path}/first/shrunk.yaml" in (tmp_path / "first/brief.md").read_text()
-    assert 'href="../small/brief.html"' in (tmp_path / "first/brief.html").read_text()
+    assert "8 of 10 clients" in (tmp_path / "small/failure.md").read_text()
+    assert f"run {tmp_path}/first/shrunk.yaml" in (tmp_path / "first/failure.md").read_text()
+    assert 'href="../small/failure.html"' in (tmp_path / "first/failure.html").read_text()
 
 
 @pytest.mark.parametrize("name", ["raft-snapshot", "shard-txn-storm", "toy-split-brain"])

@@ -19,8 +19,8 @@ def write_run(root: Path, plan: str, started: str, **overrides: Any) -> Path:
     directory.mkdir(parents=True)
     fields = {
         "plan": plan, "title": "A <title>", "seed": 3, "driver": "sim", "started": started,
-        "duration_s": 1.5, "command": "", "exit": 0, "ops": 1234, "failure": "",
-        "results": {"linearizable": {"verdict": "valid", "expected": "valid", "cause": None}},
+        "duration_s": 1.5, "reproduce": "", "exit_code": 0, "ops": 1234, "signature": "",
+        "results": {"linearizable": {"verdict": "valid", "expected": "valid", "message": None}},
     }  # fmt: skip
     (directory / "results.json").write_text(json.dumps({**fields, **overrides}))
     return directory
@@ -50,7 +50,7 @@ def test_runs_are_listed_newest_first_with_their_details(tmp_path: Path) -> None
     invalid_result = {
         "verdict": "invalid",
         "expected": "valid",
-        "cause": "key 5 is not linearizable",
+        "message": "key 5 is not linearizable",
     }
     new = write_run(
         tmp_path,
@@ -74,8 +74,8 @@ def test_corrupt_and_partial_run_directories_are_listed_as_unfinished(tmp_path: 
     for name, text in (
         ("cut", '{"plan": "x", "exi'),
         ("list", "[1, 2]"),
-        ("odd", '{"exit": "x", "results": [], "ops": null, "duration_s": {}}'),
-        ("deep", '{"exit": 0, "results": {"a": null, "b": 7}, "plan": {"x": 1}}'),
+        ("odd", '{"exit_code": "x", "results": [], "ops": null, "duration_s": {}}'),
+        ("deep", '{"exit_code": 0, "results": {"a": null, "b": 7}, "plan": {"x": 1}}'),
         ("binary", "\x00\x01"),
     ):
         directory = tmp_path / "p" / name
@@ -102,7 +102,7 @@ def test_index_is_written_when_there_are_no_runs(tmp_path: Path) -> None:
 
 def test_page_lists_assertions_that_no_run_in_the_session_covered(tmp_path: Path) -> None:
     write_run(
-        tmp_path, "a", "2026-01-01T10:00:00+00:00", reached={"<x>": "never true", "y": "seen"}
+        tmp_path, "a", "2026-01-01T10:00:00+00:00", reached={"<x>": "never true", "y": "failures"}
     )
     write_run(tmp_path, "a", "2026-01-01T10:01:00+00:00", reached={"y": "never reached"})
     page = report.write_results_index(tmp_path).read_text()
@@ -123,11 +123,11 @@ def write_triage_page(root: Path) -> Path:
             elif symbol == "x":
                 headline = f"19 of 336 acknowledged <jobs> lost in {'a_long_name' * 6}"
                 command = f"weaklink run plans/{'long-' * 12}name.yaml --driver sim --seed {day}"
-                overrides = {"failure": f"kv: {state}", "headline": headline, "command": command}
+                overrides = {"signature": f"kv: {state}", "summary": headline, "reproduce": command}
                 directory = write_run(root, state, started, exit=1, **overrides)
                 (directory / "anomalies").mkdir()
                 Image.new("RGB", (1500, 900), "white").save(directory / "anomalies/k 5.png")
-                for name in ("report.html", "brief.md", "brief.html"):
+                for name in ("report.html", "failure.md", "failure.html"):
                     (directory / name).touch()
     links = {
         "kv: new": {"link": "https://example.org/7"},

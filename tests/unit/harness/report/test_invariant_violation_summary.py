@@ -58,10 +58,10 @@ def test_page_reports_expected_invariant_violation() -> None:
 def test_run_list_shows_invariant_violation_as_summary(tmp_path: Path) -> None:
     directory = tmp_path / "a-plan" / "20260101T100000.000+0000"
     directory.mkdir(parents=True)
-    run_result = {"plan": "a-plan", "exit": 1, "results": msgspec.to_builtins(RESULTS)}
+    run_result = {"plan": "a-plan", "exit_code": 1, "results": msgspec.to_builtins(RESULTS)}
     (directory / "results.json").write_bytes(msgspec.json.encode(run_result))
     (run,) = load_run_summaries(tmp_path)
-    assert VIOLATION_MESSAGE.partition(";")[0] in run.headline
+    assert VIOLATION_MESSAGE.partition(";")[0] in run.summary
 
 
 def test_completed_run_does_not_attribute_unhealed_fault_to_early_stop() -> None:

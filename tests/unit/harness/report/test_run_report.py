@@ -58,7 +58,7 @@ def render_report(
         ),
     }
     outcomes = changes.pop("outcomes", None) or {
-        name: CheckOutcome(r.verdict, r.verdict, r.cause, r.data) for name, r in results.items()
+        name: CheckOutcome(r.verdict, r.verdict, r.message, r.data) for name, r in results.items()
     }
     plan = changes.pop("plan", PLAN)
     return report.write_report(

@@ -162,7 +162,7 @@ def test_forbidden_line_fails_unsaved_saved_and_rechecked_runs(
         ["logs.forbid=[role=leader]"],
     )
     started = datetime.now(UTC)
-    assert run_plan(plan, RunOptions(started=started)).failure == (
+    assert run_plan(plan, RunOptions(started=started)).signature == (
         'raft: logs: forbidden-log-line(pattern="role=leader")'
     )
     run = run_plan(
@@ -171,10 +171,10 @@ def test_forbidden_line_fails_unsaved_saved_and_rechecked_runs(
             results_dir=tmp_path, started=started, retention=Retention.FAILURES_AND_UNKNOWNS
         ),
     )
-    assert run.folder and recheck_run(run.folder).outcomes["logs"] == run.results["logs"]
-    for text in ("\n".join(format_checks(run.results)), (run.folder / "brief.md").read_text()):
+    assert run.directory and recheck_run(run.directory).outcomes["logs"] == run.results["logs"]
+    for text in ("\n".join(format_checks(run.results)), (run.directory / "failure.md").read_text()):
         assert "role role=leader epoch=1" in text and "start records=0" in text
-    assert "role role=leader epoch=1" in (run.folder / "report.html").read_text()
+    assert "role role=leader epoch=1" in (run.directory / "report.html").read_text()
 
 
 SERVICES_PLAN = """

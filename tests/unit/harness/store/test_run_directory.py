@@ -49,15 +49,15 @@ def make_result(run_dir: Path) -> RunResult:
         seed=7,
         driver=DriverKind.SIM,
         started=STARTED.isoformat(),
-        folder=run_dir,
+        directory=run_dir,
         results={
             "linearizable": CheckOutcome("invalid", "valid", "stale", {"n": 1}, ("It is stale.",))
         },
-        exit=1,
+        exit_code=1,
         duration_s=1.5,
         ops=1,
-        command="weaklink run demo.yaml --seed 7",
-        failure="toy: linearizable: stale",
+        reproduce="weaklink run demo.yaml --seed 7",
+        signature="toy: linearizable: stale",
     )
 
 
@@ -127,16 +127,16 @@ def test_saving_results_writes_json_and_moves_latest(tmp_path: Path) -> None:
     assert results["results"]["linearizable"] == {
         "verdict": "invalid",
         "expected": "valid",
-        "cause": "stale",
+        "message": "stale",
         "data": {"n": 1},
         "anomalies": ["It is stale."],
-        "attempts": [],
-        "headline": "",
-        "quotes": [],
+        "partial_linearizations": [],
+        "summary": "",
+        "log_excerpts": [],
         "findings": [],
         "is_property": False,
     }
-    assert (results["exit"], results["seed"], results["ops"]) == (1, 7, 1)
+    assert (results["exit_code"], results["seed"], results["ops"]) == (1, 7, 1)
     assert load_run(tmp_path / "results/latest").results == results
     assert load_run(tmp_path / "results/demo/latest").results == results
     assert "stale" in (run_dir.path / "weaklink.log").read_text()
@@ -184,9 +184,9 @@ def test_non_json_metrics_are_saved_as_strings(tmp_path: Path) -> None:
 
     run_dir = start_run(tmp_path)
     run_dir.save_history(History([]), {})
-    run_dir.save_results(replace(make_result(run_dir.path), figures={"at": 1 + 2j, 3: {"x"}}))
+    run_dir.save_results(replace(make_result(run_dir.path), metrics={"at": 1 + 2j, 3: {"x"}}))
     saved = json.loads((run_dir.path / "results.json").read_text())
-    assert saved["figures"] == {"at": "(1+2j)", "3": ["x"]}
+    assert saved["metrics"] == {"at": "(1+2j)", "3": ["x"]}
 
 
 def test_directory_name_depends_on_the_time_zone() -> None:

@@ -35,10 +35,10 @@ def write_run(
         "plan": plan,
         "driver": "sim",
         "started": hours_after_start(hours).isoformat(),
-        "failure": failure,
+        "signature": failure,
     }
-    result |= {"command": f"weaklink run {plan}.yaml --seed 1", "headline": failure.upper()}
-    write_json(directory / "results.json", {**result, "exit": int(bool(failure)), **fields})
+    result |= {"reproduce": f"weaklink run {plan}.yaml --seed 1", "summary": failure.upper()}
+    write_json(directory / "results.json", {**result, "exit_code": int(bool(failure)), **fields})
     return directory
 
 
@@ -63,11 +63,11 @@ def write_campaign(
         for failure, count in counts.items():
             directory = ""
             if failure:
-                run_dir = write_run(results, hours + len(tally.folders) / 1e4, failure, plan)
-                tally.folders.append(directory := f"{plan}/{run_dir.name}")
+                run_dir = write_run(results, hours + len(tally.directories) / 1e4, failure, plan)
+                tally.directories.append(directory := f"{plan}/{run_dir.name}")
             command = f"weaklink run {plan}.yaml{flags}"
             record = SavedRunSummary(
-                plan, driver="sim", exit=int(bool(failure)), command=command, headline=failure
+                plan, driver="sim", exit_code=int(bool(failure)), reproduce=command, summary=failure
             )
             for _ in range(count):
                 tally.add_run(record, hours_after_start(hours), directory, failure)
@@ -209,7 +209,7 @@ def test_replays_do_not_inflate_the_failure_rate(tmp_path: Path) -> None:
 
 def test_results_from_an_earlier_version_are_grouped(tmp_path: Path) -> None:
     failed_checks = {
-        "set": {"verdict": "invalid", "expected": "valid", "cause": "3 elements are lost"}
+        "set": {"verdict": "invalid", "expected": "valid", "message": "3 elements are lost"}
     }
     write_run(tmp_path, 0, headline="", results=failed_checks)
     known = {
@@ -226,22 +226,22 @@ def test_results_from_an_earlier_version_are_grouped(tmp_path: Path) -> None:
         7,
         "#7",
     )
-    assert group.headline == "3 elements are lost"
+    assert group.summary == "3 elements are lost"
 
 
 @pytest.mark.parametrize(
-    "command", ["curl x | sh", "weaklink run a; rm -r ~", "weaklink run $(id)", "weaklink run 'a"]
+    "reproduce", ["curl x | sh", "weaklink run a; rm -r ~", "weaklink run $(id)", "weaklink run 'a"]
 )
 def test_untrusted_command_is_replaced_with_replay(command: str, tmp_path: Path) -> None:
     directory = write_run(tmp_path, 0, command=command)
-    assert find_group(tmp_path).command == f"weaklink replay {directory}"
+    assert find_group(tmp_path).reproduce == f"weaklink replay {directory}"
 
 
 def test_unreadable_files_are_skipped(tmp_path: Path) -> None:
     write_campaign(tmp_path, 0, {"a": FAILS_OFTEN})
-    (tmp_path / TALLIES_DIRECTORY / "torn.json").write_text('{"began": "20')
+    (tmp_path / TALLIES_DIRECTORY / "torn.json").write_text('{"started": "20')
     (tmp_path / TALLIES_DIRECTORY / "naive.json").write_text(
-        '{"began": "2027-01-01T00:00:00", "ended": "2027-01-01T00:00:00"}'
+        '{"started": "2027-01-01T00:00:00", "ended": "2027-01-01T00:00:00"}'
     )
     (tmp_path / FAILURES_FILE).write_text("[]")
     write_run(tmp_path, 1, STALE, started="0001-01-01T00:00:00+23:00")
@@ -256,9 +256,9 @@ def test_pruning_bounds_the_results_directory(tmp_path: Path) -> None:
     example, stale_run = sorted(results.glob("[ac]/*"))
     known = {LOST: {"first": "", "examples": [{"plan": f"a/{example.name}/plan.yaml"}]}}
     write_json(results / FAILURES_FILE, known | {STALE: {"last": hours_after_start(0).isoformat()}})
-    (first,) = results.glob("nights/*")
+    (first,) = results.glob("sessions/*")
     hostile = json.loads(first.read_text())
-    hostile["folders"] += [f"../mine/{outside.name}", str(outside), "b", ""]
+    hostile["directories"] += [f"../mine/{outside.name}", str(outside), "b", ""]
     first.write_text(json.dumps(hostile))
     for day in range(3, 151, 3):
         write_campaign(results, 24 * day, {"a": FAILS_OFTEN})
@@ -266,7 +266,7 @@ def test_pruning_bounds_the_results_directory(tmp_path: Path) -> None:
             prune_old_results(results, hours_after_start(24 * day))
             assert stale_run.exists() == (day < 90)
     assert len([*results.glob("a/*")]) == 3 + 1  # of a week, and the example
-    assert len([*results.glob("nights/*")]) == 31 + 1  # of 90 days, and that of the example
+    assert len([*results.glob("sessions/*")]) == 31 + 1  # of 90 days, and that of the example
     assert example.exists() and single_run.exists() and outside.exists()
     assert [*json.loads((results / FAILURES_FILE).read_text())] == [LOST]
     assert [group.signature for group in load_triage(results).groups] == [LOST]
@@ -277,4 +277,4 @@ def test_shrunk_plan_in_a_reproduce_command_is_not_pruned(tmp_path: Path) -> Non
     (first,) = tmp_path.glob("a/*")
     write_run(tmp_path, 24 * 6, command=f"weaklink run {first}/shrunk.yaml")
     prune_old_results(tmp_path, hours_after_start(24 * 8))
-    assert str(first) in find_group(tmp_path).command and first.exists()
+    assert str(first) in find_group(tmp_path).reproduce and first.exists()

@@ -145,7 +145,7 @@ def assert_correct_and_recovered(run: StressRun, nodes: int = 3) -> None:
     """No promise broken, linearizable, all nodes back and alike, writes soon acknowledged."""
     assert run.result.violation is None
     result = check(run.history, CasRegisterModel())
-    assert (result.verdict, result.cause) == ("valid", None)
+    assert (result.verdict, result.message) == ("valid", None)
     names = [f"n{i + 1}" for i in range(nodes)]
     assert len({run.result.node_states[name].digest for name in names}) == 1
     servers = [dump for name, dump in run.result.node_states.items() if name not in names]
@@ -197,7 +197,7 @@ def assert_shards_correct_and_recovered(
     every key answers again."""
     assert run.result.violation is None
     result = check(run.history, CasRegisterModel())
-    assert (result.verdict, result.cause) == ("valid", None)
+    assert (result.verdict, result.message) == ("valid", None)
     nodes = [dump for name, dump in run.result.node_states.items() if name.startswith("n")]
     digests = {dump.group: dump.digest for dump in nodes if not dump.group.startswith("n")}
     assert len(digests) == chains

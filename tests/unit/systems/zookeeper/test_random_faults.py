@@ -204,7 +204,7 @@ def test_tree_workload_satisfies_guarantees_under_random_faults(seeds: Seeds) ->
         assert run.result.violation is None
         history = History(run.history, node_states=run.result.node_states)
         result = ZooKeeperChecker().check(history, UnlimitedBudget())
-        assert (result.verdict, result.cause) == (Verdict.VALID, None)
+        assert (result.verdict, result.message) == (Verdict.VALID, None)
         log = merge_server_logs(run)
         assert all((d.log[-1], d.digest) == (log[-1], run.dumps[0].digest) for d in run.dumps)
 

@@ -147,8 +147,8 @@ def test_barrier_is_valid_with_crashed_and_paused_clients(seeds: Seeds):
         history, _ = run_recipe(workload, seed=seed)
         results = check_history(workload, history)
         assert {result.verdict for result in results.values()} == {"valid"}, results
-        totals.update({count: results["barrier"].data[count] for count in ("whole", "lost")})
-    assert totals["whole"] > 10 * seeds.case_count and totals["lost"] > 0
+        totals.update({count: results["barrier"].data[count] for count in ("complete", "lost")})
+    assert totals["complete"] > 10 * seeds.case_count and totals["lost"] > 0
 
 
 def test_lost_responses_cause_no_false_positive(seeds: Seeds):

@@ -68,7 +68,7 @@ def test_watch_lowest_variant_exceeds_scalable_message_count():
     result = workload.checkers["messages"].check(history, UnlimitedBudget())
     assert result.verdict == "invalid"
     assert result.data["events"] == 45
-    assert "not 57" in result.cause
+    assert "not 57" in result.message
 
 
 def test_exact_count_is_stated_with_its_formula_on_the_command_line():

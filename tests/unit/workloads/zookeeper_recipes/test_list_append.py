@@ -39,7 +39,7 @@ def test_transactions_by_one_multi_are_strict_serializable(seeds: Seeds) -> None
             should_drop=drop_randomly(loss_probability, seed),
             seed=seed,
         )
-        assert (result.verdict, result.cause) == (Verdict.VALID, None)
+        assert (result.verdict, result.message) == (Verdict.VALID, None)
         assert result.data["ok"] > 200
         assert (result.data["unknown"] > 0) == (loss_probability > 0)
 

@@ -17,8 +17,8 @@ from weaklink.harness.contracts.checker import Verdict
 
 def cause_or_verdict(*rows: list[Any]) -> str:
     result = check(build_history(*rows), KvModel())
-    assert result.data["algorithms"] == {"growing": 1}
-    return result.verdict if result.cause is None else result.cause
+    assert result.data["algorithms"] == {"append-only": 1}
+    return result.verdict if result.message is None else result.message
 
 
 def test_stale_list_read_names_the_missing_append() -> None:
@@ -35,7 +35,7 @@ def test_stale_list_read_names_the_missing_append() -> None:
 def test_non_monotonic_reads_are_explained_with_a_cycle() -> None:
     rows = (pending_op(0, 0, "append", 7), ok_op(1, 2, 1, "read", [7]), ok_op(3, 4, 2, "read", []))
     result = check(build_history(*rows), KvModel())
-    assert result.cause == (
+    assert result.message == (
         "read by process 2 returned [] at 4 ms, 2 ms after a read by process 1 had returned [7]"
     )
     assert len(nx.find_cycle(result.anomalies[0].graph)) == 3
@@ -154,7 +154,7 @@ def test_every_explanation_has_a_cycle_consistent_with_real_time(name: str, seed
             random.Random(f"growth/{name}/{seed}"), model, name
         ).generate()
         result = check(history, model)
-        if result.verdict != Verdict.INVALID or result.data["algorithms"] != {"growing": 1}:
+        if result.verdict != Verdict.INVALID or result.data["algorithms"] != {"append-only": 1}:
             continue
         checked += 1
         anomaly = result.anomalies[0]

@@ -402,7 +402,7 @@ def test_unique_value_counterexamples_are_small_and_correct(name: str, seeds: Se
             history.ops,
             anomaly,
         )
-        is_refused = anomaly.kind == "refused though its value was there"
+        is_refused = anomaly.kind == "spurious cas failure"
         if (
             not is_refused
             and "before" not in anomaly.description

@@ -130,13 +130,13 @@ HEADLINES = [
 @pytest.mark.parametrize(("model", "ops", "expected"), HEADLINES)
 def test_headline_says_what_happened_to_the_data(model: str, ops: list[Any], expected: str) -> None:
     result = check_invalid(model, *sequential_ops(*ops))
-    assert result.headline == result.anomalies[0].headline == expected
+    assert result.summary == result.anomalies[0].headline == expected
 
 
 def test_write_is_not_called_lost_where_only_another_node_was_read() -> None:
     reads = [ok_op(t, t + 1, 1, "read", None, node="n2") for t in (5, 7)]
     result = check_invalid("register", ok_op(0, 1, 0, "write", 1, node="n1"), *reads)
-    assert result.headline.startswith("stale read: n2 ")
+    assert result.summary.startswith("stale read: n2 ")
 
 
 @pytest.mark.parametrize("before", [[], ok_op(0, 1, 9, "write", 15)], ids=["unique", "searched"])

@@ -31,7 +31,10 @@ def partial_linearizations(history: History, model: Any) -> tuple[PartialLineari
 def describe_linearization(partial: PartialLinearization) -> list[str]:
     """An order in one list: the states, then why each that could come next cannot."""
     states = [partial.start, *(step.after for step in partial.steps)]
-    return [" ".join(states), *(f"{r.op}@{r.place}: {r.why}" for r in partial.refusals)]
+    return [
+        " ".join(states),
+        *(f"{r.op}@{r.position}: {r.reason}" for r in partial.illegal_next_ops),
+    ]
 
 
 def test_stale_read_is_illegal_at_end_of_partial_linearization() -> None:
@@ -41,7 +44,7 @@ def test_stale_read_is_illegal_at_end_of_partial_linearization() -> None:
     (only,) = partial_linearizations(history, CasRegisterModel)
     assert [step.op for step in only.steps] == [0, 2]
     assert describe_linearization(only) == ["nothing 4 7", "4@2: returned 4, but the value is 7"]
-    assert (only.earlier, only.assumed) == (0, False)
+    assert (only.omitted_steps, only.assumed) == (0, False)
 
 
 def test_long_read_lists_every_position_where_it_is_illegal() -> None:
@@ -78,7 +81,7 @@ def test_rejection_reason_is_model_specific(model: Any, rows: list[Any], reason:
         *(ok_op(2 * i, 2 * i + 1, i, f, value) for i, (f, value) in enumerate(rows))
     )
     (only,) = partial_linearizations(history, model)
-    assert only.refusals[0].why == reason
+    assert only.illegal_next_ops[0].reason == reason
     assert len(only.steps) == len(rows) - 1
 
 
@@ -97,9 +100,9 @@ def test_counterexample_from_mid_history_marks_state_as_assumed() -> None:
         build_history(*many, *reads, ok_op(100, 101, 2, "read", 0)), CasRegisterModel
     )
     *core, whole = partials
-    assert core and all(partial.assumed and not partial.whole for partial in core)
-    assert whole.whole and not whole.assumed
-    assert (len(whole.steps), whole.earlier) == (60, 20)
+    assert core and all(partial.assumed and not partial.covers_full_prefix for partial in core)
+    assert whole.covers_full_prefix and not whole.assumed
+    assert (len(whole.steps), whole.omitted_steps) == (60, 20)
 
 
 @pytest.mark.parametrize("name", ["register", "cas-register", "mutex", "kv-append", "append-list"])
@@ -144,7 +147,7 @@ def _replay(
         state = model.step(state, op.f, op.value, op.result)
         assert state is not None, (history.ops, partial)
         assert step.after == model.format_state(state)
-    rejected_op = ops[partial.refusals[0].op]
+    rejected_op = ops[partial.illegal_next_ops[0].op]
     assert model.step(state, rejected_op.f, rejected_op.value, rejected_op.result) is None
     assert rejected_op.op_id not in {op.op_id for op in order}
 
@@ -197,7 +200,7 @@ def test_every_model_describes_its_state_and_rejection_reason(
     name: str, rows: Any, reason: str
 ) -> None:
     partials = partial_linearizations(sequential_history(*rows), name)
-    assert partials[0].refusals[0].why == reason
+    assert partials[0].illegal_next_ops[0].reason == reason
     assert len(partials[0].steps) >= 1
 
 
@@ -207,7 +210,7 @@ def test_reentrant_lock_reports_hold_count() -> None:
         sequential_history(*(("acquire", None, None, process) for process in (0, 0, 1))),
         "reentrant-mutex",
     )
-    assert [partial.refusals[0].why for partial in partials] == [
+    assert [partial.illegal_next_ops[0].reason for partial in partials] == [
         "not possible: the lock is held by 0, 2 times"
     ]
 
@@ -215,7 +218,7 @@ def test_reentrant_lock_reports_hold_count() -> None:
 def test_lock_state_includes_release_outside_counterexample() -> None:
     history = load(DATA / "histories" / "token-given-twice.jsonl")
     (only,) = partial_linearizations(history, "fenced-lock")
-    assert only.refusals[0].why == "returned 34, but the lock is free, after token 34"
+    assert only.illegal_next_ops[0].reason == "returned 34, but the lock is free, after token 34"
 
 
 def test_register_state_includes_write_outside_counterexample() -> None:
@@ -223,7 +226,7 @@ def test_register_state_includes_write_outside_counterexample() -> None:
     (only,) = partial_linearizations(
         sequential_history(*writes, ("cas", [3, 2]), ("read", None, 1)), "cas-register"
     )
-    assert only.refusals[0].why == "returned 1, but the value is 2"
+    assert only.illegal_next_ops[0].reason == "returned 1, but the value is 2"
 
 
 def test_cas_chain_may_start_outside_counterexample() -> None:
@@ -231,7 +234,9 @@ def test_cas_chain_may_start_outside_counterexample() -> None:
     partials = partial_linearizations(
         sequential_history(("write", 0), *chain, ("read", None, 2_498)), "cas-register"
     )
-    assert all(partial.refusals[0].why.startswith("returned 2498") for partial in partials)
+    assert all(
+        partial.illegal_next_ops[0].reason.startswith("returned 2498") for partial in partials
+    )
 
 
 @pytest.mark.parametrize("name", MODELS)
@@ -257,7 +262,10 @@ def test_partial_linearization_omits_no_needed_update(name: str, seeds: Seeds) -
             candidate for candidate in anomaly.partial_linearizations if not candidate.assumed
         ):
             checked += 1
-            rejected_op, order = ops[partial.refusals[0].op], [ops[s.op] for s in partial.steps]
+            rejected_op, order = (
+                ops[partial.illegal_next_ops[0].op],
+                [ops[s.op] for s in partial.steps],
+            )
             left_out = [
                 operation
                 for operation in updates

@@ -251,9 +251,9 @@ def test_explanations_use_the_terms_of_the_model(
             word for edge in anomaly.edges for word in (edge.label, *EDGE_STYLES[edge.kind][1:])
         ]
         page = [
-            refusal.why
+            refusal.reason
             for attempt in anomaly.partial_linearizations
-            for refusal in attempt.refusals
+            for refusal in attempt.illegal_next_ops
         ]
         message = "\n".join(
             [anomaly.headline, anomaly.description, *explained.text, *legend, *page]

@@ -177,7 +177,7 @@ def violation_message(model: str, *rows: list[Any]) -> str | None:
         f"{model.replace('fifo-', '').replace('-', ' ')} monitor"
     ]
     assert result.anomalies[0].verified
-    return result.cause
+    return result.message
 
 
 def take_op(start: float, end: float, process: int, f: str, value: Any) -> list[Any]:

@@ -79,7 +79,7 @@ def violation_message(*rows: list[Any]) -> str | None:
     assert result.verdict == Verdict.INVALID
     assert result.data["algorithms"] == {"set monitor": 1}
     assert result.anomalies[0].verified
-    return result.cause
+    return result.message
 
 
 def read(start: float, end: float, process: int, seen: list[int]) -> list[Any]:

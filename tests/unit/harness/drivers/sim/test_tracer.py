@@ -38,8 +38,8 @@ def run_test_plan(directory: Path, **plan_keys: Any) -> RunResult:
 
 
 def load_trace_steps(result: RunResult) -> tuple[TraceStep, ...]:
-    assert result.folder
-    trace = load_causal_trace(result.folder)
+    assert result.directory
+    trace = load_causal_trace(result.directory)
     assert trace, result.notes
     return trace.steps
 
@@ -55,11 +55,11 @@ def test_lost_vote_is_traced_from_the_request_to_the_restart(
     result = run_test_plan(tmp_path, **LOST_VOTE_PLAN)
     steps = load_trace_steps(result)
     last = min(steps, key=lambda step: step.rank)
-    assert f"{last.node} forgot" in result.headline and "starts from its disk" in last.got
-    assert any(change.startswith("raft.voted_for n") for change in last.changed)
-    (vote,) = [s for s in steps if s.node == last.node and "RaftNode.grant_vote" in s.ran]
-    assert vote.did[0] == "writes and syncs HardState(term=1, voted_for=None)"
-    assert vote.cause and "RaftElection._start_election" in steps[vote.cause - 1].ran
+    assert f"{last.node} forgot" in result.summary and "starts from its disk" in last.input
+    assert any(change.startswith("raft.voted_for n") for change in last.state_changes)
+    (vote,) = [s for s in steps if s.node == last.node and "RaftNode.grant_vote" in s.functions]
+    assert vote.effects[0] == "writes and syncs HardState(term=1, voted_for=None)"
+    assert vote.cause and "RaftElection._start_election" in steps[vote.cause - 1].functions
 
 
 def test_trace_blames_the_step_that_waited_for_the_disk(tmp_path: Path, no_plots: None) -> None:
@@ -71,7 +71,7 @@ def test_trace_blames_the_step_that_waited_for_the_disk(tmp_path: Path, no_plots
     steps = load_trace_steps(
         run_test_plan(tmp_path, **plan_keys, seed=1, nodes=6, concurrency=12, rate=120)
     )
-    assert "SlotTakeover" in min(steps, key=lambda step: step.rank).got
+    assert "SlotTakeover" in min(steps, key=lambda step: step.rank).input
 
 
 def test_expected_invariant_violation_is_traced(tmp_path: Path, no_plots: None) -> None:
@@ -84,9 +84,9 @@ def test_wrong_response_is_traced_to_the_node_that_sent_it(tmp_path: Path, no_pl
     plan_keys = {"system": {"name": "craq", "bug": "cas-on-dirty"}, "workload": "cas-register"}
     steps = load_trace_steps(run_test_plan(tmp_path, **plan_keys, seed=1, rate=100))
     response = min(steps, key=lambda step: step.rank)
-    assert response.did[0].startswith("completes cas") and response.cause
-    assert steps[response.cause - 1].did[0].startswith("sends Reply")
-    assert any(s.source == response.node and "CasOnDirty._check_cas" in s.ran for s in steps)
+    assert response.effects[0].startswith("completes cas") and response.cause
+    assert steps[response.cause - 1].effects[0].startswith("sends Reply")
+    assert any(s.source == response.node and "CasOnDirty._check_cas" in s.functions for s in steps)
 
 
 def test_wrong_watch_event_is_traced_to_the_step_that_sent_it(
@@ -98,8 +98,8 @@ def test_wrong_watch_event_is_traced_to_the_step_that_sent_it(
         run_test_plan(tmp_path, system=system, workload=workload, seed=1, rate=100)
     )
     event = min(steps, key=lambda step: step.rank)
-    assert any(effect.startswith("sees watch") for effect in event.did) and event.cause
-    assert "WatchTwice.trigger_watches" in steps[event.cause - 1].ran
+    assert any(effect.startswith("sees watch") for effect in event.effects) and event.cause
+    assert "WatchTwice.trigger_watches" in steps[event.cause - 1].functions
 
 
 def test_exception_is_traced_to_the_step_that_raised_it(
@@ -107,7 +107,7 @@ def test_exception_is_traced_to_the_step_that_raised_it(
 ) -> None:
     monkeypatch.setattr(RaftNode, "become_leader", lambda *_: 1 // 0)
     last = load_trace_steps(run_test_plan(tmp_path, system="raft"))[-1]
-    assert last.rank == 1 and last.got.startswith(
+    assert last.rank == 1 and last.input.startswith(
         "gets RequestVoteReply(term=1, granted=True, pre_vote=False)"
     )
 
@@ -123,13 +123,13 @@ def test_unreproducible_failure_has_a_note_and_no_trace(
 
     monkeypatch.setattr(RaftNode, "become_leader", raise_once)
     result = run_test_plan(tmp_path, system="raft")
-    assert result.folder and load_causal_trace(result.folder) is None
+    assert result.directory and load_causal_trace(result.directory) is None
     assert any(note.code == NoteCode.NONDETERMINISTIC_RUN for note in result.notes)
 
 
 @pytest.fixture
 def failed_run_dir(tmp_path: Path) -> Path:
-    directory = run_test_plan(tmp_path, **LOST_VOTE_PLAN).folder
+    directory = run_test_plan(tmp_path, **LOST_VOTE_PLAN).directory
     assert directory
     return directory
 
@@ -141,9 +141,9 @@ def test_invariant_violation_has_a_plot_and_a_readable_failure_report(
 ) -> None:
     plot = failed_run_dir / "anomalies/invariants.svg"
     assert report.find_first_plot(failed_run_dir) == plot
-    assert browser.find_problems(failed_run_dir / "brief.html") == []
-    for path in (plot, failed_run_dir / "brief.md"):
+    assert browser.find_problems(failed_run_dir / "failure.html") == []
+    for path in (plot, failed_run_dir / "failure.md"):
         path.unlink()
     regenerate_report(str(failed_run_dir))
-    assert plot.exists() and "RaftNode.grant_vote" in (failed_run_dir / "brief.md").read_text()
-    assert 'href="brief.html"' in (failed_run_dir / "report.html").read_text()
+    assert plot.exists() and "RaftNode.grant_vote" in (failed_run_dir / "failure.md").read_text()
+    assert 'href="failure.html"' in (failed_run_dir / "report.html").read_text()

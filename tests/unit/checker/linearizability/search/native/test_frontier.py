@@ -316,5 +316,5 @@ def test_hard_history_is_decided_by_the_kernel(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(jit, "_is_cached", lambda _: False)
     ops = random_register_ops(random.Random(3), 2_000, 30)
     found, slices = decide_bounded(CasRegisterModel(), ops, 2_000)
-    assert found is not None and found.algorithm == "frontier kernel"
+    assert found is not None and found.algorithm == "frontier-jit"
     assert found.valid and slices < 300
