@@ -151,7 +151,7 @@ def with_limit_hint(result: CheckResult, time_hint: str, memory_hint: str) -> Ch
     """Append advice on raising the limit to the cause, if a limit made the verdict unknown.
 
     >>> result = CheckResult.unknown(memory_limit_reached(1 << 30))
-    >>> with_limit_hint(result, "wait", "buy more").cause
+    >>> with_limit_hint(result, "wait", "buy more").message
     'memory limit of 1 GB. To allow more memory, buy more'
     """
     for finding in result.findings:

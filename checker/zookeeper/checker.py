@@ -181,7 +181,7 @@ def _check_by_zxid(
         "log_entries": len(log.entries),
         "events": watches.event_count,
         "watches_fired": watches.expected_count,
-        "judged": [clause for clause in CLAUSES if clause not in unchecked],
+        "checked": [clause for clause in CLAUSES if clause not in unchecked],
         "not_checked": unchecked,
         "violations": count_sorted(v.rule.clause for v in violations),
         "names": count_sorted(v.rule.name for v in violations),

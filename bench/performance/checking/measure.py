@@ -233,7 +233,7 @@ imported = time.process_time()
 result = check(sys.argv[1], sys.argv[2], time_limit=60, memory_limit=1 << 30, explain=False)
 done = time.process_time()
 print(json.dumps([
-    result.verdict, result.cause, sorted(result.data.get("algorithms", ())),
+    result.verdict, result.message, sorted(result.data.get("algorithms", ())),
     (done - imported) * 1000, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10,
 ]))
 """
@@ -246,7 +246,7 @@ from weaklink.harness.history.formats.etcd_report import open_report
 with open_report(pathlib.Path(sys.argv[1])) as report:
     result = check_report(report, UnlimitedBudget())
 print(json.dumps([
-    result.verdict, result.cause, ["replay by revision"],
+    result.verdict, result.message, ["replay by revision"],
     time.process_time() * 1000, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10,
 ]))
 """

@@ -120,7 +120,9 @@ def test_plan_in_code_accepts_classes_and_functions(weaklink: RunPlanFixture) ->
     assert (
         fault_counts["installed"] > 1 and fault_counts["killed"] > 1 and fault_counts["stopped"] > 1
     )
-    assert outcome.reproduce.startswith("pytest tests/integration/api/test_api.py::test_plan_in_code")
+    assert outcome.reproduce.startswith(
+        "pytest tests/integration/api/test_api.py::test_plan_in_code"
+    )
 
 
 def test_custom_checker_may_share_name_with_builtin(weaklink: RunPlanFixture) -> None:

@@ -202,7 +202,7 @@ def test_issue_filed_under_a_former_signature_is_recognized(github: FakeGitHub) 
 
 
 def test_issues_are_capped_per_call_and_not_filed_for_run_errors(github: FakeGitHub) -> None:
-    write_run(RESULTS, NOW_HOURS - 2, "kv: error", "b", exit=255)
+    write_run(RESULTS, NOW_HOURS - 2, "kv: error", "b", exit_code=255)
     record_session(0, {f"kv: bug {letter}": 1 for letter in "abcdefg"})
     run_github_command("--issues")
     assert len(github.issues) == 5
@@ -230,7 +230,7 @@ def test_results_cannot_inject_commands_or_upload_linked_files(
     github: FakeGitHub, capsys: Output
 ) -> None:
     hostile_text = "100%\n::add-mask::x\r![a](http://x) <img src=y> @everyone"
-    run_dir = write_run(RESULTS, NOW_HOURS, headline=hostile_text)
+    run_dir = write_run(RESULTS, NOW_HOURS, summary=hostile_text)
     Path("private.png").write_bytes(PNG)
     (run_dir / "anomalies").mkdir()
     (run_dir / "anomalies/1.png").symlink_to(Path("private.png").resolve())
@@ -369,7 +369,7 @@ def test_example_workflow_tracks_a_failure_over_three_runs(github: FakeGitHub) -
 
 
 def test_summary_warns_when_no_run_passed(tmp_path: Path) -> None:
-    write_run(tmp_path, NOW_HOURS, PASS, exit=2)
+    write_run(tmp_path, NOW_HOURS, PASS, exit_code=2)
     assert report.format_job_summary(load_triage(tmp_path), report.GitHubLinks(), []).startswith(
         "## No run passed"
     )

@@ -122,7 +122,7 @@ def test_watch_need_not_fire_if_logs_end_before_session_moves() -> None:
 
 def test_complete_logs_check_all_rules_and_most_replies() -> None:
     data = check_history(FakeZkEnsemble(7, sessions=5).run(600)).data
-    assert data["judged"] == ALL_RULES and data["not_checked"] == {}
+    assert data["checked"] == ALL_RULES and data["not_checked"] == {}
     assert data["compared"] > 500
     assert data["watches_fired"] > 20 and data["log_entries"] > 300
 

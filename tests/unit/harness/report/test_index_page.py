@@ -56,7 +56,7 @@ def test_runs_are_listed_newest_first_with_their_details(tmp_path: Path) -> None
         tmp_path,
         "new one",
         "20260201T100000.250+0000",
-        exit=1,
+        exit_code=1,
         results={"linearizable": invalid_result},
     )
     (new / "report.html").write_text("")
@@ -102,9 +102,12 @@ def test_index_is_written_when_there_are_no_runs(tmp_path: Path) -> None:
 
 def test_page_lists_assertions_that_no_run_in_the_session_covered(tmp_path: Path) -> None:
     write_run(
-        tmp_path, "a", "2026-01-01T10:00:00+00:00", reached={"<x>": "never true", "y": "failures"}
+        tmp_path,
+        "a",
+        "2026-01-01T10:00:00+00:00",
+        assertion_coverage={"<x>": "never true", "y": "failures"},
     )
-    write_run(tmp_path, "a", "2026-01-01T10:01:00+00:00", reached={"y": "never reached"})
+    write_run(tmp_path, "a", "2026-01-01T10:01:00+00:00", assertion_coverage={"y": "never reached"})
     page = report.write_results_index(tmp_path).read_text()
     assert "<li>&lt;x&gt; " in page and "(never true)" in page and "never reached" not in page
 
@@ -124,7 +127,7 @@ def write_triage_page(root: Path) -> Path:
                 headline = f"19 of 336 acknowledged <jobs> lost in {'a_long_name' * 6}"
                 command = f"weaklink run plans/{'long-' * 12}name.yaml --driver sim --seed {day}"
                 overrides = {"signature": f"kv: {state}", "summary": headline, "reproduce": command}
-                directory = write_run(root, state, started, exit=1, **overrides)
+                directory = write_run(root, state, started, exit_code=1, **overrides)
                 (directory / "anomalies").mkdir()
                 Image.new("RGB", (1500, 900), "white").save(directory / "anomalies/k 5.png")
                 for name in ("report.html", "failure.md", "failure.html"):

@@ -185,7 +185,7 @@ def test_single_runs_and_campaign_runs_are_each_counted_once(tmp_path: Path) -> 
     write_campaign(tmp_path, 0, {"a": FAILS_OFTEN})
     write_run(tmp_path, 1, STALE, "b")
     write_run(tmp_path, 2, PASS, "b")
-    write_run(tmp_path, 3, "kv: stats not known", "b", exit=2)
+    write_run(tmp_path, 3, "kv: stats not known", "b", exit_code=2)
     (session,) = load_triage(tmp_path).sessions
     assert (session.runs, session.passed, session.failed, session.unknown) == (103, 91, 11, 1)
     assert [
@@ -211,7 +211,7 @@ def test_results_from_an_earlier_version_are_grouped(tmp_path: Path) -> None:
     failed_checks = {
         "set": {"verdict": "invalid", "expected": "valid", "message": "3 elements are lost"}
     }
-    write_run(tmp_path, 0, headline="", results=failed_checks)
+    write_run(tmp_path, 0, summary="", results=failed_checks)
     known = {
         "first": hours_after_start(-48).isoformat(),
         "last": hours_after_start(0).isoformat(),
