@@ -56,7 +56,10 @@ def test_old_and_new_sessions_form_one_history() -> None:
     old = load_tallies(RESULTS)
     assert len(old) == len([*RESULTS.glob("nights/*")])
     assert all(tally.exit_codes and tally.failures for tally in old.values())
-    assert main(["chaos", str(RUN / "plan.yaml"), "--seed", "1", "--test-count", "1"]) == 1
+    assert (
+        main(["chaos", str(RUN / "plan.yaml"), "--seed", "1", "--max-time", "1s", "--jobs", "1"])
+        == 1
+    )
     (added,) = load_tallies(RESULTS).keys() - old.keys()
     assert added.parent == RESULTS / "sessions"
     (group,) = (g for g in load_triage(RESULTS).groups if g.signature.startswith("toy: linear"))

@@ -23,7 +23,7 @@ from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.campaign_stats import RunTally, load_tallies
-from weaklink.harness.store.run_directory import safe_read_json, write_json
+from weaklink.harness.store.run_directory import load_results, safe_read_json, write_json
 from weaklink.harness.store.run_result import failure_signatures
 from weaklink.harness.store.triage import (
     FAILURES_FILE,
@@ -251,7 +251,7 @@ def copy_run(name: str, number: int, old: str = "", new: str = "") -> Path:
 
 
 def read_signature(run_dir: Path) -> str:
-    return str(json.loads((run_dir / "results.json").read_text())["signature"])
+    return str(load_results(run_dir)["signature"])
 
 
 def test_crashes_with_one_old_signature_are_converted_separately(
