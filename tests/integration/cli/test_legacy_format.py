@@ -22,7 +22,7 @@ from weaklink.harness.store.causal_trace import load_causal_trace
 from weaklink.harness.store.ownership import ForeignFileError
 from weaklink.harness.store.run_directory import load_results
 from weaklink.harness.store.run_result import RunResult
-from weaklink.harness.store.triage import NEW, load_triage
+from weaklink.harness.store.triage import load_triage
 
 RESULTS = Path("results")
 RUN = RESULTS / "toy/20261226T202526.163+0000"
@@ -63,7 +63,7 @@ def test_old_and_new_sessions_form_one_history() -> None:
     (added,) = load_tallies(RESULTS).keys() - old.keys()
     assert added.parent == RESULTS / "sessions"
     (group,) = (g for g in load_triage(RESULTS).groups if g.signature.startswith("toy: linear"))
-    assert group.state != NEW
+    assert group.first_seen <= min(tally.ended for tally in old.values())
 
 
 def test_triage_and_issues_use_the_old_failure_report() -> None:

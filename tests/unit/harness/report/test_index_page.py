@@ -105,7 +105,7 @@ def test_page_lists_assertions_that_no_run_in_the_session_covered(tmp_path: Path
         tmp_path,
         "a",
         "2026-01-01T10:00:00+00:00",
-        assertion_coverage={"<x>": "never true", "y": "failures"},
+        assertion_coverage={"<x>": "never true", "y": "seen"},
     )
     write_run(tmp_path, "a", "2026-01-01T10:01:00+00:00", assertion_coverage={"y": "never reached"})
     page = report.write_results_index(tmp_path).read_text()
