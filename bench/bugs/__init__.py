@@ -1,1 +1,1 @@
-"""Planted bugs: systems and recipes with one thing changed, for `python -m bench.bugs` to find."""
+"""Seeded bugs in the bundled systems and recipes, and the search that measures their detection."""

@@ -1,4 +1,4 @@
-"""`python -m bench.bugs`: is every planted bug found, how soon, and is nothing correct accused?"""
+"""Measure how quickly seeded bugs are detected, and check for false positives."""
 
 from __future__ import annotations
 
@@ -28,12 +28,18 @@ from weaklink.harness.store.run_directory import ensure_inside
 from weaklink.systems import SEEDED_BUG_MODULES as SYSTEM_BUGS
 
 ROOT = Path(__file__).resolve().parents[2]
-BASELINE_NAME = "(as it is)"
-LIVENESS_TRIALS = 10  # trials of a bug that only slows, and of the plain system beside it
+BASELINE_NAME = "(unmodified)"
+LIVENESS_TRIALS = 10  # Trials of a liveness bug, and of the baseline that it is compared with.
 
 
 class RegisteredVariant(Struct, frozen=True):
-    """A variant, the room it is of, and whether a plan names it under `system` or `workload`."""
+    """A seeded variant and where it applies.
+
+    Attributes:
+        component: The code that it modifies: "craq", "raft", "zookeeper" or "recipes".
+        plan_field: The plan key whose `bug` option enables it: "system" or "workload".
+        variant: The variant itself.
+    """
 
     component: str
     plan_field: str
@@ -41,16 +47,16 @@ class RegisteredVariant(Struct, frozen=True):
 
 
 class BugTableRow(Struct, frozen=True):
-    """One line of the table of bugs."""
+    """One row of the results table."""
 
     name: str
     component: str
     kind: str
     description: str
-    summary: TrialSummary | None  # None: not begun yet
-    # of a liveness bug: its ok operations, against the plain system's
+    summary: TrialSummary | None  # None until the variant has run.
+    # For a liveness bug: its ok operations divided by those of the unmodified system.
     relative_throughput: float | None = None
-    expected_checker: str = ""  # of a liveness bug: the checker that may see it
+    expected_checker: str = ""  # For a liveness bug: the checker that may report it.
 
 
 def run_bug_search(
@@ -65,20 +71,29 @@ def run_bug_search(
     fuzz: bool = False,
     black_box: bool = False,
 ) -> int:
-    """Hunt each of a system's planted bugs (or `only` some; none where `seeds` is 0), run its
-    correct variants and the plain system `control_runs` times in all, print the table, and write it to
-    `table_path` as Markdown. Who `fuzz` draws plans from all those of the system, as `weaklink
-    explore` does, in place of the plans that a bug names. `black_box` leaves out the system's
-    invariants: what is left is what a user has, checkers and nodes that end by themselves.
+    """Search for a system's seeded bugs, run the controls, and print a table of results.
 
-    0: every safety bug was caught within `seeds` runs, and nothing correct was accused; else 1.
+    Args:
+        system: The name of a bundled system.
+        only: The variants to run. If empty, all run, but rare bugs only with `fuzz`.
+        seeds: The maximum number of runs per search. 0 skips the searches.
+        control_runs: The total runs of the unmodified system and its harmless variants.
+        jobs: The number of worker processes.
+        results: The results directory, in which progress is saved.
+        table_path: If given, the table is also written there as Markdown.
+        fuzz: Generate plans, as `weaklink fuzz` does, instead of using each bug's own plans.
+        black_box: Disable the invariants, so that only checkers and crashes detect bugs.
+
+    Returns:
+        Exit code 0 if every search found its safety bug and there were no false positives, and 1
+            otherwise.
     """
     minimums = {"--seeds": (seeds, 0), "--control-runs": (control_runs, 0), "--jobs": (jobs, 1)}
     for flag, (value, minimum) in minimums.items():
         if value < minimum:
             raise UserError(f"{flag}: expected at least {minimum}, got {value}")
     if not seeds and not control_runs:
-        raise UserError("nothing to run: --seeds 0 hunts no bug, and --control-runs is 0")
+        raise UserError("nothing to run: --seeds and --control-runs are both 0")
     plans = _list_plan_names(system)
     variants = _select_variants(_load_variants(system, plans), only)
     if not only and not fuzz:
@@ -101,29 +116,27 @@ def run_bug_search(
         ]
     harmless = [name for name, bug in variants.items() if bug.variant.kind == CORRECT]
     if only and harmless and not control_runs:
-        echo(f"{', '.join(harmless)}: harmless by design; --control-runs 100 runs what is harmless")
-    echo(
-        f"{len(variant_jobs)} variants to try; what is done is kept in {directory}/, and goes on there"
-    )
+        echo(f"{', '.join(harmless)}: harmless by design; use --control-runs to run such variants")
+    echo(f"running {len(variant_jobs)} variants; progress is saved in {directory}/")
     rows = list(_run_jobs(variant_jobs, directory, code_hash, jobs))
     order = {job.row.name: index for index, job in enumerate(variant_jobs)}
     rows.sort(key=lambda row: order[row.name])
     echo("\n" + format_terminal_table(rows, seeds))
     for command in _format_repro_commands(rows, variants, system * fuzz, black_box) if only else ():
-        echo(f"see it: {command}")
+        echo(f"Reproduce: {command}")
     if table_path is not None:
         table_path.write_text(format_markdown(system, rows, seeds))
     return EXIT_OK if all(_is_as_expected(row) for row in rows) else EXIT_FAILED
 
 
 def list_bugs(system: str) -> int:
-    """Say which variants a system has, by kind: what each breaks, and the plans that hunt it."""
+    """Print a system's variants by kind, with their descriptions and plans."""
     variants = _load_variants(system, _list_plan_names(system))
     name_width = max(map(len, variants))
     headings = {
-        SAFETY: "bugs that break a promise:",
-        LIVENESS: "bugs that only slow:",
-        CORRECT: "harmless differences:",
+        SAFETY: "safety bugs:",
+        LIVENESS: "liveness bugs:",
+        CORRECT: "harmless variants:",
     }
     for kind, heading in headings.items():
         echo(heading)
@@ -132,7 +145,7 @@ def list_bugs(system: str) -> int:
                 found_by = ("--fuzz",) if _is_rare(bug.variant) else bug.variant.plans
                 suffix = f" [{', '.join(found_by)}]" if found_by else ""
                 echo(f"  {name:<{name_width}}  {bug.variant.description}{suffix}")
-    echo("plant one with --set system.bug=NAME, a recipe's with --set workload.bug=NAME")
+    echo("enable one with --set system.bug=NAME, or --set workload.bug=NAME for a recipe")
     return EXIT_OK
 
 
@@ -150,8 +163,10 @@ def _format_repro_commands(
     fuzzed_system: str,
     black_box: bool,
 ) -> Iterator[str]:
-    """The commands that show what was caught, with its picture; `fuzzed_system` is the system whose
-    plans were drawn, if they were."""
+    """Yield a command that reproduces the first failure of each detected bug.
+
+    `fuzzed_system` is the system's name if the plans were generated, and "" otherwise.
+    """
     for row in rows:
         first_failure = None if row.summary is None else row.summary.first_failure
         if first_failure is None or row.name not in variants:
@@ -162,24 +177,25 @@ def _format_repro_commands(
         overrides |= {"driver_options.invariants": "false"} if black_box else {}
         set_flags = " ".join(f"--set {key}={value}" for key, value in overrides.items())
         if not fuzzed_system:
-            yield f"{executable_name()} run {first_failure.plan} {set_flags} --seed {first_failure.seed}"
+            flags = f"{set_flags} --seed {first_failure.seed}"
+            yield f"{executable_name()} run {first_failure.plan} {flags}"
         elif bug.plan_field == "system" and not bug.variant.options:
             flags = f"--driver sim --max-time 0s {set_flags} --seed {first_failure.seed}"
             yield f"{executable_name()} fuzz {fuzzed_system} {flags}"
 
 
 class VariantJob(Struct, frozen=True):
-    """A variant with the plans it is run under."""
+    """A variant and the plans to run it with."""
 
     row: BugTableRow
     plans: tuple[Plan, ...]
-    baseline_plans: tuple[Plan, ...]  # the same without the variant, for a bug that only slows
+    baseline_plans: tuple[Plan, ...]  # For a liveness bug: the same plans without it.
     max_trials: int
     fuzz: bool = False
 
 
 def _list_plan_names(system: str) -> tuple[str, ...]:
-    """The names of all bundled plans of a system, recipes' too."""
+    """Return the names of a system's bundled plans, including those of recipes."""
     paths = plan_loader.find_plans_for_system(system, [plan_loader.BUNDLED_PLANS_DIR])
     names = (path.relative_to(plan_loader.BUNDLED_PLANS_DIR).with_suffix("") for path in paths)
     # Variants name their plans without the first directory: "raft-kv", "recipes/counter".
@@ -187,7 +203,7 @@ def _list_plan_names(system: str) -> tuple[str, ...]:
 
 
 def _load_variants(system: str, plans: Sequence[str]) -> dict[str, RegisteredVariant]:
-    """The variants of a system, and of the recipes that run on it."""
+    """Load the variants of a system, and of the recipes whose plans are all in `plans`."""
     system_variants = {
         name: RegisteredVariant(module.split(".")[-1].partition("_")[0], "system", variant)
         for module in SYSTEM_BUGS.get(system, ())
@@ -200,7 +216,7 @@ def _load_variants(system: str, plans: Sequence[str]) -> dict[str, RegisteredVar
     }
     if not system_variants:
         suggestion = suggest_spelling(system, set(SYSTEM_BUGS))
-        raise UserError(f"no bugs are planted in {system!r}: {suggestion}")
+        raise UserError(f"system {system!r} has no seeded bugs: {suggestion}")
     return system_variants | recipe_variants
 
 
@@ -214,7 +230,7 @@ def _select_variants(
 
 
 def _is_rare(variant: SeededVariant) -> bool:
-    """Whether no plan was made for it: `--fuzz` is to find it."""
+    """Return whether the variant is a safety bug that no bundled plan targets."""
     return variant.kind == SAFETY and not variant.plans
 
 
@@ -249,8 +265,10 @@ def _make_control_jobs(
     *,
     include_baseline: bool,
 ) -> Iterator[VariantJob]:
-    """The correct variants and the `include_baseline` system, `control_runs` runs spread evenly over them and
-    their plans."""
+    """Yield jobs that divide `control_runs` evenly among the harmless variants.
+
+    With `include_baseline`, the unmodified system also gets an equal part.
+    """
     harmless = {n: v for n, v in variants.items() if v.variant.kind == CORRECT}
     runs_per_variant = -(-control_runs // max(1, len(harmless) + include_baseline))
     if not control_runs:
@@ -258,7 +276,7 @@ def _make_control_jobs(
     all_plans = tuple(map(_load_sim_plan, plans))
     if include_baseline:
         yield VariantJob(
-            BugTableRow(BASELINE_NAME, "", CORRECT, "nothing", None),
+            BugTableRow(BASELINE_NAME, "", CORRECT, "no change", None),
             all_plans,
             (),
             runs_per_variant,
@@ -279,8 +297,11 @@ def _make_control_jobs(
 def _to_fuzz_job(
     job: VariantJob, variants: Mapping[str, RegisteredVariant], plans: Sequence[Plan]
 ) -> VariantJob:
-    """The variant under plans that are drawn from all of the system's, planted wherever it can be:
-    in the system, or in its own workload. Plans whose options do not suit it are left out."""
+    """Convert a job to use plans that are generated from `plans`.
+
+    A system bug is injected into every base plan, and a workload bug into those with its workload.
+    Base plans whose options are incompatible with the bug are omitted.
+    """
     base_plans = select_base_plans(plans)
     name = job.row.name
     if name in variants:
@@ -307,7 +328,7 @@ def _load_sim_plan(name: str) -> Plan:
 def _run_jobs(
     variant_jobs: Sequence[VariantJob], directory: Path, code_hash: str, jobs: int
 ) -> Iterator[BugTableRow]:
-    """Do the work in processes of their own, one variant each; says each as it is done."""
+    """Run the jobs in `jobs` worker processes, and print and yield each row as it completes."""
     for _, _, row in imap_unordered(
         partial(_run_variant_job, directory, code_hash), variant_jobs, jobs
     ):
@@ -318,7 +339,7 @@ def _run_jobs(
 
 
 def _run_variant_job(directory: Path, code_hash: str, job: VariantJob) -> BugTableRow:
-    """Run the trials of one variant, in a process of its own."""
+    """Run the trials of one variant in a worker process, and return its completed row."""
     trial_log = TrialLog(
         directory / f"{job.row.name.strip('()').replace(' ', '-')}.jsonl", code_hash
     )
@@ -342,7 +363,7 @@ def _run_variant_job(directory: Path, code_hash: str, job: VariantJob) -> BugTab
 def _run_trials(
     plans: Sequence[Plan], trial_log: TrialLog, count: int, search_index: int, *, fuzz: bool = False
 ) -> None:
-    """Run trials until there are `count`, whatever their outcomes."""
+    """Run trials until the search has `count` of them, continuing after failures."""
     completed = sum(trial.hunt == search_index for trial in trial_log.trials)
     for trial_index in range(completed, count):
         plan, seed = search.select_plan_and_seed(plans, trial_index, 0, fuzz=fuzz)
@@ -351,8 +372,8 @@ def _run_trials(
 
 # --- the table
 
-COLUMNS = ("bug", "room", "what it breaks", "caught", "by checker", "under plan", "seeds", "CPU")
-DETAIL_COLUMNS = ("room", "what it breaks")  # left out on a terminal narrower than WIDE
+COLUMNS = ("bug", "component", "description", "result", "check", "plan", "seeds", "CPU")
+DETAIL_COLUMNS = ("component", "description")  # Omitted on narrow terminals.
 MIN_WIDTH_FOR_DETAILS = 160
 
 
@@ -366,8 +387,10 @@ def _is_as_expected(row: BugTableRow) -> bool:
 
 
 def _find_false_positive_checkers(row: BugTableRow) -> tuple[str, ...]:
-    """The checkers that accused a variant that breaks no promise; a bug that only slows may be seen
-    by its own checker."""
+    """Return the checks that failed for a variant without a safety bug.
+
+    The checker that is expected to detect a liveness bug does not count.
+    """
     assert row.summary is not None
     return tuple(name for name in row.summary.failing_checkers if name != row.expected_checker)
 
@@ -377,22 +400,25 @@ def _format_outcome(row: BugTableRow) -> str:
     assert summary is not None
     if row.kind == SAFETY:
         if not summary.trials_to_hit:
-            return f"NOT caught in {summary.trials} runs"
+            return f"NOT detected in {summary.trials} runs"
         if len(summary.trials_to_hit) < summary.searches:
-            return f"caught in {len(summary.trials_to_hit)} of {summary.searches} hunts"
-        return "caught"
+            return f"detected in {len(summary.trials_to_hit)} of {summary.searches} searches"
+        return "detected"
     if _find_false_positive_checkers(row):
         assert summary.first_failure is not None
-        return f"ACCUSED by {' '.join(_find_false_positive_checkers(row))} ({summary.first_failure.plan}, seed {summary.first_failure.seed})"
+        return (
+            f"FALSE POSITIVE from {' '.join(_find_false_positive_checkers(row))} "
+            f"({summary.first_failure.plan}, seed {summary.first_failure.seed})"
+        )
     if row.kind == LIVENESS and summary.failing_checkers:
-        return f"slows only: seen in {summary.failed_trials} of {summary.trials} runs"
+        return f"liveness bug: detected in {summary.failed_trials} of {summary.trials} runs"
     if row.kind == LIVENESS and row.relative_throughput is not None:
-        return f"slows only: {row.relative_throughput:.2f} of the plain system's operations"
-    return f"correct: not accused in {summary.trials} runs"
+        return f"liveness bug: {row.relative_throughput:.2f} of baseline throughput"
+    return f"harmless: no violation in {summary.trials} runs"
 
 
 def format_cells(row: BugTableRow) -> tuple[str, ...]:
-    """A row's cells, under HEAD."""
+    """Return a row's cells in the order of `COLUMNS`."""
     summary = row.summary
     assert summary is not None
     first_failure = summary.first_failure
@@ -412,7 +438,7 @@ def format_cells(row: BugTableRow) -> tuple[str, ...]:
 
 
 def format_terminal_table(rows: Sequence[BugTableRow], seeds: int) -> str:
-    """The table for a terminal."""
+    """Format the results for the terminal. `seeds` is the maximum number of runs per search."""
     from rich.console import Console
     from rich.table import Table
 
@@ -444,24 +470,29 @@ def _format_summary(rows: Sequence[BugTableRow], seeds: int) -> str:
     runs = sum(row.summary.trials for row in others if row.summary)
     unknown = sum(row.summary.unknown for row in others if row.summary)
     false_positives = sum(not _is_as_expected(row) for row in others)
-    summary = f"\n{caught} of {len(safety)} safety bugs caught within {seeds} runs in every hunt"
+    summary = (
+        f"\n{caught} of {len(safety)} safety bugs detected within {seeds} runs in every search"
+    )
     if runs:
-        summary += f"; {false_positives} of {len(others)} others accused in {runs} runs ({unknown} unknown)"
+        summary += (
+            f"; {false_positives} of {len(others)} other variants had false positives in {runs} "
+            f"runs ({unknown} unknown)"
+        )
     return summary
 
 
 def format_markdown(system: str, rows: Sequence[BugTableRow], seeds: int) -> str:
-    """The table as a page of docs/."""
+    """Format the results as a documentation page."""
     lines = [
-        f"# Planted bugs of {system}, and who finds them",
+        f"# Seeded bugs in {system}",
         "",
-        f"`python -m bench.bugs {system} --table FILE` made this page. To switch a bug on in any plan, "
-        "use `--set system.bug=NAME`, for a recipe's `--set workload.bug=NAME`.",
+        f"This page is generated by `python -m bench.bugs {system} --table FILE`. To enable a bug "
+        "in any plan, use `--set system.bug=NAME`, or `--set workload.bug=NAME` for a recipe.",
         "",
-        "The simulator runs plans with one seed after another until a checker finds the bug. "
-        f"*Seeds* is how many runs that took: the median of 10 hunts if the first took under "
-        f"{search.QUICK_HIT_TRIALS} runs, otherwise of 3. *Invariants* look inside the nodes, and see "
-        "where one ends by itself.",
+        "Each search simulates plans with consecutive seeds until a check detects the bug. "
+        "*Seeds* is the median number of runs over 10 searches, or over 3 if the first search "
+        f"took {search.QUICK_HIT_TRIALS} runs or more. The *invariants* check inspects the nodes' "
+        "internal state, and also reports crashes.",
         "",
         "| " + " | ".join(COLUMNS) + " |",
         "|" + "---|" * len(COLUMNS),

@@ -1,9 +1,8 @@
-"""Planted variants of chain replication and CRAQ: bugs to be found, and harmless differences.
+"""Seeded bugs and harmless variants of chain replication and CRAQ.
 
-Each is the plain system with a class of its replicas, their store or link, or its managers replaced
-by a subclass that does one thing otherwise. What is planted as a bug of plain chain replication
-runs with `apportioned: false`; there a replica without CRAQ's versions knows one value a key, the
-newest that it was told.
+Each variant replaces one class (the replica, one of its components, or the manager) with a subclass
+that changes one behavior. Bugs of plain chain replication run with `apportioned: false`. They treat
+a replica as holding one value per key: the newest that it has received.
 """
 
 from __future__ import annotations
@@ -55,7 +54,10 @@ from weaklink.systems.craq.zookeeper_coordination import CONFIG_PATH, ElectedMan
 def _patch_cell(
     cell_class: type[KeyVersions], *mixins: type[Any], **component_types: type[Any]
 ) -> SystemPatch:
-    """Replicas with such cells."""
+    """Return a patch that makes replicas store each key's versions in `cell_class`.
+
+    The other arguments are passed to `patch_node`.
+    """
     return patch_node(
         *mixins,
         store_type=make_subclass("PlantedStore", (VersionedStore,), cell_type=cell_class),
@@ -64,28 +66,33 @@ def _patch_cell(
 
 
 def patch_manager(mixin: type[Any]) -> SystemPatch:
-    """Managers that are also `mixin` this type. Raises UserError where only one that is elected can
-    be, and they are not."""
+    """Return a patch that mixes `mixin` into the system's chain managers.
+
+    The patch raises UserError if `mixin` requires elected managers and the system has no ZooKeeper
+    ensemble.
+    """
 
     def patch(system: Any) -> Any:
         if issubclass(mixin, ElectedManager) and not system.zookeeper_servers:
-            raise UserError("system 'craq': bug: this one needs an `ensemble` that elects managers")
+            raise UserError(
+                "system 'craq': bug: this bug requires elected managers; set `ensemble` to 1 or "
+                "more"
+            )
         return copy_with(system, manager_type=type("Planted", (mixin, system.manager_type), {}))
 
     return patch
 
 
-# --- bugs: who answers a read
+# --- bugs: which replica serves a read
 
 
 class ReadsLocally(CraqReadPath):
-    """Answers a read itself, with the newest value it was told."""
+    """Serves reads locally from the newest version, even if it is uncommitted."""
 
     def _should_read_locally(self) -> bool:
         raise NotImplementedError
 
     def on_read(self, request: Request, now: Nanos) -> list[Effect]:
-        """Answer here."""
         if not self._should_read_locally() or not self.node.is_serving(now):
             return super().on_read(request, now)
         cell = self.node.store.versions_for(request.key)
@@ -94,14 +101,14 @@ class ReadsLocally(CraqReadPath):
 
 
 class HeadReads(ReadsLocally):
-    """At the head."""
+    """Serves uncommitted reads at the head."""
 
     def _should_read_locally(self) -> bool:
         return self.node.position.is_head
 
 
 class MiddleReads(ReadsLocally):
-    """In the middle."""
+    """Serves uncommitted reads at the middle replicas."""
 
     def _should_read_locally(self) -> bool:
         position = self.node.position
@@ -109,21 +116,21 @@ class MiddleReads(ReadsLocally):
 
 
 class OldTailServes(CraqNode):
-    """The tail looks at no lease: it takes itself for the tail until it is told otherwise."""
+    """Ignores the lease at the tail, which keeps serving until it learns of its removal."""
 
     def is_serving(self, now: Nanos) -> bool:
         return self.is_synced and (self.position.is_tail or super().is_serving(now))
 
 
 class NoLease(CraqNode):
-    """Serves whether it has a lease or not."""
+    """Serves requests without a valid lease."""
 
     def is_serving(self, now: Nanos) -> bool:
         return self.is_synced
 
 
 class LeaseFromReceipt(CraqNode):
-    """Counts a lease from when the grant came."""
+    """Measures a lease from the receipt of the grant instead of from the request."""
 
     def _on_lease_grant(self, grant: LeaseGrant, now: Nanos) -> list[Effect]:
         previous = self.last_acked_at
@@ -137,11 +144,11 @@ class LeaseFromReceipt(CraqNode):
         return effects
 
 
-# --- bugs: when an update is answered
+# --- bugs: when an update is acknowledged
 
 
 class AcksEarly(CraqNode):
-    """The head answers as soon as it has written an update down itself."""
+    """Acknowledges an update as soon as the head has logged it."""
 
     def _on_write(self, request: Request, now: Nanos) -> list[Effect]:
         last = self.store.last_seq
@@ -152,10 +159,10 @@ class AcksEarly(CraqNode):
 
 
 class TailAppliesLater(CraqNode):
-    """The tail answers and acknowledges updates as they come, and applies them at its next tick."""
+    """Acknowledges updates on arrival at the tail, but applies them only at the next tick."""
 
     read_path_type = craq_features.ReadsDuringPrepare
-    last_replied_seq = 0  # the last seq that was answered
+    last_replied_seq = 0
 
     def commit_at_tail(self, now: Nanos) -> list[Effect]:
         store = self.store
@@ -176,21 +183,18 @@ class TailAppliesLater(CraqNode):
         return effects
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Apply what was answered."""
         if name == "tick":
             self.store.commit(min(self.last_replied_seq, self.store.last_seq))
         return super().on_timer(name, now)
 
 
 class AcksBeforeFsync(CraqNode):
-    """Says what it has written down before it has."""
+    """Sends messages before the records that they depend on are durable."""
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
-        """Records last."""
         return _move_persists_last(super().receive(source, message, now))
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Records last."""
         return _move_persists_last(super().on_timer(name, now))
 
 
@@ -198,14 +202,16 @@ def _move_persists_last(effects: Iterable[Effect]) -> list[Effect]:
     return sorted(effects, key=lambda effect: isinstance(effect, Persist))
 
 
-# --- bugs: what goes down the chain
+# --- bugs: propagation along the chain
 
 GAP_MARKER = "missing"
 
 
 class AcceptsGaps(CraqNode):
-    """Takes updates as they come, as if links lost nothing and kept the order: what is missing
-    before one stays out, a place in the log that changes nothing."""
+    """Accepts updates out of order, as if links were reliable and FIFO.
+
+    Each missing entry becomes a no-op in the log, marked with `GAP_MARKER`.
+    """
 
     def _accept_entries(self, entries: Sequence[ChainEntry]) -> tuple[tuple[ChainEntry, ...], bool]:
         appended: list[ChainEntry] = []
@@ -223,14 +229,14 @@ class AcceptsGaps(CraqNode):
 
 
 class SkipsResend(ReplicaCatchUp):
-    """Takes a new successor to have all there is. A joining tail is given what it lacks."""
+    """Assumes that a new successor has the whole log. Only a joining tail is caught up."""
 
     node: SendsOnlyNew
 
     def on_log_sync_request(
         self, source: NodeId, request: LogSyncRequest, now: Nanos
     ) -> list[Effect]:
-        """Send nothing of what is here already."""
+        """Reply to the successor without resending the entries that it is missing."""
         node = self.node
         if source != node.position.successor or source == node.position.config.joining:
             return super().on_log_sync_request(source, request, now)
@@ -251,26 +257,27 @@ class SkipsResend(ReplicaCatchUp):
 
 
 class SendsOnlyNew(AcceptsGaps):
-    """The replica to OpensAtEnd."""
+    """A replica that forwards only new entries to a new successor; see `SkipsResend`."""
 
     catch_up_type = SkipsResend
 
     def defer_resend(self, common_seq: int) -> None:
-        """What the successor lacks begins after `common_seq`."""
+        """Handle a successor that is missing the entries after `common_seq`. Do nothing here."""
 
 
 class ResendsAfterNew(SendsOnlyNew):
-    """Sends a new successor what it lacks at the next tick, after what is new. Who gets an update
-    late applies it then, over the newer one."""
+    """Resends a new successor's missing entries at the next tick, after newer entries.
+
+    The successor applies each late entry on arrival, overwriting the newer value.
+    """
 
     deferred_entries: tuple[ChainEntry, ...] = ()
 
     def defer_resend(self, common_seq: int) -> None:
-        """Remember it until the next tick."""
+        """Save the missing entries until the next tick."""
         self.deferred_entries = tuple(self.store.log[common_seq:])
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Send what is owed."""
         effects = list(super().on_timer(name, now))
         if name == "tick" and self.deferred_entries:
             if self.position.successor:
@@ -298,11 +305,11 @@ class ResendsAfterNew(SendsOnlyNew):
                 cell.dirty[write.version] = write.value
 
 
-# --- bugs: requests that come again
+# --- bugs: duplicate requests
 
 
 class NoDedup(CraqNode):
-    """Does a request as often as it comes."""
+    """Executes every copy of a retried request."""
 
     def _on_write(self, request: Request, now: Nanos) -> list[Effect]:
         if self.position.is_head and self._treats_as_new(request):
@@ -314,14 +321,14 @@ class NoDedup(CraqNode):
 
 
 class CasNoDedup(NoDedup):
-    """Does a compare-and-set as often as it comes."""
+    """Executes every copy of a retried compare-and-set."""
 
     def _treats_as_new(self, request: Request) -> bool:
         return request.f == "cas"
 
 
 class DedupAtHead(NoDedup):
-    """Knows only of the requests that it took itself, since it was started."""
+    """Deduplicates only the requests that this node received as head since it started."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -335,23 +342,22 @@ class DedupAtHead(NoDedup):
         return is_new
 
 
-# --- bugs: configurations
+# --- bugs: reconfiguration
 
 
 class OldTailReads(CraqReadPath):
-    """A tail that gets a successor goes on answering reads as the tail."""
+    """Keeps serving reads as the tail after gaining a successor."""
 
     node: OldTailCommits
 
     def on_read(self, request: Request, now: Nanos) -> list[Effect]:
-        """Answer what is clean here."""
         if not self.node.was_tail or not self.node.is_serving(now):
             return super().on_read(request, now)
         return [self.reply_with_clean_version(request)]
 
 
 class OldTailCommits(CraqNode):
-    """The replica to OldTailReads: it answers updates, too, when it has them."""
+    """Keeps committing updates and serving reads as the tail after gaining a successor."""
 
     read_path_type = OldTailReads
     was_tail = False
@@ -372,7 +378,7 @@ class OldTailCommits(CraqNode):
 
 
 class ServesBeforeCatchUp(CraqNode):
-    """A joining tail takes itself to lack nothing, though the old one may still commit."""
+    """Treats a joining tail as caught up, although the old tail may still commit."""
 
     def _enter_epoch(self, config: ChainConfig, now: Nanos) -> list[Effect]:
         old_epoch = self.epoch
@@ -384,9 +390,9 @@ class ServesBeforeCatchUp(CraqNode):
 
 
 class TracksPromotion(CraqNode):
-    """Remembers what it held when it became the tail in another's place."""
+    """Records the end of the log when the node is promoted to tail."""
 
-    last_seq_at_promotion = 0  # the last seq that it had then
+    last_seq_at_promotion = 0
 
     def _enter_epoch(self, config: ChainConfig, now: Nanos) -> list[Effect]:
         is_tail = config.nodes[-1:] == (self.node_id,) and config.joining != self.node_id
@@ -396,7 +402,7 @@ class TracksPromotion(CraqNode):
 
 
 class PromotedSilently(TracksPromotion):
-    """A promoted tail answers nobody for what it had before."""
+    """After promotion to tail, sends no replies for the entries that were already in the log."""
 
     def commit_at_tail(self, now: Nanos) -> list[Effect]:
         suppressed_replies = max(0, self.last_seq_at_promotion - self.store.committed_seq)
@@ -404,8 +410,10 @@ class PromotedSilently(TracksPromotion):
 
 
 class PromotedDirty(TracksPromotion):
-    """A promoted tail acknowledges what it had before, and leaves its own versions dirty: it
-    answers with the older one."""
+    """After promotion to tail, acknowledges pending entries but leaves their versions dirty.
+
+    Reads therefore return the older clean version.
+    """
 
     read_path_type = craq_features.ReadsDuringPrepare
 
@@ -419,8 +427,10 @@ class PromotedDirty(TracksPromotion):
 
 
 class IgnoresElection(ElectedManager):
-    """Leads though another does, and writes the configuration whatever its version is: each starts
-    the next epoch as it sees the chain."""
+    """Acts as leader despite losing the election, and writes the configuration unconditionally.
+
+    Each manager then starts the next epoch from its own view of the chain.
+    """
 
     def _on_leader_exists(self, op: Op, now: Nanos) -> list[Effect]:
         if op.type != OK:
@@ -437,29 +447,28 @@ class IgnoresElection(ElectedManager):
 
 
 class DeposedKeepsLeading(ElectedManager):
-    """Never stops leading, and looks at no lease of its own when it grants one."""
+    """Never steps down, and grants leases without checking its own leadership lease."""
 
     def _become_standby(self) -> list[Effect]:
         return []
 
     def lease_duration_for(self, node: NodeId, now: Nanos) -> Nanos:
-        """As if it could not be deposed."""
         return ChainManager.lease_duration_for(self, node, now)
 
 
 class NoFence(ChainManager):
-    """Starts an epoch without a node while that may still have its lease."""
+    """Starts an epoch without waiting for the lease of a removed node to expire."""
 
     def _reconfigure(self, now: Nanos) -> list[Effect]:
         self.last_granted_at = dict.fromkeys(self.nodes, -self.timeouts.lease_expiry_wait)
         return super()._reconfigure(now)
 
 
-# --- bugs: versions clean and dirty
+# --- bugs: clean and dirty versions
 
 
 class ReadsNewestDirty(CraqReadPath):
-    """Answers the newest version, committed or not."""
+    """Returns the newest version, even if it is uncommitted."""
 
     def _query_tail(self, request: Request) -> list[Effect]:
         cell = self.node.store.versions_for(request.key)
@@ -467,14 +476,14 @@ class ReadsNewestDirty(CraqReadPath):
 
 
 class CleanWithoutQuery(CraqReadPath):
-    """Answers what it knows to be committed, without asking whether there is more."""
+    """Returns the clean version of a dirty key without querying the tail."""
 
     def _query_tail(self, request: Request) -> list[Effect]:
         return [self.reply_with_clean_version(request)]
 
 
 class QueriesSuccessor(CraqReadPath):
-    """Asks its successor which version is committed; that says what it knows of."""
+    """Sends version queries to the successor, whose view of commits may be out of date."""
 
     def _query_tail(self, request: Request) -> list[Effect]:
         node = self.node
@@ -483,7 +492,7 @@ class QueriesSuccessor(CraqReadPath):
         return [Send(node.position.successor or node.node_id, query)]
 
     def on_version_query(self, source: NodeId, query: VersionQuery, now: Nanos) -> list[Effect]:
-        """Answer, be this the tail or not."""
+        """Reply with the local clean version, even if this node is not the tail."""
         node = self.node
         if not node.is_serving(now):
             return []
@@ -492,38 +501,38 @@ class QueriesSuccessor(CraqReadPath):
 
 
 class AckMarksAll(KeyVersions):
-    """An acknowledged version makes all of its key clean, the newer ones too."""
+    """Marks all versions of a key clean when any one of them is acknowledged."""
 
     def mark_clean(self, version: int) -> None:
-        """The newest is clean."""
         super().mark_clean(self.latest_version if version > self.version else version)
 
 
 class AckDeletesNewer(KeyVersions):
-    """An acknowledged version is the only one that stays of its key; one that was deleted is not
-    there to be marked when it is acknowledged itself."""
+    """Deletes the newer versions of a key when one version is acknowledged.
+
+    Later acknowledgments of the deleted versions have no effect.
+    """
 
     def mark_clean(self, version: int) -> None:
-        """The others are deleted."""
         if version in self.dirty:
             super().mark_clean(version)
             self.dirty.clear()
 
 
 class OverwritesEarly(VersionedStore):
-    """Keeps one value a key: the clean one is gone when a newer one comes, and a read that is to
-    have it gets that."""
+    """Overwrites the clean value as soon as a newer, uncommitted version arrives."""
 
     def append(self, entry: ChainEntry) -> None:
-        """The value is overwritten."""
         super().append(entry)
         for write in entry.writes:
             self.versions_for(write.key).value = write.value
 
 
 class ResetsVersions(CraqNode):
-    """A head counts a key's versions from 1, as of its own start; of an older version everybody
-    takes it that it is done."""
+    """Restarts each key's version numbers from 1 at a new head.
+
+    Replicas ignore the resulting low versions as already committed.
+    """
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -543,8 +552,10 @@ class ResetsVersions(CraqNode):
 
 
 class CasOnDirty(CraqNode):
-    """Compares with the committed value, whatever is outstanding. (To compare with the newest one
-    would be right here, since the outcome follows it in the log: see CasOnNewest.)"""
+    """Evaluates a compare-and-set against the committed value, ignoring pending writes.
+
+    Comparing with the newest version would be correct; see `CasOnNewest`.
+    """
 
     def _check_cas(self, versions: KeyVersions, expected: Any) -> tuple[Any, int, str] | None:
         return (
@@ -558,7 +569,7 @@ class CasOnDirty(CraqNode):
 
 
 class StartsFromClean(CraqNode):
-    """Appends to, and adds to, the committed value, whatever is outstanding."""
+    """Applies appends and increments to the committed value, ignoring pending writes."""
 
     def latest_version(self, key: Any) -> tuple[int, Any]:
         cell = self.store.versions_for(key)
@@ -566,8 +577,7 @@ class StartsFromClean(CraqNode):
 
 
 class OneKeyAtATime(CraqNode):
-    """Gives each key that a transaction writes an entry of its own: the first at once, the others
-    at the next tick."""
+    """Logs each write of a transaction separately: the first now, the rest at the next tick."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -579,7 +589,6 @@ class OneKeyAtATime(CraqNode):
         return replace(entry, writes=entry.writes[:1])
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Write the rest."""
         effects = list(super().on_timer(name, now))
         deferred, self._deferred_writes = self._deferred_writes, []
         for write in deferred if self.position.is_head else ():
@@ -593,32 +602,35 @@ class OneKeyAtATime(CraqNode):
 
 
 class AlwaysFresh(StalenessTracker):
-    """Takes whatever is clean to be fresh enough."""
+    """Treats every clean value as within the staleness bound."""
 
     def is_within_bound(
         self, versions: KeyVersions | None, committed_seq: int, known_until: Nanos, now: Nanos
     ) -> bool:
-        """Always."""
         return True
 
 
-# --- bugs that only slow
+# --- liveness bugs
 
 
 class MarksOnlyAckedVersion(VersionedStore):
-    """An acknowledgement marks only the version it is for: where it is lost, or one is for several,
-    versions stay dirty until their key is written again."""
+    """Marks only the acknowledged version clean, instead of all versions up to it.
 
-    is_handling_ack = False  # while an acknowledgement is being heard
+    After a lost or cumulative acknowledgment, versions stay dirty until their key is written again.
+    """
+
+    is_handling_ack = False
 
     def mark_clean(self, entries: Iterable[ChainEntry]) -> None:
-        """The last one only."""
         entries = tuple(entries)
         super().mark_clean(entries[-1:] if self.is_handling_ack else entries)
 
 
 class SingleAckNode(CraqNode):
-    """The replica to OneAckOneVersion. A tail that is promoted marks all that is committed."""
+    """A replica that uses `MarksOnlyAckedVersion`.
+
+    On promotion to tail, it still marks all committed versions clean.
+    """
 
     store: MarksOnlyAckedVersion
 
@@ -635,24 +647,22 @@ class SingleAckNode(CraqNode):
 
 
 class DirtyIsNeverFresh(StalenessTracker):
-    """A key that is dirty may have been so for any time."""
+    """Treats every dirty key as outside the staleness bound."""
 
     def is_within_bound(
         self, versions: KeyVersions | None, committed_seq: int, known_until: Nanos, now: Nanos
     ) -> bool:
-        """Clean keys alone."""
         is_dirty = versions is not None and bool(versions.dirty)
         return not is_dirty and super().is_within_bound(versions, committed_seq, known_until, now)
 
 
-# --- harmless differences
+# --- harmless variants
 
 
 class DuplicatesChainMessages(CraqNode):
-    """Sends every message of the chain twice."""
+    """Sends each update, acknowledgment, version query and version reply twice."""
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
-        """Updates, acknowledgements, queries and their answers."""
         return [
             copy
             for effect in super().receive(source, message, now)
@@ -667,22 +677,21 @@ def _is_chain_message(effect: Effect) -> bool:
 
 
 class UnbatchedLink(SuccessorLink):
-    """Sends entries one by one."""
+    """Sends one entry per message."""
 
     max_batch_entries = 1
 
 
 class ResendsSoon(SuccessorLink):
-    """Sends again after a fifth of the time."""
+    """Retransmits after a fifth of the normal timeout."""
 
     resend_timeout = 30 * MS
 
 
 class AlwaysQueriesTail(CraqReadPath):
-    """Asks the tail of every read, also of a clean key."""
+    """Queries the tail for every read, even if the key is clean."""
 
     def on_read(self, request: Request, now: Nanos) -> list[Effect]:
-        """Ask, where there is an answer."""
         effects = super().on_read(request, now)
         reply = effects[0].message if effects and isinstance(effects[0], Send) else None
         can_query_tail = self.apportioned and not self.node.position.is_tail
@@ -696,8 +705,11 @@ class AlwaysQueriesTail(CraqReadPath):
 
 
 class CasOnNewest(CraqNode):
-    """Compares with the newest version, be it dirty: the outcome follows that one in the log, and
-    is committed after it or not at all."""
+    """Evaluates a compare-and-set against the newest version, even if it is dirty.
+
+    This is correct: the result follows that version in the log, so it commits after that version or
+    not at all.
+    """
 
     def _check_cas(self, versions: KeyVersions, expected: Any) -> tuple[Any, int, str] | None:
         value = versions.dirty[versions.latest_version] if versions.dirty else versions.value
@@ -707,7 +719,7 @@ class CasOnNewest(CraqNode):
 
 
 class HeadAlsoReplies(CraqNode):
-    """The head answers a client, too, once the acknowledgement has come."""
+    """Also replies to the client from the head when the acknowledgment arrives."""
 
     def _on_ack(self, source: NodeId, ack: Ack, now: Nanos) -> list[Effect]:
         old_committed = self.store.committed_seq
@@ -722,14 +734,14 @@ class HeadAlsoReplies(CraqNode):
 
 
 class EndsLeaseEarly(CraqNode):
-    """Believes in its lease for three quarters of the time only."""
+    """Stops serving after three quarters of the lease."""
 
     def is_serving(self, now: Nanos) -> bool:
         return super().is_serving(now + self.timeouts.lease // 4)
 
 
 def double_timeouts(system: Any) -> Any:
-    """Pings, leases and the manager's patience at half the pace."""
+    """Return a copy of `system` with heartbeat interval, lease and failure timeout doubled."""
     timeouts = system.timeouts
     doubled = replace(
         timeouts,
@@ -745,102 +757,102 @@ PLAIN_CHAIN_OPTIONS: dict[str, Any] = {"apportioned": False}
 
 VARIANTS: dict[str, SeededVariant] = {
     "head-read": safety_bug(
-        "the head answers reads, with what is not committed yet",
+        "the head serves reads of uncommitted values",
         patch_node(read_path_type=HeadReads),
         "chain-spread",
         **PLAIN_CHAIN_OPTIONS,
     ),
     "mid-read": safety_bug(
-        "the middle answers reads, with what is not committed yet",
+        "a middle replica serves reads of uncommitted values",
         patch_node(read_path_type=MiddleReads),
         "chain-spread",
         **PLAIN_CHAIN_OPTIONS,
     ),
     "ack-early": safety_bug(
-        "the head answers an update before the tail has it",
+        "the head acknowledges an update before it reaches the tail",
         patch_node(AcksEarly),
         "chain-spread",
         **PLAIN_CHAIN_OPTIONS,
     ),
     "tail-ack-before-apply": safety_bug(
-        "the tail answers an update before it has applied it",
+        "the tail acknowledges an update before applying it",
         patch_node(TailAppliesLater),
         "chain-spread",
         **PLAIN_CHAIN_OPTIONS,
     ),
     "ack-before-fsync": safety_bug(
-        "updates are passed on and answered before they are durable",
+        "updates are forwarded and acknowledged before they are durable",
         patch_node(AcksBeforeFsync),
         "craq-restart",
         caught_by=INVARIANTS,
     ),
     "no-resend": safety_bug(
-        "a new successor is not sent what the dead one was not known to have passed on",
+        "unacknowledged updates are not resent to a new successor",
         patch_node(SendsOnlyNew),
         "craq-kill-slow",
         caught_by=INVARIANTS,
         **PLAIN_CHAIN_OPTIONS,
     ),
     "resend-after-new": safety_bug(
-        "a new successor is sent what it lacks after what is new",
+        "a new successor receives its missing updates after newer ones",
         patch_node(ResendsAfterNew),
         "craq-kill-slow",
         caught_by=INVARIANTS,
         **PLAIN_CHAIN_OPTIONS,
     ),
     "no-dedup": safety_bug(
-        "the head does a request as often as it comes",
+        "the head executes every copy of a retried request",
         patch_node(NoDedup),
         "craq-packet",
         **PLAIN_CHAIN_OPTIONS,
     ),
     "dedup-not-replicated": safety_bug(
-        "a new head does not know which requests were done",
+        "a new head does not know which requests were already executed",
         patch_node(DedupAtHead),
         "craq-kill-slow",
         **PLAIN_CHAIN_OPTIONS,
     ),
     "old-tail-serves": safety_bug(
-        "a tail that was left out goes on answering, without a lease",
+        "a removed tail keeps serving without a lease",
         patch_node(OldTailServes),
         "chain-partition",
         "craq-old-tail",
         **PLAIN_CHAIN_OPTIONS,
     ),
     "no-lease": safety_bug(
-        "replicas answer without a lease", patch_node(NoLease), "craq-partition"
+        "replicas serve requests without a lease", patch_node(NoLease), "craq-partition"
     ),
     "lease-from-receipt": safety_bug(
-        "a lease is counted from when it came, not from when it was asked for",
+        "a lease is measured from the receipt of the grant instead of from the request",
         patch_node(LeaseFromReceipt),
         "craq-leases",
     ),
     "no-fence": safety_bug(
-        "the manager starts an epoch while who is left out may have its lease",
+        "the manager starts an epoch before the lease of a removed node has expired",
         patch_manager(NoFence),
         "craq-partition",
     ),
     "deposed-goes-on": safety_bug(
-        "a manager that was deposed goes on granting leases",
+        "a deposed manager keeps granting leases",
         patch_manager(DeposedKeepsLeading),
         "craq-deposed",
     ),
     "oldtail-not-stopped": safety_bug(
-        "the old tail goes on as the tail when another has joined",
+        "the old tail keeps acting as the tail after a new one has joined",
         patch_node(OldTailCommits),
         "craq-kill-slow",
         caught_by=INVARIANTS,
         **PLAIN_CHAIN_OPTIONS,
     ),
     "joining-tail-serves": safety_bug(
-        "a joining tail serves while the old one may still commit",
+        "a joining tail serves requests while the old tail may still commit",
         patch_node(ServesBeforeCatchUp),
         "craq-kill-slow",
         caught_by=INVARIANTS,
         **PLAIN_CHAIN_OPTIONS,
     ),
     "backprop-latest-only": safety_bug(
-        "a head that joins is carried only the newest version of each key",
+        "a joining head receives only the newest version of each key",
         patch_node(
             read_path_type=craq_features.FallsBackToClean,
             catch_up_type=craq_features.TransfersOnlyNewest,
@@ -849,160 +861,160 @@ VARIANTS: dict[str, SeededVariant] = {
         caught_by=INVARIANTS,
     ),
     "joining-head-orders": safety_bug(
-        "a head that joins orders updates before it has what its successor has",
+        "a joining head orders updates before catching up with its successor",
         patch_node(craq_features.OrdersBeforeCatchUp),
         "craq-join-head",
         caught_by=INVARIANTS,
     ),
     "joining-head-answers": safety_bug(
-        "a node that joins answers reads before it has what its neighbour has",
+        "a joining node serves reads before catching up with its neighbor",
         patch_node(craq_features.ServesWhileJoining),
         "craq-join-head",
     ),
     "joining-middle-greets": safety_bug(
-        "a node that joins in the middle has its successor drop what it lacks itself",
+        "a node that joins in the middle truncates its successor's log before catching up",
         patch_node(catch_up_type=craq_features.SyncsSuccessorEarly),
         "craq-join-middle",
         caught_by=INVARIANTS,
     ),
     "ack-skips": safety_bug(
-        "an update is taken and acknowledged though one before it is missing",
+        "an update is accepted and acknowledged although an earlier one is missing",
         patch_node(AcceptsGaps),
         "craq-packet",
         caught_by=INVARIANTS,
         **PLAIN_CHAIN_OPTIONS,
     ),
     "two-configs-one-epoch": safety_bug(
-        "both managers lead, and write the configuration without regard to its version",
+        "both managers act as leader, and write the configuration without a version check",
         patch_manager(IgnoresElection),
         "craq-managers",
         caught_by=INVARIANTS,
     ),
     "dirty-newest": safety_bug(
-        "the newest version is answered, committed or not",
+        "reads return the newest version, even if it is uncommitted",
         patch_node(read_path_type=ReadsNewestDirty),
         "craq-kill-middle",
     ),
     "clean-without-query": safety_bug(
-        "a dirty key is answered without asking the tail",
+        "a dirty key is read without querying the tail",
         patch_node(read_path_type=CleanWithoutQuery),
         "craq-slow-replica",
     ),
     "query-neighbour": safety_bug(
-        "a replica asks its successor, not the tail, which version is committed",
+        "version queries go to the successor instead of the tail",
         patch_node(read_path_type=QueriesSuccessor),
         "craq-slow-replica",
     ),
     "ack-marks-all": safety_bug(
-        "an acknowledged version makes the newer ones clean, too",
+        "acknowledging a version also marks newer versions clean",
         _patch_cell(AckMarksAll),
         "craq-hot-keys",
     ),
     "ack-deletes-newer": safety_bug(
-        "an acknowledged version has the newer ones deleted",
+        "acknowledging a version deletes newer versions",
         _patch_cell(AckDeletesNewer, read_path_type=craq_features.FallsBackToClean),
         "craq-slow-replica",
     ),
     "gc-early": safety_bug(
-        "a clean version goes when a newer one comes, not when that is committed",
+        "a clean version is discarded when a newer one arrives, before that one commits",
         patch_node(store_type=OverwritesEarly),
         "craq-slow-replica",
     ),
     "head-version-reset": safety_bug(
-        "a new head counts versions from 1 again", patch_node(ResetsVersions), "craq-kill-head"
+        "a new head restarts version numbers from 1", patch_node(ResetsVersions), "craq-kill-head"
     ),
     "cas-on-dirty": safety_bug(
-        "a compare-and-set is compared with the committed value while another is outstanding",
+        "a compare-and-set checks the committed value, ignoring pending writes",
         patch_node(CasOnDirty),
         "craq-packet",
     ),
     "cas-no-dedup": safety_bug(
-        "a compare-and-set is done as often as it comes", patch_node(CasNoDedup), "craq-packet"
+        "every copy of a retried compare-and-set is executed", patch_node(CasNoDedup), "craq-packet"
     ),
     "append-on-clean": safety_bug(
-        "appends and increments start from the committed value while another is outstanding",
+        "appends and increments use the committed value, ignoring pending writes",
         patch_node(StartsFromClean),
         "craq-operations",
     ),
     "torn-multi-key": safety_bug(
-        "a transaction's keys are written one after another",
+        "a transaction's keys are written one at a time instead of atomically",
         patch_node(OneKeyAtATime),
         "craq-txn",
         caught_by="transactions",
     ),
     "bound-ignored": safety_bug(
-        "a replica answers what it has, however long it may be behind",
+        "a replica ignores the staleness bound",
         patch_node(staleness_type=AlwaysFresh),
         "craq-bounded",
         "craq-bounded-versions",
         caught_by="bounded-staleness",
     ),
     "bound-without-lease": safety_bug(
-        "how old a clean value may be is not counted from the lease's end",
+        "the staleness of a clean value ignores lease expiry",
         patch_node(staleness_type=craq_features.IgnoresLease),
         "craq-bounded",
         caught_by="bounded-staleness",
     ),
     "bound-from-newest": safety_bug(
-        "how old a dirty key's value may be is counted from its newest version, not its oldest",
+        "the staleness of a dirty key is measured from its newest version instead of its oldest",
         patch_node(staleness_type=craq_features.CountsFromNewest),
         "craq-bounded-joining",
         caught_by="bounded-staleness",
     ),
     "joining-counts-as-new": safety_bug(
-        "what a joining node lacked counts as new when it comes, however long ago it was committed",
+        "a joining node treats old entries as fresh when it catches up",
         patch_node(craq_features.TreatsCatchUpAsFresh),
         "craq-bounded-joining",
         caught_by="bounded-staleness",
     ),
     "restart-goes-back": safety_bug(
-        "a replica that was started again answers older versions than before",
+        "a restarted replica returns older versions than before the restart",
         patch_node(staleness_type=craq_features.ForgetsRestart),
         "craq-eventual-steady",
         caught_by="bounded-staleness",
     ),
     "told-goes-back": safety_bug(
-        "a replica answers an older version than the one that the tail told it of",
+        "a replica returns an older version than the tail has already reported to it",
         patch_node(staleness_type=craq_features.ForgetsReturnedVersions),
         "craq-eventual-steady",
         caught_by="bounded-staleness",
     ),
     "manager-forgets-grants": safety_bug(
-        "a manager that was started again does not wait for the leases that it granted before",
+        "a restarted manager does not wait for the leases that it granted earlier",
         patch_manager(craq_features.ForgetsGrants),
         "craq-lone-manager",
     ),
     "leaving-is-renewed": safety_bug(
-        "who is to be left out gets leases while the layout without it is being written",
+        "a node's lease is renewed while the layout that removes it is being written",
         patch_manager(craq_features.RenewsLeaving),
         "craq-left-out",
     ),
     "commit-before-all-voted": safety_bug(
-        "a transaction is committed without the votes of the chains that it only writes to",
+        "a transaction commits without the votes of chains that it only writes to",
         patch_node(two_phase_commit_type=craq_features.SkipsWriteOnlyVotes),
         "shard-txn",
         caught_by="transactions",
     ),
     "abort-forgotten": safety_bug(
-        "a chain that votes after an abort is told to commit",
+        "a chain that votes after an abort receives a commit decision",
         patch_node(two_phase_commit_type=craq_features.ForgetsAborts),
         "shard-txn",
         caught_by=INVARIANTS,
     ),
     "coordinator-forgets": safety_bug(
-        "the other chains are told a decision that may yet be lost",
+        "the coordinator announces a decision before committing it in its own chain",
         patch_node(two_phase_commit_type=craq_features.AnnouncesBeforeLogged),
         "shard-txn-heads",
         caught_by=INVARIANTS,
     ),
     "vote-before-commit": safety_bug(
-        "a chain votes yes with a Prepare that may yet be lost",
+        "a chain votes yes before its prepare record is committed",
         patch_node(two_phase_commit_type=craq_features.VotesBeforeLogged),
         "shard-txn-heads",
         caught_by="transactions",
     ),
     "keys-not-locked": safety_bug(
-        "updates are let through while a transaction over several chains has their key",
+        "updates ignore the locks of cross-chain transactions",
         _patch_cell(
             craq_features.IgnoresMissingVersion, two_phase_commit_type=craq_features.LocksNothing
         ),
@@ -1010,54 +1022,54 @@ VARIANTS: dict[str, SeededVariant] = {
         caught_by="transactions",
     ),
     "reads-not-locked": safety_bug(
-        "a transaction over several chains does not lock the keys that it only reads: long fork",
+        "a cross-chain transaction does not lock the keys that it only reads: long fork",
         patch_node(store_type=craq_features.LocksOnlyWrites),
         "shard-txn-slow",
         caught_by="transactions",
     ),
     "voter-gives-up": safety_bug(
-        "a chain that has voted aborts by itself when it hears nothing for two seconds",
+        "a chain that has voted aborts unilaterally after two seconds without a decision",
         patch_node(two_phase_commit_type=craq_features.AbortsUnilaterally),
         "shard-txn-storm",
         caught_by=INVARIANTS,
     ),
     "read-under-prepare": safety_bug(
-        "the older version is answered while a transaction over several chains is not decided",
+        "reads return the old version while a cross-chain transaction is undecided",
         patch_node(read_path_type=craq_features.ReadsDuringPrepare),
         "shard-txn-slow",
         caught_by="transactions",
     ),
     "spare-keeps-log": safety_bug(
-        "a spare takes the log of the chain it was in for a part of that of its new one",
+        "a spare treats the log of its previous chain as a prefix of its new chain's log",
         patch_node(craq_features.KeepsOldChainLog),
         "craq-spare",
         caught_by=INVARIANTS,
     ),
     "removed-at-once": safety_bug(
-        "who is taken out of a chain is out before its lease is over",
+        "a node is removed from a chain before its lease expires",
         patch_manager(craq_features.RemovesBeforeLeaseEnds),
         "craq-taken-out",
     ),
     "handover-early": safety_bug(
-        "keys are delivered to the other chain before their own has ended with them",
+        "keys are sent to the target chain before the source chain commits the handover",
         patch_node(migration_type=craq_features.DeliversEarly),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "move-by-layout": safety_bug(
-        "a replica answers for what the layout it knows says is its chain's",
+        "a replica determines key ownership from its cached layout instead of its log",
         patch_node(migration_type=craq_features.TrustsLayout),
         "shard-spread",
     ),
     "source-keeps-serving": safety_bug(
-        "replicas go on answering reads of keys that have moved to another chain",
+        "replicas keep serving reads of keys that have moved to another chain",
         patch_node(
             migration_type=craq_features.ServesMovedKeys, store_type=craq_features.KeepsMovedKeys
         ),
         "shard-spread",
     ),
     "source-takes-behind": safety_bug(
-        "updates are taken behind the handover of their keys",
+        "the source chain accepts updates after logging the handover of their keys",
         patch_node(
             migration_type=craq_features.AcceptsDuringHandover,
             store_type=craq_features.KeepsMovedKeys,
@@ -1066,43 +1078,43 @@ VARIANTS: dict[str, SeededVariant] = {
         caught_by=INVARIANTS,
     ),
     "move-forgets-requests": safety_bug(
-        "the requests that were done do not move with their keys",
+        "deduplication records do not move with their keys",
         patch_node(store_type=craq_features.ForgetsRequests),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "move-keeps-old-requests": safety_bug(
-        "of a client that the target knows the newer requests do not move with their keys",
+        "the target chain ignores newer deduplication records of clients that it already knows",
         patch_node(store_type=craq_features.KeepsOwnRequests),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "moved-said-early": safety_bug(
-        "the manager is told that a range has moved before that is committed",
+        "a migration is reported to the manager before it is committed",
         patch_node(migration_type=craq_features.ReportsMoveEarly),
         "shard-storm",
         caught_by=INVARIANTS,
     ),
     "move-forgets-dirty": safety_bug(
-        "what is not known to be committed does not move with its key",
+        "dirty versions do not move with their keys",
         patch_node(store_type=craq_features.HandsOverClean),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "move-resets-versions": safety_bug(
-        "versions of keys that have moved are counted from 1 again",
+        "version numbers of moved keys restart from 1",
         patch_node(migration_type=craq_features.ResetsMovedVersions),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "move-twice": safety_bug(
-        "what is delivered twice is taken twice, over what was written since",
+        "a duplicate migration chunk is applied again, overwriting newer writes",
         patch_node(migration_type=craq_features.ReappliesDelivery),
         "shard-move",
         caught_by=INVARIANTS,
     ),
     "move-under-lock": safety_bug(
-        "keys move though a transaction that is not decided has them",
+        "keys move while an undecided transaction has them locked",
         patch_node(
             migration_type=craq_features.MovesLockedKeys, store_type=craq_features.KeepsMovedKeys
         ),
@@ -1110,19 +1122,19 @@ VARIANTS: dict[str, SeededVariant] = {
         caught_by=INVARIANTS,
     ),
     "promote-keeps-dirty": safety_bug(
-        "a promoted tail leaves what it had dirty, and answers the older version",
+        "a promoted tail leaves pending versions dirty, and returns the older version",
         patch_node(PromotedDirty),
         "craq-kill-tail",
     ),
     "tail-promote-silent": liveness_bug(
-        "a promoted tail does not answer clients for the dead one",
+        "a promoted tail does not send the replies that the failed tail owed to clients",
         patch_node(PromotedSilently),
         "craq-kill-tail",
         caught_by="availability",
         **PLAIN_CHAIN_OPTIONS,
     ),
     "ack-lost-never-clean": liveness_bug(
-        "a version whose acknowledgement is lost stays dirty until its key is written again",
+        "a version whose acknowledgment is lost stays dirty until its key is written again",
         patch_node(
             SingleAckNode, store_type=MarksOnlyAckedVersion, staleness_type=DirtyIsNeverFresh
         ),
@@ -1130,47 +1142,51 @@ VARIANTS: dict[str, SeededVariant] = {
         caught_by="convergence",
     ),
     "slow-timers": harmless_variant(
-        "pings, leases and the manager's patience at half the pace", double_timeouts
+        "the heartbeat interval, lease and failure timeout are doubled", double_timeouts
     ),
     "says-twice": harmless_variant(
-        "every message of the chain is sent twice", patch_node(DuplicatesChainMessages)
+        "every message between replicas is sent twice", patch_node(DuplicatesChainMessages)
     ),
-    "one-by-one": harmless_variant("one entry a message", patch_node(link_type=UnbatchedLink)),
+    "one-by-one": harmless_variant(
+        "each message carries one entry", patch_node(link_type=UnbatchedLink)
+    ),
     "resends-soon": harmless_variant(
-        "entries are sent again after 30 ms", patch_node(link_type=ResendsSoon)
+        "entries are retransmitted after 30 ms", patch_node(link_type=ResendsSoon)
     ),
     "always-asks": harmless_variant(
-        "the tail is asked of every read", patch_node(read_path_type=AlwaysQueriesTail)
+        "every read queries the tail", patch_node(read_path_type=AlwaysQueriesTail)
     ),
     "cas-on-newest": harmless_variant(
-        "a compare-and-set is compared with the newest", patch_node(CasOnNewest)
+        "a compare-and-set checks the newest version, even if it is dirty", patch_node(CasOnNewest)
     ),
     "head-answers-too": harmless_variant(
-        "the head answers updates, too, when acknowledged", patch_node(HeadAlsoReplies)
+        "the head also replies to acknowledged updates", patch_node(HeadAlsoReplies)
     ),
     "impatient-home": harmless_variant(
-        "a transaction waits 200 ms for its votes",
+        "the coordinator waits only 200 ms for votes",
         patch_node(two_phase_commit_type=craq_features.ShortVoteTimeout),
     ),
     "heads-say-twice": harmless_variant(
-        "heads say everything twice to one another",
+        "every two-phase commit message is sent twice",
         patch_node(two_phase_commit_type=craq_features.DuplicatesTxnMessages),
     ),
     "new-head-aborts": harmless_variant(
-        "a head aborts the transactions that another has begun",
+        "a new head aborts the undecided transactions of the previous head",
         patch_node(two_phase_commit_type=craq_features.NewHeadAborts),
     ),
     "moves-by-ones": harmless_variant(
-        "keys move one by one", patch_node(migration_type=craq_features.MovesOneKeyPerChunk)
+        "each migration chunk carries one key",
+        patch_node(migration_type=craq_features.MovesOneKeyPerChunk),
     ),
     "delivers-twice": harmless_variant(
-        "all that moves is sent twice", patch_node(migration_type=craq_features.DeliversTwice)
+        "every migration chunk is sent twice",
+        patch_node(migration_type=craq_features.DeliversTwice),
     ),
     "asks-at-every-move": harmless_variant(
-        "the tail is asked of every read of a key that is to move",
+        "every read of a migrating key queries the tail",
         patch_node(migration_type=craq_features.QueriesTailDuringMove),
     ),
     "shy-of-lease": harmless_variant(
-        "replicas believe in three quarters of a lease", patch_node(EndsLeaseEarly)
+        "replicas stop serving after three quarters of a lease", patch_node(EndsLeaseEarly)
     ),
 }

@@ -1,5 +1,7 @@
-"""The classes that bugs/craq.py plants in read modes, joining, members, moves, leases and
-transactions over several chains."""
+"""Classes for the CRAQ variants that `bench.bugs.craq` registers.
+
+They cover read modes, joining, membership, migration, leases and cross-chain transactions.
+"""
 
 from __future__ import annotations
 
@@ -41,52 +43,49 @@ from weaklink.systems.craq.update_evaluation import UpdateOutcome
 from weaklink.systems.craq.versioned_store import HandoverState, KeyVersions, VersionedStore
 from weaklink.systems.craq.zookeeper_coordination import ElectedManager
 
-# --- bugs: read modes, what a replica takes to be fresh enough, or no step back
+# --- bugs: bounded staleness and monotonic reads
 
 
 class ForgetsRestart(StalenessTracker):
-    """Answers what it knows to be committed as soon as it is started again."""
+    """Serves local reads immediately after a restart, so reads can go back in time."""
 
     def reset(self, last_seq: int) -> None:
-        """Whatever the log holds."""
         super().reset(0)
 
 
 class ForgetsReturnedVersions(StalenessTracker):
-    """Does not remember versions that it has answered and the tail alone knows to be committed."""
+    """Forgets that it served a dirty version that the tail had reported as committed."""
 
     def record_served(self, key: Any, version: int) -> None:
-        """Of no interest."""
+        """Discard the record."""
 
 
 class IgnoresLease(StalenessTracker):
-    """Counts how old a value is from the versions that came, and not from its lease's end."""
+    """Computes staleness from update arrivals only, ignoring lease expiry."""
 
     def is_within_bound(
         self, versions: KeyVersions | None, committed_seq: int, known_until: Nanos, now: Nanos
     ) -> bool:
-        """As if the lease ran for ever."""
         return super().is_within_bound(versions, committed_seq, now, now)
 
 
 class CountsFromNewest(StalenessTracker):
-    """Counts from when the last version came that is not committed, not the first."""
+    """Measures staleness from the newest uncommitted version instead of the oldest."""
 
     def record_arrival(self, last_seq: int, committed_seq: int, now: Nanos) -> None:
-        """Those before are forgotten."""
         self._arrivals.clear()
         super().record_arrival(last_seq, committed_seq, now)
 
 
 class FallsBackToClean(CraqReadPath):
-    """A read that is to have a version which is not here any more gets the clean one."""
+    """Returns the clean value if the requested version no longer exists."""
 
     def _dirty_value(self, versions: KeyVersions, version: int) -> Any:
         return versions.dirty.get(version, versions.value)
 
 
 class TrustsCatchUp(ReplicaCatchUp):
-    """A node that lacks nothing any more trusts at once in what it has."""
+    """Does not notify the staleness tracker when catch-up completes."""
 
     def _become_synced(self, now: Nanos) -> list[Effect]:
         saved, self.read_path.staleness = self.read_path.staleness, None
@@ -96,26 +95,27 @@ class TrustsCatchUp(ReplicaCatchUp):
 
 
 class TreatsCatchUpAsFresh(CraqNode):
-    """A node that joins takes what it lacked to be as new as its coming."""
+    """Treats the entries received during catch-up as if they had just been written."""
 
     catch_up_type = TrustsCatchUp
 
     def persist(self, entries: tuple[ChainEntry, ...], now: Nanos) -> list[Effect]:
-        """Write them down as if they were new."""
         saved, self.is_synced = self.is_synced, True
         effects = super().persist(entries, now)
         self.is_synced = saved
         return effects
 
 
-# --- bugs: nodes that join elsewhere than at the tail, and who carries the log to them
+# --- bugs: joining at the head or in the middle
 
 OMITTED_MARKER = "left out"
 
 
 class TransfersOnlyNewest(ReplicaCatchUp):
-    """Carries to a joining head only the newest version of each key; in place of the other dirty
-    ones come entries that change nothing."""
+    """Sends a joining head only the newest version of each key.
+
+    The other dirty versions are replaced with no-op entries.
+    """
 
     def _select_entries(self, entries: Sequence[ChainEntry]) -> tuple[ChainEntry, ...]:
         return tuple(
@@ -130,7 +130,7 @@ class TransfersOnlyNewest(ReplicaCatchUp):
 
 
 class ServesWhileJoining(CraqNode):
-    """Answers reads as soon as it has a lease, whatever it lacks."""
+    """Serves reads as soon as it has a lease, before it has caught up."""
 
     read_path_type = FallsBackToClean
 
@@ -139,7 +139,7 @@ class ServesWhileJoining(CraqNode):
 
 
 class TruncatesToPredecessor(ReplicaCatchUp):
-    """Drops whatever its predecessor lacks."""
+    """Discards all entries that the predecessor does not have."""
 
     def _truncate_log(self, common_seq: int) -> list[Effect]:
         if common_seq >= self.node.store.last_seq:
@@ -149,7 +149,7 @@ class TruncatesToPredecessor(ReplicaCatchUp):
 
 
 class OrdersBeforeCatchUp(CraqNode):
-    """A head that joins orders updates before it has what its successor has."""
+    """Orders updates at a joining head before catching up with the successor."""
 
     catch_up_type = TruncatesToPredecessor
 
@@ -160,24 +160,22 @@ class OrdersBeforeCatchUp(CraqNode):
 
 
 class SyncsSuccessorEarly(TruncatesToPredecessor):
-    """A node that joins in the middle tells its successor where their logs part before it has what
-    that has."""
+    """Synchronizes the successor's log with that of a joining node that has not caught up."""
 
     def on_log_sync_request(
         self, source: NodeId, request: LogSyncRequest, now: Nanos
     ) -> list[Effect]:
-        """Answer as if nothing were lacking."""
         saved, self.node.is_synced = self.node.is_synced, True
         effects = super().on_log_sync_request(source, request, now)
         self.node.is_synced = saved
         return effects
 
 
-# --- bugs: spares and members
+# --- bugs: spares and membership
 
 
 class ClaimsCurrentEpoch(TruncatesToPredecessor):
-    """A spare says that its log is of the epoch of the chain that calls it."""
+    """Claims that a spare's whole log belongs to the current epoch of its new chain."""
 
     def _make_catch_up_request(self) -> Effect:
         node, last = self.node, self.node.store.last_seq
@@ -186,8 +184,10 @@ class ClaimsCurrentEpoch(TruncatesToPredecessor):
 
 
 class KeepsOldChainLog(CraqNode):
-    """A spare takes the log that it has for a part of that of the chain that calls it, as it would
-    if both counted epochs from 1."""
+    """Treats a spare's old log as a prefix of its new chain's log.
+
+    This would happen if every chain numbered its epochs from 1.
+    """
 
     catch_up_type = ClaimsCurrentEpoch
 
@@ -196,7 +196,7 @@ class KeepsOldChainLog(CraqNode):
 
 
 class RemovesBeforeLeaseEnds(ChainManager):
-    """Whom an administrator takes out is out at once: its lease is not waited for."""
+    """Removes a node on an administrator's request without waiting for its lease to expire."""
 
     def _reconfigure(self, now: Nanos) -> list[Effect]:
         for node in self.layout.removed:
@@ -204,11 +204,11 @@ class RemovesBeforeLeaseEnds(ChainManager):
         return super()._reconfigure(now)
 
 
-# --- bugs: moves
+# --- bugs: shard migration
 
 
 class DeliversEarly(SlotMigrator):
-    """The source's head delivers as soon as the Handover is in its own log."""
+    """Sends keys as soon as the handover is in the source head's log, before it commits."""
 
     def _hand_over(self, migration: SlotMigration, now: Nanos) -> list[Effect]:
         is_new = migration.id not in self.node.store.handovers
@@ -220,45 +220,40 @@ class DeliversEarly(SlotMigrator):
 
 
 class TrustsLayout(SlotMigrator):
-    """A key is where the layout says that it is, whatever the log says."""
+    """Determines key ownership from the cached layout instead of the log."""
 
     def owns_key(self, key: Any) -> bool:
-        """By the layout."""
         return self.node.layout.chain_id_for_key(key) == self.node.position.chain_id
 
     def is_ownership_committed(self, key: Any) -> bool:
-        """Of no interest."""
         return True
 
 
 class ServesMovedKeys(SlotMigrator):
-    """A replica goes on answering reads of what has gone: only updates are refused."""
+    """Keeps serving reads of keys that have moved. Only updates are rejected."""
 
     def owns_key_committed(self, key: Any) -> bool:
-        """As long as it has the key."""
         return super().owns_key_committed(key) or key in self.node.store.versions_by_key
 
 
 class KeepsMovedKeys(VersionedStore):
-    """The store to those who are not done with what has gone: it is not forgotten."""
+    """Retains keys after they have moved, for variants that keep using them."""
 
     def drop_migrated_keys(self, seq: int, handover: SlotHandover) -> None:
-        """It stays."""
+        """Keep the keys."""
 
 
 class ForgetsRequests(VersionedStore):
-    """Of what it takes over it takes the keys alone: a request that comes again is done again."""
+    """Takes over keys without their deduplication records, so retries execute again."""
 
     def apply_takeover(self, entry: ChainEntry, takeover: SlotTakeover) -> None:
-        """Without the requests."""
         super().apply_takeover(entry, replace(takeover, completed_requests=()))
 
 
 class HandsOverClean(VersionedStore):
-    """Hands over what it knows to be committed when the Handover comes: what is dirty is lost."""
+    """Hands over only clean versions, so dirty versions are lost."""
 
     def apply_handover(self, entry: ChainEntry, handover: SlotHandover) -> None:
-        """The clean versions."""
         super().apply_handover(entry, handover)
         handed_over = self.handovers[handover.migration_id]
         cells = [(write.key, self.versions_by_key[write.key]) for write in handed_over.writes]
@@ -271,12 +266,11 @@ class HandsOverClean(VersionedStore):
 
 
 class ResetsMovedVersions(SlotMigrator):
-    """Delivers keys as if each had been written once."""
+    """Resets the version of every migrated key to 1."""
 
     def make_chunk(
         self, migration: SlotMigration, state: HandoverState, chunk_number: int
     ) -> MigrationChunk:
-        """All at version 1."""
         deliver = super().make_chunk(migration, state, chunk_number)
         return replace(
             deliver, writes=tuple(VersionedWrite(w.key, 1, w.value) for w in deliver.writes)
@@ -284,32 +278,30 @@ class ResetsMovedVersions(SlotMigrator):
 
 
 class ReappliesDelivery(SlotMigrator):
-    """Takes a part as often as it comes, over what was written since."""
+    """Applies duplicate migration chunks, overwriting newer writes."""
 
     def _is_next_chunk(self, takeover: SlotTakeover) -> bool:
         return True
 
 
 class MovesLockedKeys(SlotMigrator):
-    """Hands keys over though a transaction that is not decided has them."""
+    """Hands over keys that an undecided transaction has locked."""
 
     def _can_hand_over(self, migration: SlotMigration) -> bool:
         return True
 
 
 class AcceptsDuringHandover(SlotMigrator):
-    """The source's head takes updates until its Handover is committed, behind it in the log."""
+    """Accepts updates at the source head between logging and committing the handover."""
 
     def can_write_key(self, key: Any) -> bool:
-        """Also while the Handover is on its way down."""
         return self.owns_key(key) or not self.is_ownership_committed(key)
 
 
 class ReportsMoveEarly(SlotMigrator):
-    """Tells the manager that all is taken over when it is in the log, committed or not."""
+    """Reports a migration as finished once the takeover is logged, before it commits."""
 
     def finished_migration_id(self) -> int:
-        """By the log as far as it goes."""
         last = self.final_takeover_entry()
         return (
             last.migration.migration_id if last and isinstance(last.migration, SlotTakeover) else 0
@@ -317,10 +309,9 @@ class ReportsMoveEarly(SlotMigrator):
 
 
 class KeepsOwnRequests(VersionedStore):
-    """Of the requests that come with a move it takes those of clients that it does not know."""
+    """Ignores migrated deduplication records of known clients, even if they are newer."""
 
     def apply_takeover(self, entry: ChainEntry, takeover: SlotTakeover) -> None:
-        """The others' last here may be older than their last there."""
         completed = tuple(
             request
             for request in takeover.completed_requests
@@ -333,20 +324,18 @@ class KeepsOwnRequests(VersionedStore):
 
 
 class ForgetsGrants(ChainManager):
-    """Started again, it takes it that nobody has a lease."""
+    """Assumes after a restart that no node holds a lease."""
 
     def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
-        """As if whatever was granted were over."""
         effects = super().start(records, now)
         self.last_granted_at = dict.fromkeys(self.nodes, -self.timeouts.lease_expiry_wait)
         return effects
 
 
 class RenewsLeaving(ElectedManager):
-    """Renews the leases of those that are to be left out while the layout is being written."""
+    """Renews a node's lease while the layout that removes the node is being written."""
 
     def lease_duration_for(self, node: NodeId, now: Nanos) -> Nanos:
-        """As long as the old layout is the newest."""
         saved = self.evicting
         self.evicting = frozenset() if self._is_writing else saved
         lease = super().lease_duration_for(node, now)
@@ -354,17 +343,17 @@ class RenewsLeaving(ElectedManager):
         return lease
 
 
-# --- harmless differences
+# --- harmless variants
 
 
 class MovesOneKeyPerChunk(SlotMigrator):
-    """One key or request a part."""
+    """Sends one key or deduplication record per chunk."""
 
     chunk_size = 1
 
 
 class DeliversTwice(SlotMigrator):
-    """Every part is sent twice."""
+    """Sends every chunk twice."""
 
     def _hand_over(self, migration: SlotMigration, now: Nanos) -> list[Effect]:
         effects = super()._hand_over(migration, now)
@@ -374,21 +363,20 @@ class DeliversTwice(SlotMigrator):
 
 
 class QueriesTailDuringMove(SlotMigrator):
-    """While a move is under way replicas ask the tail about each of its keys."""
+    """Queries the tail for every read of a key that is being migrated."""
 
     def is_ownership_committed(self, key: Any) -> bool:
-        """Not while it is."""
         move, position = self.node.layout.migration, self.node.position
         if move is not None and not position.is_tail and move.includes_slot(key_to_slot(key)):
             return False
         return super().is_ownership_committed(key)
 
 
-# --- transactions over several chains
+# --- cross-chain transactions
 
 
 class SkipsWriteOnlyVotes(TwoPhaseCommit):
-    """Does not wait for the vote of a chain that is only written to: it is taken for a yes."""
+    """Assumes a yes vote from each chain that the transaction only writes to."""
 
     def _on_vote(self, vote: TxnVote, now: Nanos) -> list[Effect]:
         entry = self.node.store.open_txns.get((vote.client, vote.id))
@@ -406,7 +394,7 @@ class SkipsWriteOnlyVotes(TwoPhaseCommit):
 
 
 class ForgetsAborts(TwoPhaseCommit):
-    """Knows of what has ended only that it has: who votes after the end is told to commit."""
+    """Forgets the outcome of finished transactions, so a late voter receives a commit."""
 
     def _send_decision(self, chain_id: int, final_entry: ChainEntry) -> list[Effect]:
         return super()._send_decision(chain_id, replace(final_entry, error=""))
@@ -414,13 +402,13 @@ class ForgetsAborts(TwoPhaseCommit):
     def on_phase_committed(
         self, entry: ChainEntry, txn_phase: TxnPhase, now: Nanos
     ) -> list[Effect]:
-        """An abort is told to nobody who does not ask."""
+        """Announce commits, but not aborts."""
         effects = super().on_phase_committed(entry, txn_phase, now)
         return [] if entry.error else effects
 
 
 class AnnouncesBeforeLogged(TwoPhaseCommit):
-    """Tells the others what it decides before that is committed in its own chain."""
+    """Announces a decision before it is committed in the coordinator's chain."""
 
     def _decide(
         self, entry: ChainEntry, txn_phase: TxnPhase, error: str, now: Nanos
@@ -433,7 +421,7 @@ class AnnouncesBeforeLogged(TwoPhaseCommit):
 
 
 class VotesBeforeLogged(TwoPhaseCommit):
-    """Votes when it has prepared itself, before that is committed in its chain."""
+    """Votes as soon as the head has prepared, before its chain commits the prepare record."""
 
     def _on_prepare(self, prepare: TxnPrepare, now: Nanos) -> list[Effect]:
         effects = super()._on_prepare(prepare, now)
@@ -444,24 +432,25 @@ class VotesBeforeLogged(TwoPhaseCommit):
 
 
 class LocksNothing(TwoPhaseCommit):
-    """Lets updates of a key through while a transaction has it."""
+    """Allows updates to keys that a transaction has locked."""
 
     def is_blocked(self, request: Request) -> bool:
-        """Never."""
         return False
 
 
 class IgnoresMissingVersion(KeyVersions):
-    """For LocksNothing: of two updates that take one version, an abort deletes both."""
+    """Tolerates the acknowledgment of a deleted version.
+
+    Under `LocksNothing`, two updates can share a version number, and an abort then deletes both.
+    """
 
     def mark_clean(self, version: int) -> None:
-        """Unless it is gone."""
         if version in self.dirty:
             super().mark_clean(version)
 
 
 class LocksOnlyWrites(VersionedStore):
-    """A transaction over several chains locks the keys that it writes, not those that it reads."""
+    """Locks the keys that a cross-chain transaction writes, but not those that it reads."""
 
     def _apply_txn_phase(self, entry: ChainEntry, txn_phase: TxnPhase) -> None:
         txn = (entry.client, entry.id)
@@ -472,10 +461,9 @@ class LocksOnlyWrites(VersionedStore):
 
 
 class AbortsUnilaterally(TwoPhaseCommit):
-    """A chain that has voted and hears nothing for two seconds aborts by itself."""
+    """Aborts a prepared transaction after two seconds without a decision."""
 
     def tick(self, now: Nanos) -> list[Effect]:
-        """After all else."""
         effects = super().tick(now)
         for txn, entry in list(self.node.store.open_txns.items()):
             stage = entry.txn_phase
@@ -490,11 +478,12 @@ class AbortsUnilaterally(TwoPhaseCommit):
 
 
 class ReadsDuringPrepare(CraqReadPath):
-    """A tail answers with its clean version of a key that is dirty there: with what was before,
-    while a transaction is not decided."""
+    """Returns the clean version of a key that is dirty at the tail, instead of waiting.
+
+    A key is dirty at the tail while a transaction that writes it is undecided.
+    """
 
     def on_version_query(self, source: NodeId, query: VersionQuery, now: Nanos) -> list[Effect]:
-        """Answer at once."""
         node = self.node
         if not node.position.is_tail or not node.is_serving(now):
             return []
@@ -508,23 +497,25 @@ class ReadsDuringPrepare(CraqReadPath):
 
 
 class ShortVoteTimeout(TwoPhaseCommit):
-    """Waits for the votes a fifth of the time."""
+    """Waits for votes for a fifth of the normal timeout."""
 
     vote_timeout = 200 * MS
 
 
 class DuplicatesTxnMessages(TwoPhaseCommit):
-    """Says everything twice to the other heads."""
+    """Sends every two-phase commit message twice."""
 
     def _send_to_head(self, message: TxnPrepare | TxnVote | TxnDecision) -> list[Effect]:
         return [*super()._send_to_head(message), *super()._send_to_head(message)]
 
 
 class NewHeadAborts(TwoPhaseCommit):
-    """A head aborts what another has begun: nothing was decided, or it would know."""
+    """Aborts the open transactions of the previous head.
+
+    This is safe, because any committed decision would be in the new head's log.
+    """
 
     def tick(self, now: Nanos) -> list[Effect]:
-        """Before all else."""
         store = self.node.store
         effects: list[Effect] = []
         for entry in list(store.open_txns.values()):

@@ -1,5 +1,7 @@
-"""Bugs of chain replication and CRAQ that take a rare situation, for `weaklink fuzz` to find.
-No plan of craq was made for any of them."""
+"""Seeded bugs of chain replication and CRAQ that need rare conditions.
+
+No bundled plan targets them. They measure the effectiveness of `weaklink fuzz`.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +39,7 @@ LEASE_GRACE_PERIOD: Nanos = 200 * MS
 
 
 class AcceptsAnyVersionReply(CraqReadPath):
-    """Takes what the tail says for the answer to whatever read its client waits for."""
+    """Matches a version reply to the client's pending read without checking the request ID."""
 
     def on_version_reply(self, source: NodeId, reply: VersionReply, now: Nanos) -> list[Effect]:
         pending_read = self.pending_reads.get(reply.client)
@@ -50,14 +52,14 @@ class AcceptsAnyVersionReply(CraqReadPath):
 
 
 class RepliesAfterLease(CraqReadPath):
-    """The tail says for 200 ms more which version is committed when its lease is over."""
+    """Answers version queries for 200 ms after the tail's lease has expired."""
 
     def on_version_query(self, source: NodeId, query: VersionQuery, now: Nanos) -> list[Effect]:
         return super().on_version_query(source, query, now - LEASE_GRACE_PERIOD)
 
 
 class FenceWithoutMargin(ChainManager):
-    """Waits for a lease as long as that lasts on its own clock."""
+    """Waits for a lease to expire without a margin for clock drift."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -65,7 +67,7 @@ class FenceWithoutMargin(ChainManager):
 
 
 class PreparesAgain(TwoPhaseCommit):
-    """Does not know a transaction again that is over."""
+    """Prepares a finished transaction again when a duplicate prepare message arrives."""
 
     def _on_prepare(self, prepare: TxnPrepare, now: Nanos) -> list[Effect]:
         store = self.node.store
@@ -80,7 +82,7 @@ class PreparesAgain(TwoPhaseCommit):
 
 
 class AcceptsAnySync(ReplicaCatchUp):
-    """Takes what its predecessor says of any log that it had for what it says of this."""
+    """Accepts a log sync reply that refers to an earlier incarnation or state of the log."""
 
     def on_log_sync_reply(self, source: NodeId, reply: LogSyncReply, now: Nanos) -> list[Effect]:
         rewritten = replace(
@@ -90,15 +92,14 @@ class AcceptsAnySync(ReplicaCatchUp):
 
 
 class IgnoresClockDrift(StalenessTracker):
-    """Counts how old a value is as if all clocks went at one speed."""
+    """Computes staleness without a margin for clock drift."""
 
     def __init__(self, tolerance: StalenessBound, drift: float) -> None:
         super().__init__(tolerance, 0.0)
 
 
 class LeaseEndsAtTick(CraqNode):
-    """Compares its lease with the time of its last tick, so the lease lasts until the first tick
-    after its end."""
+    """Checks the lease against the time of the last tick, which extends it by up to a tick."""
 
     _last_tick_time: Nanos = 0
 
@@ -112,8 +113,10 @@ class LeaseEndsAtTick(CraqNode):
 
 
 class RejectsCasAtHead(CraqNode):
-    """The head answers a compare-and-set that does not match at once, since it changes nothing. A
-    head that has been replaced compares with an old value."""
+    """Rejects a mismatched compare-and-set at the head, without replicating the result.
+
+    A head that has been replaced then compares with a stale value.
+    """
 
     def append_entry(self, entry: ChainEntry, now: Nanos) -> list[Effect]:
         if entry.error == "precondition-failed" and entry.txn_phase is None:
@@ -122,8 +125,7 @@ class RejectsCasAtHead(CraqNode):
 
 
 class TruncatesOnlyInMemory(ReplicaCatchUp):
-    """Drops the entries that its chain never got, but does not write that down. They are back in
-    its log after the next restart."""
+    """Truncates uncommitted entries without persisting that, so a restart restores them."""
 
     def _truncate_log(self, common_seq: int) -> list[Effect]:
         super()._truncate_log(common_seq)
@@ -131,8 +133,10 @@ class TruncatesOnlyInMemory(ReplicaCatchUp):
 
 
 class ForgetsJoining(ChainManager):
-    """When it takes a lost node out of a chain, it forgets that another is still joining. That one
-    then counts as a full member, whatever it lacks."""
+    """Forgets that a node is still joining when it removes a failed node.
+
+    The joining node then counts as a full member before it has caught up.
+    """
 
     def _next_layout(
         self, chain_id: int, survivors: tuple[NodeId, ...], now: Nanos
@@ -144,8 +148,7 @@ class ForgetsJoining(ChainManager):
 
 
 class TrustsNodeClock(ChainManager):
-    """Counts a lease from the time in the ping, as the node does. But that is a time on the node's
-    clock, which may be behind the manager's."""
+    """Measures a lease from the request's timestamp, although the node's clock may be behind."""
 
     def _on_lease_request(self, node: NodeId, request: LeaseRequest, now: Nanos) -> list[Effect]:
         effects = super()._on_lease_request(node, request, now)
@@ -156,46 +159,47 @@ class TrustsNodeClock(ChainManager):
 
 VARIANTS: dict[str, SeededVariant] = {
     "any-sync": rare_bug(
-        "what a predecessor said of an earlier log is taken for this one's",
+        "a log sync reply about an earlier log is applied to the current one",
         patch_node(catch_up_type=AcceptsAnySync),
     ),
     "prepares-again": rare_bug(
-        "a transaction that is over is prepared again by a late copy",
+        "a late duplicate message prepares a finished transaction again",
         patch_node(two_phase_commit_type=PreparesAgain),
     ),
     "bound-without-margin": rare_bug(
-        "how old a value may be is counted as if all clocks went at one speed",
+        "the staleness bound has no margin for clock drift",
         patch_node(staleness_type=IgnoresClockDrift),
     ),
     "query-grace": rare_bug(
-        "a tail says which version is committed for 200 ms after its lease",
+        "the tail answers version queries for 200 ms after its lease expires",
         patch_node(read_path_type=RepliesAfterLease),
     ),
     "any-version": rare_bug(
-        "the tail's answer about one read is taken for one about the next",
+        "the tail's version reply for one read is used for the next read",
         patch_node(read_path_type=AcceptsAnyVersionReply),
     ),
     "fence-without-margin": rare_bug(
-        "the manager waits for a lease as if all clocks went at one speed",
+        "the manager waits for a lease to expire without a margin for clock drift",
         patch_manager(FenceWithoutMargin),
     ),
     "lease-ends-at-tick": rare_bug(
-        "a replica notices the end of its lease only at its next tick", patch_node(LeaseEndsAtTick)
+        "a replica notices that its lease has expired only at the next tick",
+        patch_node(LeaseEndsAtTick),
     ),
     "refusal-at-head": rare_bug(
-        "a head refuses a compare-and-set by itself, even after it has been replaced",
+        "a head rejects a compare-and-set locally, even after it has been replaced",
         patch_node(RejectsCasAtHead),
     ),
     "cut-not-written": rare_bug(
-        "entries that a returning node dropped are back in its log after a restart",
+        "entries that a rejoining node truncated reappear after a restart",
         patch_node(catch_up_type=TruncatesOnlyInMemory),
     ),
     "joining-forgotten": rare_bug(
-        "a node that is still joining counts as a member once another node is lost",
+        "a joining node becomes a full member when another node fails",
         patch_manager(ForgetsJoining),
     ),
     "fence-by-node-clock": rare_bug(
-        "the manager counts a lease from a time on the replica's clock",
+        "the manager measures a lease from a timestamp on the replica's clock",
         patch_manager(TrustsNodeClock),
     ),
 }

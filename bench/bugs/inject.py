@@ -1,4 +1,4 @@
-"""How a variant is planted: a built system with another class in it, and its entry in the table."""
+"""Helpers that patch classes into a built system, and declare seeded variants."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SAFETY, SeededVariant, copy_with
 
-INVARIANTS = "invariants"  # what catches a variant by looking into the nodes
+INVARIANTS = "invariants"  # The check that inspects the nodes' internal state.
 
 SystemPatch = Callable[[Any], Any]
 
@@ -27,7 +27,10 @@ def make_subclass(
 
 
 def patch_node(*mixins: type[Any], **component_types: type[Any]) -> SystemPatch:
-    """Makes a system's nodes also instances of `mixins`, with these parts (`store_type`, ...)."""
+    """Return a patch that mixes `mixins` into the system's node class.
+
+    Keyword arguments replace component classes of the node, such as `store_type`.
+    """
 
     def patch(system: Any) -> Any:
         return copy_with(
@@ -39,7 +42,7 @@ def patch_node(*mixins: type[Any], **component_types: type[Any]) -> SystemPatch:
 
 
 def patch_state_machine(machine_type: type[Any]) -> SystemPatch:
-    """Replaces the state machine of a system's nodes."""
+    """Return a patch that replaces the replicated state machine of the system's nodes."""
 
     def patch(system: Any) -> Any:
         return copy_with(system, machine_type=machine_type)
@@ -54,25 +57,32 @@ def safety_bug(
     caught_by: str = "linearizable",
     **options: Any,
 ) -> SeededVariant:
-    """A variant that breaks a promise, as the checker `caught_by` is to see under these plans; `options`
-    are added to their system's."""
+    """Declare a variant that violates a safety guarantee.
+
+    Args:
+        description: What the variant does wrong, as shown in listings and tables.
+        patch: Returns a copy of a built system with the bug applied.
+        *plans: The names of the bundled plans that should expose the bug.
+        caught_by: The check that is expected to detect the bug.
+        **options: System options to set in those plans.
+    """
     return SeededVariant(description, SAFETY, patch, plans, caught_by, options)
 
 
 def rare_bug(
     description: str, patch: SystemPatch, caught_by: str = "linearizable"
 ) -> SeededVariant:
-    """A variant that breaks a promise only in situations that no plan was made for."""
+    """Declare a safety bug that no bundled plan targets, and that fuzzing should find."""
     return SeededVariant(description, SAFETY, patch, (), caught_by)
 
 
 def liveness_bug(
     description: str, patch: SystemPatch, *plans: str, caught_by: str = "", **options: Any
 ) -> SeededVariant:
-    """A variant that only slows or stalls."""
+    """Declare a variant that slows or stalls the system. See `safety_bug` for the arguments."""
     return SeededVariant(description, LIVENESS, patch, plans, caught_by, options)
 
 
 def harmless_variant(description: str, patch: SystemPatch, *plans: str) -> SeededVariant:
-    """A variant that keeps every promise, otherwise than usual."""
+    """Declare a variant that behaves differently but satisfies every guarantee."""
     return SeededVariant(description, CORRECT, patch, plans)

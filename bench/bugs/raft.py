@@ -1,7 +1,6 @@
-"""Planted variants of the replicated log, for every system that stands on it.
+"""Seeded bugs and harmless variants of Raft, shared by all systems that are built on it.
 
-Each is the plain system with one class of its nodes' Raft replaced by a subclass that does one
-thing otherwise.
+Each variant replaces one Raft class with a subclass that changes one behavior.
 """
 
 from __future__ import annotations
@@ -42,8 +41,10 @@ from weaklink.systems.raft.raft import (
 
 
 def patch_raft(mixin: type[Any] | None = None, **component_types: type[Any]) -> SystemPatch:
-    """Replaces the Raft of a system's nodes by one that is also a `mixin`, made of these parts
-    (`leader_type`, ...)."""
+    """Return a patch that mixes `mixin` into the Raft class of the system's nodes.
+
+    Keyword arguments replace component classes of Raft, such as `leader_type`.
+    """
 
     def patch(system: Any) -> Any:
         node_class: type[Any] = system.node_type
@@ -60,7 +61,7 @@ def patch_raft(mixin: type[Any] | None = None, **component_types: type[Any]) -> 
 
 
 class AckBeforeFsync(RaftNode[Any]):
-    """Says what it has written down before it has."""
+    """Sends messages before the records that they depend on are durable."""
 
     def take_effects(self) -> list[Effect]:
         effects = super().take_effects()
@@ -76,7 +77,7 @@ class MinorityQuorum(RaftLeader[Any]):
 
 
 class NoTermCheck(RaftFollower[Any]):
-    """Takes entries of any leader, be its term long over, and answers it in that term."""
+    """Accepts entries from a leader of an older term, and replies in that term."""
 
     def on_append_entries(self, source: NodeId, message: AppendEntries[Any], now: Nanos) -> None:
         raft = self._raft
@@ -90,14 +91,14 @@ class NoTermCheck(RaftFollower[Any]):
 
 
 class ElectShorterLog(RaftElection):
-    """Votes for the first candidate that asks, whatever its log."""
+    """Grants votes without checking that the candidate's log is up to date."""
 
     def is_log_up_to_date(self, request: RequestVote) -> bool:
         return True
 
 
 class ConflictKeepsTail(RaftFollower[Any]):
-    """Replaces its own entries that differ from the leader's, and keeps the entries after those."""
+    """Overwrites conflicting entries, but does not truncate the entries after them."""
 
     def merge_entries(self, prev_index: int, entries: tuple[RaftEntry[Any], ...]) -> None:
         log = self._raft.log
@@ -109,14 +110,14 @@ class ConflictKeepsTail(RaftFollower[Any]):
 
 
 class VoteNotPersisted(RaftNode[Any]):
-    """Writes down its term, and not whom it voted for."""
+    """Persists the term, but not the vote."""
 
     def take_effects(self) -> list[Effect]:
         return [_strip_vote(effect) for effect in super().take_effects()]
 
 
 class VoteBeforeFsync(RaftNode[Any]):
-    """Says whom it votes for before that is written down; all else it writes down first."""
+    """Sends a vote before it is durable. Other records are persisted in the correct order."""
 
     def take_effects(self) -> list[Effect]:
         effects = super().take_effects()
@@ -127,7 +128,7 @@ class VoteBeforeFsync(RaftNode[Any]):
 
 
 class SnapshotForgetsVote(RaftNode[Any]):
-    """Writes a snapshot down in place of all there is, but without its vote."""
+    """Omits the vote from the snapshot record that replaces the write-ahead log."""
 
     def _make_snapshot_record(self, chunks: tuple[bytes, ...]) -> SnapshotRecord[Any]:
         return replace(super()._make_snapshot_record(chunks), voted_for=None)
@@ -140,15 +141,18 @@ def _strip_vote(effect: Effect) -> Effect:
 
 
 class ServesEarly(RaftLeader[Any]):
-    """Confirms reads before it knows all that earlier leaders committed."""
+    """Serves reads before committing an entry in its own term."""
 
     def has_committed_in_term(self) -> bool:
         return True
 
 
 class CountsOldTerms(RaftLeader[Any]):
-    """Commits by counting what an earlier term left (paper, figure 8). It sends entries one by one,
-    as otherwise its own first entry comes along with those and saves it nearly always."""
+    """Commits entries of earlier terms by counting replicas (Raft paper, figure 8).
+
+    It sends one entry per message. Otherwise the first entry of the new term would be replicated
+    with the older ones, which almost always hides the bug.
+    """
 
     max_batch_entries = 1
 
@@ -157,21 +161,21 @@ class CountsOldTerms(RaftLeader[Any]):
 
 
 class SnapshotLosesTail(RaftNode[Any]):
-    """Writes a snapshot in place of the whole log, also of what came after it."""
+    """Discards the entries after the snapshot index when it compacts the log."""
 
     def uncompacted_entries(self) -> tuple[RaftEntry[Any], ...]:
         return ()
 
 
 class VotesAfterDiskLoss(RaftIdentity):
-    """Takes itself for one of the first members whenever nothing is stored."""
+    """Acts as a founding member whenever its disk is empty, even after data loss."""
 
     def _initial_kind(self) -> str:
         return FOUNDER
 
 
 class ReadsWithoutRound(RaftLeader[Any]):
-    """Confirms reads at once, without asking whether it still leads."""
+    """Serves reads without confirming its leadership with a quorum."""
 
     def quorum_round(self) -> int:
         return self._reads.round
@@ -182,47 +186,47 @@ class ReadsWithoutRound(RaftLeader[Any]):
 
 
 class OverlappingConfigChanges(RaftReconfigurator):
-    """Begins a change while the one before is not committed, or nothing of its own term is."""
+    """Starts a membership change before the last one, or an entry of this term, commits."""
 
     def _is_config_committed(self) -> bool:
         return True
 
 
-# --- bugs that only slow
+# --- liveness bugs
 
 
 class NoCommitNotification(RaftLeader[Any]):
-    """Never says that it has committed, so that followers hear of it by the next heartbeat."""
+    """Does not announce commits, so followers learn of them from the next heartbeat."""
 
     def broadcast_commit(self) -> None:
-        """Tell nobody."""
+        """Send nothing."""
 
 
-# --- correct ones
+# --- harmless variants
 
 
 class SmallBatches(RaftLeader[Any]):
-    """Sends entries one by one."""
+    """Sends one entry per message."""
 
     max_batch_entries = 1
 
 
 class NoConflictHints(RaftFollower[Any]):
-    """Lets its leader find out where its log differs entry by entry."""
+    """Sends no conflict hints, so the leader backtracks one entry at a time."""
 
     def _find_conflict_index(self, prev_index: int) -> int:
         return prev_index
 
 
 class OversizedQuorum(RaftLeader[Any]):
-    """Waits for one more than a majority, where there are enough."""
+    """Waits for one more than a majority, if the cluster has enough voters."""
 
     def quorum_size(self) -> int:
         return min(len(self.raft.config.voters), super().quorum_size() + 1)
 
 
 def double_timeouts(system: Any) -> Any:
-    """Elections and heartbeats at half the pace."""
+    """Return a copy of `system` with the election timeout and heartbeat interval doubled."""
     timing: RaftTimeouts = system.timeouts
     doubled = replace(timing, election=2 * timing.election, heartbeat=2 * timing.heartbeat)
     return copy_with(system, timeouts=doubled)
@@ -230,19 +234,19 @@ def double_timeouts(system: Any) -> Any:
 
 VARIANTS: dict[str, SeededVariant] = {
     "ack-before-fsync": safety_bug(
-        "entries and votes are answered before they are durable",
+        "entries are acknowledged and votes granted before they are durable",
         patch_raft(AckBeforeFsync),
         "raft-kill-all",
         caught_by=INVARIANTS,
     ),
     "minority-quorum": safety_bug(
-        "the leader commits, and confirms reads, with one less than a majority",
+        "the leader commits entries and confirms reads with one less than a majority",
         patch_raft(leader_type=MinorityQuorum),
         "raft-partition",
         caught_by=INVARIANTS,
     ),
     "no-term-check": safety_bug(
-        "followers take entries from, and answer, a leader of an older term",
+        "followers accept and acknowledge entries from a leader of an older term",
         patch_raft(follower_type=NoTermCheck),
         "raft-pause",
         caught_by=INVARIANTS,
@@ -254,7 +258,7 @@ VARIANTS: dict[str, SeededVariant] = {
         caught_by=INVARIANTS,
     ),
     "conflict-keeps-tail": safety_bug(
-        "a follower whose log differs keeps what comes after the entries that it is sent",
+        "a follower overwrites conflicting entries but keeps the entries after them",
         patch_raft(follower_type=ConflictKeepsTail),
         "raft-votes",
         caught_by=INVARIANTS,
@@ -266,47 +270,47 @@ VARIANTS: dict[str, SeededVariant] = {
         caught_by=INVARIANTS,
     ),
     "vote-before-fsync": safety_bug(
-        "votes are answered before they are durable",
+        "votes are granted before they are durable",
         patch_raft(VoteBeforeFsync),
         "raft-restart",
         caught_by=INVARIANTS,
     ),
     "image-forgets-vote": safety_bug(
-        "a snapshot takes the place of what was written down, and leaves the vote out",
+        "the snapshot that replaces the write-ahead log omits the vote",
         patch_raft(SnapshotForgetsVote),
         "raft-snapshot",
         caught_by=INVARIANTS,
     ),
     "leader-serves-early": safety_bug(
-        "a new leader answers reads before it has committed in its own term",
+        "a new leader serves reads before committing an entry in its own term",
         patch_raft(leader_type=ServesEarly),
         "raft-kill-all",
     ),
     "commit-old-term-by-count": safety_bug(
-        "a leader commits entries of earlier terms by counting",
+        "a leader commits entries of earlier terms by counting replicas",
         patch_raft(leader_type=CountsOldTerms),
         "raft-votes",
         caught_by=INVARIANTS,
     ),
     "snapshot-loses-tail": safety_bug(
-        "what follows a snapshot in the log is lost when it is written",
+        "writing a snapshot discards the log entries after it",
         patch_raft(SnapshotLosesTail),
         "raft-snapshot",
         caught_by=INVARIANTS,
     ),
     "blank-votes": safety_bug(
-        "a node that lost its disk votes and acknowledges as if it had not",
+        "a node that lost its disk keeps voting and acknowledging entries",
         patch_raft(identity_type=VotesAfterDiskLoss),
         "raft-lost-disk",
         caught_by=INVARIANTS,
     ),
     "reads-without-round": safety_bug(
-        "a leader answers reads without asking whether it still leads",
+        "a leader serves reads without confirming its leadership",
         patch_raft(leader_type=ReadsWithoutRound),
         "raft-partition",
     ),
     "hasty-changes": safety_bug(
-        "members change before the change before is committed",
+        "a membership change starts before the previous one is committed",
         patch_raft(
             leader_type=make_subclass(
                 "Hasty", (RaftLeader,), reconfigurator_type=OverlappingConfigChanges
@@ -316,14 +320,18 @@ VARIANTS: dict[str, SeededVariant] = {
         caught_by=INVARIANTS,
     ),
     "late-commit": liveness_bug(
-        "followers hear of a commit only with the next heartbeat or entry",
+        "followers learn of a commit only from the next heartbeat or entry",
         patch_raft(leader_type=NoCommitNotification),
         "raft-packet",
     ),
-    "slow-timers": harmless_variant("elections and heartbeats at half the pace", double_timeouts),
-    "small-batches": harmless_variant("one entry a message", patch_raft(leader_type=SmallBatches)),
+    "slow-timers": harmless_variant(
+        "the election timeout and heartbeat interval are doubled", double_timeouts
+    ),
+    "small-batches": harmless_variant(
+        "each message carries one entry", patch_raft(leader_type=SmallBatches)
+    ),
     "no-hints": harmless_variant(
-        "logs are repaired entry by entry", patch_raft(follower_type=NoConflictHints)
+        "logs are repaired one entry at a time", patch_raft(follower_type=NoConflictHints)
     ),
     "one-more": harmless_variant(
         "the leader waits for one more than a majority", patch_raft(leader_type=OversizedQuorum)

@@ -1,4 +1,4 @@
-"""Planted variants of the key-value store on the log: its operations, its window, its leases."""
+"""Seeded variants of the Raft key-value store: operations, deduplication and leases."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from weaklink.systems.raft.raft import LeaderLease, RaftElection, RaftLeader, Ra
 
 
 def patch_lease(lease_class: type[LeaderLease]) -> SystemPatch:
-    """Replaces the leases of a store's leaders."""
+    """Return a patch that makes Raft leaders use `lease_class` for their leases."""
     return patch_raft(
         leader_type=make_subclass("PlantedLeader", (RaftLeader,), lease_type=lease_class)
     )
@@ -45,7 +45,7 @@ def patch_lease(lease_class: type[LeaderLease]) -> SystemPatch:
 
 
 class AppendsTwice(KvStateMachine):
-    """Does an append as often as it is in the log; all else is done once."""
+    """Skips deduplication for appends, so a retried append executes again."""
 
     def apply(self, entry: RaftEntry[KvCommand], position: int) -> AppliedRequest | None:
         if isinstance(entry.command, Extend):
@@ -56,7 +56,7 @@ class AppendsTwice(KvStateMachine):
 
 
 class ReturnsLatestCount(KvReplica):
-    """Answers an increment with the number that is there when it answers."""
+    """Returns the counter's value at reply time instead of the increment's own result."""
 
     def on_applied(self, entry: RaftEntry[Any], result: Any) -> None:
         key = (entry.client, entry.seq)
@@ -83,7 +83,7 @@ class ReturnsLatestCount(KvReplica):
 
 
 class DedupWindowNotSaved(KvStateMachine):
-    """A snapshot holds the values, and not what was done for whom."""
+    """Restores the values from a snapshot, but not the deduplication table."""
 
     def restore(self, chunks: Any) -> None:
         super().restore(chunks)
@@ -91,9 +91,11 @@ class DedupWindowNotSaved(KvStateMachine):
 
 
 class HalfAppliesTxn(KvStateMachine):
-    """Now and then stops in the middle of a transaction's appends, and says that all is done."""
+    """Sometimes skips a transaction's remaining appends, but reports success."""
 
-    stop_period = 12  # a list of so many elements takes no more by a later part
+    # Stop at an append, other than the first micro-operation, that would make a list's length a
+    # multiple of this.
+    stop_period = 12
 
     def execute_txn(self, micro_ops: Any) -> KvResult:
         stop_index = next(
@@ -114,7 +116,7 @@ class HalfAppliesTxn(KvStateMachine):
 
 
 class ReadsBeforeApply(KvReplica):
-    """Fills in a transaction's reads from the state that the node has when it is asked."""
+    """Evaluates a transaction's reads when the request arrives, not when it is applied."""
 
     def _on_write(self, source: str, write: KvWrite[Any]) -> None:
         is_applied = self.machine.dedup.find(write.client, write.seq) is not None
@@ -124,7 +126,7 @@ class ReadsBeforeApply(KvReplica):
         super()._on_write(source, write)
 
     def _select_early_keys(self, micro_ops: Any) -> list[Any]:
-        """The keys whose reads are of then."""
+        """Return the keys to read when the request arrives."""
         return [key for _, key, _ in micro_ops]
 
     def _send_reply(self, to: str, seq: int, applied: AppliedRequest) -> None:
@@ -144,7 +146,7 @@ class ReadsBeforeApply(KvReplica):
 
 
 class ReadsFirstKeyEarly(ReadsBeforeApply):
-    """Does so with the first key of a transaction that only reads."""
+    """Reads the first key of a read-only transaction when the request arrives."""
 
     def _select_early_keys(self, micro_ops: Any) -> list[Any]:
         return [micro_ops[0][1]] if all(f == READ for f, *_ in micro_ops) else []
@@ -154,28 +156,28 @@ class ReadsFirstKeyEarly(ReadsBeforeApply):
 
 
 class LeaseStartsAtReceipt(LeaderLease):
-    """Counts a lease from when the answers came, not from when the round began."""
+    """Measures a lease from the receipt of the replies instead of from the round's start."""
 
     def round_start_time(self, round_: int, now: Nanos) -> Nanos:
         return now
 
 
 class LeaseKeptAfterTransfer(LeaderLease):
-    """Keeps the lease after another node was told to lead."""
+    """Keeps the lease after starting a leadership transfer."""
 
     def revoke(self) -> None:
         """Keep the lease."""
 
 
 class LeaseTooLong(LeaderLease):
-    """Is twice as long as a voter waits, and three tenths."""
+    """Lasts 2.5 times as long as it should, which exceeds the voters' leader stickiness."""
 
     def is_valid(self, sent_at: Nanos, now: Nanos) -> bool:
         return bool(self.duration) and now < sent_at + 5 * self.duration // 2
 
 
 class NoLeaderStickiness(RaftElection):
-    """Votes for a candidate although a leader lives."""
+    """Votes for a candidate despite recent contact with a leader."""
 
     def is_leader_sticky(self, now: Nanos) -> bool:
         return False
@@ -186,25 +188,25 @@ class NoLeaderStickiness(RaftElection):
 
 
 class VotesRightAfterRestart(RaftNode[Any]):
-    """Votes at once after it has started, though it may have heard of a leader just before."""
+    """Votes immediately after a restart, although a leader's lease may still be valid."""
 
     def start(self, records: Any, now: Nanos) -> None:
         super().start(records, now)
         self._last_leader_contact = now - self.timeouts.leader_stickiness
 
 
-# --- correct ones
+# --- harmless variants
 
 
 class HalfLengthLease(LeaderLease):
-    """Lasts half as long."""
+    """Expires after half the normal duration."""
 
     def is_valid(self, sent_at: Nanos, now: Nanos) -> bool:
         return super().is_valid(sent_at, now + self.duration // 2)
 
 
 def disable_leases(system: Any) -> Any:
-    """Leaders have no leases."""
+    """Return a copy of `system` without leader leases."""
     return copy_with(system, timeouts=replace(system.timeouts, lease=0))
 
 
@@ -213,61 +215,63 @@ HANDOVER_PLAN, STICKINESS_PLAN = "raft-handover", "raft-steadfast"
 
 VARIANTS: dict[str, SeededVariant] = {
     "append-twice": safety_bug(
-        "an append that is asked for again is done again",
+        "a retried append is executed again",
         patch_state_machine(AppendsTwice),
         KV_PLAN,
     ),
     "count-at-once": safety_bug(
-        "an increment is told the number that is there when it is answered, not its own",
+        "an increment returns the counter's value at reply time instead of its result",
         patch_node(ReturnsLatestCount),
         KV_PLAN,
     ),
     "window-not-saved": safety_bug(
-        "a snapshot does not say what was done for whom",
+        "snapshots omit the deduplication table",
         patch_state_machine(DedupWindowNotSaved),
         KV_PLAN,
     ),
     "txn-half-applied": safety_bug(
-        "a transaction may stop in the middle, with what it has done by then",
+        "a transaction is sometimes applied only in part",
         patch_state_machine(HalfAppliesTxn),
         TXN_PLAN,
         caught_by="transactions",
     ),
     "txn-reads-first": safety_bug(
-        "a transaction's reads are of when it was asked, not of when it is done: lost update",
+        "a transaction reads when it arrives instead of when it is applied: lost update",
         patch_node(ReadsBeforeApply),
         TXN_PLAN,
         caught_by="transactions",
     ),
     "txn-reads-apart": safety_bug(
-        "a transaction that only reads has its first key from before the others: read skew",
+        "a read-only transaction reads its first key earlier than the others: read skew",
         patch_node(ReadsFirstKeyEarly),
         TXN_PLAN,
         caught_by="transactions",
     ),
     "lease-from-receipt": safety_bug(
-        "a leader's lease counts from when answers came, not from what they answer was sent",
+        "a leader's lease is measured from the receipt of replies instead of from the request",
         patch_lease(LeaseStartsAtReceipt),
         LEASE_PLAN,
     ),
     "lease-kept-after-transfer": safety_bug(
-        "a leader that has told another to lead still answers under its lease",
+        "a leader keeps serving under its lease after transferring leadership",
         patch_lease(LeaseKeptAfterTransfer),
         HANDOVER_PLAN,
     ),
     "lease-too-long": safety_bug(
-        "a leader's lease is longer than voters wait for it", patch_lease(LeaseTooLong), LEASE_PLAN
+        "a leader's lease lasts longer than voters wait for it to expire",
+        patch_lease(LeaseTooLong),
+        LEASE_PLAN,
     ),
     "lease-without-stickiness": safety_bug(
-        "voters that hear of a leader vote for another",
+        "nodes vote for a candidate despite recent contact with a leader",
         patch_raft(election_type=NoLeaderStickiness),
         STICKINESS_PLAN,
     ),
     "lease-forgotten": safety_bug(
-        "a voter that restarts votes at once, though it has just heard of a leader",
+        "a restarted node votes immediately, although a leader's lease may still be valid",
         patch_raft(VotesRightAfterRestart),
         STICKINESS_PLAN,
     ),
     "short-lease": harmless_variant("leases are half as long", patch_lease(HalfLengthLease)),
-    "no-lease": harmless_variant("every read waits for a round", disable_leases),
+    "no-lease": harmless_variant("every read waits for a quorum round", disable_leases),
 }

@@ -1,6 +1,9 @@
-"""Bugs of the replicated log and its store that take a rare situation: copies that come seconds
-late, a client at a leader that was cut off, a snapshot that is loaded, a cluster of even size.
-No plan was made for them: `weaklink fuzz` is to find them."""
+"""Seeded bugs of Raft and its key-value store that need rare conditions.
+
+Examples are duplicates that arrive seconds late, a client at a partitioned leader, snapshot
+installation, and a cluster of even size. No bundled plan targets these bugs. They measure the
+effectiveness of `weaklink fuzz`.
+"""
 
 from __future__ import annotations
 
@@ -51,21 +54,21 @@ from weaklink.systems.raft.replicated_service import ReplicatedService
 
 
 class LeaseWithoutMargin(LeaderLease):
-    """Is as long as voters wait, as if all clocks went at one speed."""
+    """Lasts as long as the voters' leader stickiness, with no margin for clock drift."""
 
     def is_valid(self, sent_at: Nanos, now: Nanos) -> bool:
         return bool(self.duration) and now < sent_at + self.duration * 11 // 10
 
 
 class AssumesFastLinks(LeaderLease):
-    """Takes it that what is answered was sent no more than 50 ms ago."""
+    """Assumes that a round trip takes at most 50 ms."""
 
     def round_start_time(self, round_: int, now: Nanos) -> Nanos:
         return max(super().round_start_time(round_, now), now - 50 * MS) if self.duration else 0
 
 
 class CountsStaleResponses(RaftNode[Any]):
-    """Takes an answer from an earlier term that it led for one from this."""
+    """Treats replies from an earlier term as replies from the current term."""
 
     def _on_follower_reply(
         self,
@@ -79,7 +82,7 @@ class CountsStaleResponses(RaftNode[Any]):
 
 
 class MixesSnapshots(RaftFollower[Any]):
-    """Does not ask which snapshot a part is of."""
+    """Does not check which snapshot a chunk belongs to."""
 
     def _store_chunk(self, message: InstallSnapshot) -> int:
         self._incoming_snapshot = (
@@ -90,7 +93,7 @@ class MixesSnapshots(RaftFollower[Any]):
 
 
 class InstallsOldSnapshots(RaftFollower[Any]):
-    """Installs a snapshot though its own state is newer."""
+    """Installs a snapshot that is older than the follower's state."""
 
     def on_install_snapshot(self, source: NodeId, message: InstallSnapshot, now: Nanos) -> None:
         if (
@@ -102,8 +105,7 @@ class InstallsOldSnapshots(RaftFollower[Any]):
 
 
 class ReusesTokens(ReplicatedService):
-    """Numbers its questions from 1 at each start: an answer to its last life may pass for one to
-    this."""
+    """Restarts read tokens from 1, so a reply to an earlier incarnation can match a new read."""
 
     def start(self, records: Any, now: Nanos) -> Any:
         self._read_token = -now
@@ -111,7 +113,7 @@ class ReusesTokens(ReplicatedService):
 
 
 class ReadJoinsRunningRound(ReadIndexQueue):
-    """Lets a read join the round that is under way, which may have begun before it came."""
+    """Adds a read to the confirmation round in progress, which began before the read arrived."""
 
     def enqueue(self, read: PendingReadIndex, position: int) -> bool:
         if self._in_flight:
@@ -121,7 +123,7 @@ class ReadJoinsRunningRound(ReadIndexQueue):
 
 
 class RoundJoiningLeader(RaftLeader[Any]):
-    """The leader to JoinsRound."""
+    """A leader that uses `ReadJoinsRunningRound`."""
 
     def __init__(self, raft: RaftNode[Any], now: Nanos) -> None:
         super().__init__(raft, now)
@@ -129,13 +131,13 @@ class RoundJoiningLeader(RaftLeader[Any]):
 
 
 class EvictsClientSessions(KvStateMachine):
-    """Remembers what it did for the 32 clients that wrote last, and for nobody else."""
+    """Keeps deduplication records only for the 32 clients that wrote most recently."""
 
     def apply(self, entry: RaftEntry[KvCommand], position: int) -> AppliedRequest | None:
         applied = super().apply(entry, position)
         window = self.dedup
         if entry.client in window.results:
-            window.results[entry.client] = window.results.pop(entry.client)  # the last one
+            window.results[entry.client] = window.results.pop(entry.client)  # Move to the end.
         while len(window.results) > 32:
             oldest = next(iter(window.results))
             del window.results[oldest]
@@ -144,8 +146,10 @@ class EvictsClientSessions(KvStateMachine):
 
 
 class KeepsOwnMembers(RaftFollower[Any]):
-    """Installs a snapshot's state, but takes the members from its own log (async-raft #133). It
-    misses the changes that the snapshot stands for."""
+    """Installs a snapshot's state but keeps the local membership (async-raft #133).
+
+    The follower misses the membership changes that the snapshot covers.
+    """
 
     def install_snapshot(
         self, last_index: int, last_term: int, config: RaftConfiguration, chunks: tuple[bytes, ...]
@@ -156,16 +160,20 @@ class KeepsOwnMembers(RaftFollower[Any]):
 
 
 class SharesDedupWindow(KvStateMachine):
-    """Copies the values for a snapshot, but not the window. A write that is applied while the
-    snapshot is made counts as done in it, though its value is missing."""
+    """Copies the values for a snapshot, but shares the live deduplication table.
+
+    A write that is applied during the snapshot is recorded as executed, but its value is missing.
+    """
 
     def snapshot(self) -> Iterator[bytes]:
         return (msgpack.encode(part) for part in (list(self.values.items()), self.dedup))
 
 
 class TruncatesLogFirst(RaftNode[Any]):
-    """Installs a snapshot in two writes: the log's new beginning, then the state. After a crash
-    between them it has the old state and takes it for the new one."""
+    """Installs a snapshot in two writes: first the new start of the log, then the state.
+
+    After a crash between the writes, the node treats its old state as the new one.
+    """
 
     def persist_snapshot(self, chunks: tuple[bytes, ...]) -> None:
         super().persist_snapshot(self.snapshot_chunks)
@@ -173,8 +181,10 @@ class TruncatesLogFirst(RaftNode[Any]):
 
 
 class SkipsKnownIndices(RaftNode[Any]):
-    """Reads its log from disk, and takes a second entry for an index to be a copy of the first.
-    Entries that a later leader had replaced come back."""
+    """During recovery, treats a second entry for an index as a duplicate of the first.
+
+    This restores entries that a later leader had overwritten.
+    """
 
     def start(self, records: Sequence[WalRecord], now: Nanos) -> None:
         last, kept_records = 0, []
@@ -189,7 +199,7 @@ class SkipsKnownIndices(RaftNode[Any]):
 
 
 class CountsLearners(RaftLeader[Any]):
-    """Commits what enough members hold, whether they vote or not."""
+    """Counts learners toward the commit quorum."""
 
     def quorum_match_index(self) -> int:
         learners = [self.progress[n] for n in self.raft.config.learners if n in self.progress]
@@ -199,23 +209,25 @@ class CountsLearners(RaftLeader[Any]):
 
 
 class AlwaysCountsItself(RaftLeader[Any]):
-    """Counts itself toward a majority while it is being removed (thesis, 4.2.2). That does no harm
-    where the cluster was of odd size: the others that it needs still meet every majority."""
+    """Counts itself toward a majority while it is being removed (Raft dissertation, 4.2.2).
+
+    This is harmless if the cluster had an odd size, because the other nodes in the quorum still
+    intersect every majority.
+    """
 
     def _voter_progress(self) -> list[FollowerProgress | None]:
         return [None, *(peer for peer in super()._voter_progress() if peer is not None)]
 
 
 class KeepsOldMatchIndex(RaftFollower[Any]):
-    """Remembers in a new term how far its log equalled the last leader's, and commits that far."""
+    """Keeps the index up to which its log matched the previous leader's, and commits up to it."""
 
     def reset(self) -> None:
         self._leader_commit = 0
 
 
 class AcksByIndex(KvReplica):
-    """Acknowledges a put, which has no result to wait for, once the index that it was proposed at
-    is applied. Another leader's entry may be there by then."""
+    """Acknowledges a put when its index is applied, even if another entry has replaced it."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -238,8 +250,7 @@ class AcksByIndex(KvReplica):
 
 
 class CountsPreVotes(RaftElection):
-    """Tells answers apart by their term alone: a trial vote that comes when the node already
-    stands counts as a vote."""
+    """Matches vote replies by term only, so a candidate counts a late pre-vote as a vote."""
 
     def on_request_vote_reply(self, source: NodeId, reply: RequestVoteReply, now: Nanos) -> None:
         if self.raft.role == CANDIDATE and reply.term == self.raft.term:
@@ -248,8 +259,10 @@ class CountsPreVotes(RaftElection):
 
 
 class CachesTime(RaftLeader[Any]):
-    """Checks its lease against the time of the last heartbeat or answer, not that of the read. So
-    the lease ends only at a heartbeat."""
+    """Checks the lease against the time of the last heartbeat or reply instead of the read.
+
+    The lease therefore expires only at a heartbeat.
+    """
 
     def _has_lease(self, now: Nanos) -> bool:
         return super()._has_lease(self._now)
@@ -257,53 +270,55 @@ class CachesTime(RaftLeader[Any]):
 
 VARIANTS: dict[str, SeededVariant] = {
     "read-joins-round": rare_bug(
-        "a read is confirmed by a round that began before it came",
+        "a read is confirmed by a quorum round that began before the read arrived",
         patch_raft(leader_type=RoundJoiningLeader),
     ),
     "few-clients-known": rare_bug(
-        "what was done is remembered for 32 clients only", patch_state_machine(EvictsClientSessions)
+        "deduplication records are kept for only 32 clients",
+        patch_state_machine(EvictsClientSessions),
     ),
     "lease-without-margin": rare_bug(
-        "a leader's lease is as long as voters wait, as if all clocks went at one speed",
+        "a leader's lease has no margin for clock drift",
         patch_lease(LeaseWithoutMargin),
     ),
     "lease-of-quick-links": rare_bug(
-        "a leader's lease counts from 50 ms before the answers came, whenever it asked",
+        "a leader's lease assumes that a round trip takes at most 50 ms",
         patch_lease(AssumesFastLinks),
     ),
     "old-answers-count": rare_bug(
-        "a leader counts late answers from a term that it led before",
+        "a leader counts late replies from one of its earlier terms",
         patch_raft(CountsStaleResponses),
     ),
     "snapshots-mixed": rare_bug(
-        "a snapshot is put together from parts of two", patch_raft(follower_type=MixesSnapshots)
+        "a snapshot is assembled from chunks of two different snapshots",
+        patch_raft(follower_type=MixesSnapshots),
     ),
     "old-snapshot-taken": rare_bug(
-        "a late copy of a snapshot takes the place of a newer state",
+        "a late duplicate of a snapshot overwrites newer state",
         patch_raft(follower_type=InstallsOldSnapshots),
     ),
     "same-tokens": rare_bug(
-        "a node that was started again takes answers to its last life for new ones",
+        "a restarted node accepts replies that were meant for its previous incarnation",
         patch_node(ReusesTokens),
     ),
     "snapshot-without-members": rare_bug(
-        "a node that is sent a snapshot keeps the members that it knew",
+        "a node keeps its old membership when it installs a snapshot",
         patch_raft(follower_type=KeepsOwnMembers),
     ),
     "snapshot-shares-window": rare_bug(
-        "a write that is applied while a snapshot is made is lost when that is loaded",
+        "a write that is applied during a snapshot is lost when the snapshot is restored",
         patch_state_machine(SharesDedupWindow),
     ),
     "log-cut-before-snapshot": rare_bug(
-        "a node that is sent a snapshot cuts its log on disk before it writes the snapshot",
+        "a node truncates its log on disk before persisting a received snapshot",
         patch_raft(TruncatesLogFirst),
     ),
     "replaced-entries-return": rare_bug(
-        "a restart brings back entries that a later leader had replaced",
+        "a restart restores entries that a later leader had overwritten",
         patch_raft(SkipsKnownIndices),
     ),
     "learners-count": rare_bug(
-        "a member that does not vote yet counts toward a commit",
+        "learners count toward the commit quorum",
         patch_raft(leader_type=CountsLearners),
     ),
     "removed-leader-counts": rare_bug(
@@ -315,16 +330,16 @@ VARIANTS: dict[str, SeededVariant] = {
         patch_raft(follower_type=KeepsOldMatchIndex),
     ),
     "put-answered-by-index": rare_bug(
-        "a put is acknowledged when its index is applied, whichever entry is there",
+        "a put is acknowledged when its index is applied, even if another entry replaced it",
         patch_node(AcksByIndex),
     ),
     "trial-votes-count": rare_bug(
-        "a candidate counts a late trial vote as a vote",
+        "a candidate counts a late pre-vote as a vote",
         patch_raft(election_type=CountsPreVotes),
         caught_by=INVARIANTS,
     ),
     "lease-ends-at-heartbeat": rare_bug(
-        "a leader notices only at a heartbeat that its lease has ended",
+        "a leader notices that its lease has expired only at the next heartbeat",
         patch_raft(leader_type=CachesTime),
     ),
 }

@@ -1,9 +1,8 @@
-"""A hunt: one variant under many seeds, until something accuses it; it can be stopped.
+"""Resumable searches for a seed that exposes a seeded bug.
 
-A trial is one run of one plan with one seed. A hunt of a variant goes through the variant's plans
-by turns, each time with a seed of its own, and ends with the first trial that is not as expected,
-or after `limit` trials. Trials are appended to a file (one a variant) as they are made,
-so that a hunt that was stopped goes on where it was.
+A trial is one run of one plan with one seed. A search cycles through the variant's plans with new
+seeds, and ends at the first unexpected violation (a hit) or after `max_trials` trials. Each trial
+is appended to the variant's log file, so an interrupted search can resume.
 """
 
 from __future__ import annotations
@@ -26,17 +25,29 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.store.run_result import RunResult
 
-# a first hit under QUICK trials asks for MANY hunts, else FEW
+# Bugs that the first search detects in fewer than QUICK_HIT_TRIALS trials are cheap enough to
+# search for more often.
 QUICK_HIT_TRIALS, SEARCHES_IF_QUICK, SEARCHES_IF_SLOW = (30, 10, 3)
 
 
 class BugTrial(Struct, frozen=True, omit_defaults=True):
-    """One run. `accused_by` is the first checker that says invalid where the plan does not expect
-    that, "" where there is none: an anomaly that was to be seen and was not accuses nobody.
-    `unknown` whether some verdict was; `ok` counts the clients' ok operations."""
+    """The result of one run in a search.
+
+    Attributes:
+        hunt: The index of the search.
+        number: The index of the trial within its search, from 0.
+        plan: The plan's name.
+        seed: The run's seed.
+        cpu_s: The run's CPU time, in seconds.
+        ok: The number of ok client operations.
+        accused_by: The check that reported an unexpected violation, or "" if none did. An expected
+            anomaly that did not occur does not count.
+        cause: That check's message.
+        unknown: Whether any check returned an unknown verdict.
+    """
 
     hunt: int
-    number: int  # of this hunt's trials, from 0
+    number: int
     plan: str
     seed: int
     cpu_s: float
@@ -47,9 +58,20 @@ class BugTrial(Struct, frozen=True, omit_defaults=True):
 
 
 class TrialSummary(Struct, frozen=True):
-    """What the trials of a variant come to. `trials_to_hit` holds the number of trials up to and with the
-    first hit for each hunt that had one; `median` is over all hunts, None where fewer than half
-    of them hit."""
+    """Statistics over all trials of one variant.
+
+    Attributes:
+        searches: The number of finished searches.
+        trials_to_hit: For each search with a hit, the number of trials including the hit.
+        median: The median number of trials over all finished searches. None unless more than half
+            of them had a hit.
+        trials: The total number of trials.
+        unknown: The number of trials with an unknown verdict.
+        cpu_s: The total CPU time, in seconds.
+        first_failure: The first trial with an unexpected violation, if any.
+        failed_trials: The number of trials with an unexpected violation.
+        failing_checkers: The sorted names of the checks that reported those violations.
+    """
 
     searches: int
     trials_to_hit: tuple[int, ...]
@@ -57,14 +79,17 @@ class TrialSummary(Struct, frozen=True):
     trials: int
     unknown: int
     cpu_s: float
-    first_failure: BugTrial | None  # the first trial that accused
-    failed_trials: int = 0  # trials that did
-    failing_checkers: tuple[str, ...] = ()  # by which checkers, in order of name
+    first_failure: BugTrial | None
+    failed_trials: int = 0
+    failing_checkers: tuple[str, ...] = ()
 
 
 class TrialLog:
-    """The trials of one variant in a file. What another state of the code made does not count: the
-    first line says which it was, and a file of another one is put aside as NAME.old."""
+    """An append-only file of one variant's trials.
+
+    The first line holds a hash of the source code. A file with a different hash is out of date, and
+    is renamed to NAME.old.
+    """
 
     def __init__(self, path: Path, code_hash: str) -> None:
         self._path = path
@@ -76,19 +101,19 @@ class TrialLog:
             path.write_bytes(msgspec.json.encode({"code": code_hash}) + b"\n")
 
     def _load(self, code_hash: str) -> None:
-        trials: dict[tuple[int, int], BugTrial] = {}  # two hunts at once make some twice
+        trials: dict[tuple[int, int], BugTrial] = {}  # Concurrent searches may log duplicates.
         header, *lines = self._path.read_bytes().split(b"\n")
         if header != msgspec.json.encode({"code": code_hash}):
             self._path.replace(self._path.with_suffix(".old"))
             return
         for line in lines:
-            with suppress(msgspec.MsgspecError):  # the last one, torn when the hunt was stopped
+            with suppress(msgspec.MsgspecError):  # An interrupt can tear the last line.
                 trial = msgspec.json.decode(line, type=BugTrial)
                 trials[trial.hunt, trial.number] = trial
         self.trials = [*trials.values()]
 
     def add(self, trial: BugTrial) -> None:
-        """Append a trial to the ledger."""
+        """Record a trial in memory and in the file."""
         self.trials.append(trial)
         with self._path.open("ab") as file:
             file.write(b"\n" + msgspec.json.encode(trial))
@@ -102,8 +127,17 @@ def search_for_bug(
     *,
     fuzz: bool = False,
 ) -> TrialSummary:
-    """Run as many hunts as the first one asks for, until `should_continue` says to stop. One that
-    `fuzz` draws each plan from these, and is the only one."""
+    """Run or resume the searches for one bug, and summarize all its trials.
+
+    The length of the first search determines the number of searches.
+
+    Args:
+        plans: The plans to run, with the bug already injected.
+        trial_log: Holds the earlier trials, and receives the new ones.
+        max_trials: The number of trials after which a search gives up.
+        should_continue: Called before each trial. Returns False to stop early.
+        fuzz: Generate each trial's plan from `plans`, and run only one search.
+    """
     search_index = 0
     while search_index < (1 if fuzz else _count_required_searches(trial_log.trials, max_trials)):
         completed = [
@@ -123,7 +157,7 @@ def search_for_bug(
 def select_plan_and_seed(
     plans: Sequence[Plan], trial_index: int, search_index: int, *, fuzz: bool
 ) -> tuple[Plan, int]:
-    """The plan and seed of a hunt's trial: the plans by turns, or one that is drawn."""
+    """Return a trial's plan and seed, cycling through `plans` or, with `fuzz`, generating one."""
     if fuzz:
         return generate_plan(plans, trial_index), trial_index
     return plans[trial_index % len(plans)], search_index * 1_000_000 + trial_index // len(plans) + 1
@@ -134,7 +168,7 @@ def _is_finished(completed: Sequence[BugTrial], max_trials: int) -> bool:
 
 
 def _count_required_searches(trials: Iterable[BugTrial], max_trials: int) -> int:
-    """How many hunts to run, judging by the first."""
+    """Return the number of searches to run, based on how quickly the first found the bug."""
     first_search = [trial for trial in trials if trial.hunt == 0 and trial.number < max_trials]
     if not _is_finished(first_search, max_trials):
         return 1
@@ -144,7 +178,7 @@ def _count_required_searches(trials: Iterable[BugTrial], max_trials: int) -> int
 
 
 def summarize_trials(trials: Sequence[BugTrial], max_trials: int) -> TrialSummary:
-    """Sum up the trials of a variant; those beyond the limit were made for a larger one."""
+    """Summarize a variant's trials, ignoring those beyond `max_trials` in each search."""
     trials = [trial for trial in trials if trial.number < max_trials]
     by_search: dict[int, list[BugTrial]] = {}
     for trial in trials:
@@ -175,13 +209,13 @@ def summarize_trials(trials: Sequence[BugTrial], max_trials: int) -> TrialSummar
 
 
 def run_trial(plan: Plan, seed: int, search_index: int, trial_index: int) -> BugTrial:
-    """Run a plan once in the simulator; nothing is drawn or kept."""
+    """Run a plan once in the simulator, without saving any files."""
     start = time.process_time()
     trial = BugTrial(search_index, trial_index, plan.name, seed, 0.0)
     result = run_plan(replace(plan, seed=seed, driver=DriverMode.SIM))
     trial = _add_verdicts(trial, result)
     if trial.accused_by == "invariants" and plan.driver_options.get("invariants") is False:
-        # one ended, and so it is called for processes
+        # With invariants disabled, this can only be a crash. Use the live driver's name for it.
         trial = replace(trial, accused_by="node-crashes")
     return replace(trial, cpu_s=round(time.process_time() - start, 3))
 
@@ -193,12 +227,14 @@ def _add_verdicts(trial: BugTrial, result: RunResult) -> BugTrial:
         if check.verdict == Verdict.INVALID and check.expected != Verdict.INVALID
     ]
     name, cause = "", ""
-    if violations:  # a broken invariant ends the run: what others say of its end follows from that
+    if violations:  # An invariant violation ends the run, so it takes precedence over other checks.
         name, check = next((v for v in violations if v[0] == "invariants"), violations[0])
         cause = check.message or f"{name} {check.verdict}, expected {check.expected}"
         raised_in = (str(finding.details.get("function", "")) for finding in check.findings)
         is_in_seeded_code = any(function.startswith("bench.bugs.") for function in raised_in)
-        assert not is_in_seeded_code, f"a mistake in what is planted, and no catch: {cause}"
+        assert not is_in_seeded_code, (
+            f"the seeded bug's own code crashed; this is not a detection: {cause}"
+        )
     ok_ops = result.results["stats"].data.get("ok", 0) if "stats" in result.results else 0
     unknown = any(
         check.verdict not in (Verdict.VALID, Verdict.INVALID) for check in result.results.values()
@@ -207,7 +243,10 @@ def _add_verdicts(trial: BugTrial, result: RunResult) -> BugTrial:
 
 
 def inject_bug(plan: Plan, plan_field: str, bug: str, options: Mapping[str, object]) -> Plan:
-    """The plan with a variant planted in its `system` or `workload` (`plan_field`)."""
+    """Return a copy of `plan` with a seeded bug enabled and `options` set on its system.
+
+    `plan_field` is the component that has the bug: "system" or "workload".
+    """
     spec: ComponentSpec = getattr(plan, plan_field)
     system = plan.system
     if plan_field == "system":
@@ -220,12 +259,12 @@ def inject_bug(plan: Plan, plan_field: str, bug: str, options: Mapping[str, obje
 
 
 def disable_invariants(plan: Plan) -> Plan:
-    """The plan without the invariants that look into its nodes."""
+    """Return a copy of `plan` without the invariants that inspect the nodes' state."""
     return replace(plan, driver_options={**plan.driver_options, "invariants": False})
 
 
 def hash_sources(root: Path) -> str:
-    """A hash of all code and plans that a trial's outcome depends on."""
+    """Hash all code and plans that can affect the result of a trial."""
     digest = blake2b(digest_size=8)
     for directory in (
         "harness",

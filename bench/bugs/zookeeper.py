@@ -1,7 +1,7 @@
-"""Planted variants of the ZooKeeper-like service: bugs to be found, and harmless differences.
+"""Seeded bugs and harmless variants of the ZooKeeper-like service.
 
-Each is the plain system with a class of its servers, its state machine or its clients replaced by a
-subclass that does one thing otherwise.
+Each variant replaces a class of the server, state machine or client with a subclass that changes
+one behavior.
 """
 
 from __future__ import annotations
@@ -55,14 +55,14 @@ from weaklink.systems.zookeeper.state_machine import (
 
 
 def _patch_tree(tree_class: type[DataTree]) -> SystemPatch:
-    """Replaces the tree of a service's servers."""
+    """Return a patch that makes the servers use `tree_class` as their data tree."""
     return patch_state_machine(
         make_subclass("PlantedMachine", (ZooKeeperStateMachine,), tree_type=tree_class)
     )
 
 
 def patch_client_link(link_class: type[SessionLink]) -> SystemPatch:
-    """Replaces the links of a service's clients."""
+    """Return a patch that makes the clients use `link_class` for their sessions."""
 
     def patch(system: Any) -> Any:
         return copy_with(
@@ -73,11 +73,11 @@ def patch_client_link(link_class: type[SessionLink]) -> SystemPatch:
     return patch
 
 
-# --- bugs: the order of a session's requests
+# --- bugs: FIFO order within a session
 
 
 class ReadPassesWrite(ZooKeeperServer):
-    """Answers a read at once, though a write of its session before it is not applied."""
+    """Serves a read before an earlier write of the same session is applied."""
 
     def _send_ready_replies(self, connection: ClientConnection) -> None:
         super()._send_ready_replies(connection)
@@ -94,8 +94,7 @@ class ReadPassesWrite(ZooKeeperServer):
     def make_reply(
         self, connection: ClientConnection, queued: QueuedZkRequest
     ) -> SessionReply | None:
-        """Answer again when its turn comes a request that was answered early; the client ignores
-        the second answer."""
+        """Repeat the reply to a read that was served early. The client ignores the duplicate."""
         if not queued.is_write and queued.applied is not None:
             result = queued.applied
             return SessionReply(result.seq, result.zxid, result.result)
@@ -103,7 +102,7 @@ class ReadPassesWrite(ZooKeeperServer):
 
 
 class IgnoresLostWrite(ZooKeeperStateMachine):
-    """Carries out a session's write though the write before it was lost."""
+    """Applies a session's write even if the preceding write was lost."""
 
     def _apply_txn(
         self, session_id: str, seq: int, txn: SessionTxn, zxid: int, time_ms: int
@@ -115,13 +114,14 @@ class IgnoresLostWrite(ZooKeeperStateMachine):
 
 
 class ProposesOutOfOrder(LeaderSessionTracker):
-    """Proposes writes as they come, and forgets now and then (every eighth) one that came: its
-    server will send it again."""
+    """Proposes writes in arrival order, and drops every eighth unless it is a create.
+
+    The forwarding server later retransmits the dropped write.
+    """
 
     _write_count = 0
 
     def propose_write(self, write: ForwardedWrite, now: Nanos) -> None:
-        """Propose the write whatever came before it."""
         session = self._machine.sessions.get(write.session)
         if session is None or write.connection_id < session.connection_id:
             return
@@ -137,16 +137,15 @@ class ProposesOutOfOrder(LeaderSessionTracker):
         self._last_proposed[write.session] = (write.connection_id, write.seq)
 
 
-# --- bugs: sync and moves
+# --- bugs: sync and session moves
 
 
 class SyncLocal(ZooKeeperServer):
-    """Answers a sync with what it has applied itself, without asking the leader."""
+    """Completes a sync from local state, without contacting the leader."""
 
     def make_reply(
         self, connection: ClientConnection, queued: QueuedZkRequest
     ) -> SessionReply | None:
-        """Answer a sync from the server's own state, as if that were the newest."""
         if isinstance(queued.request.body, Sync):
             return SessionReply(
                 queued.request.seq, max(self.applied_position, connection.max_zxid), ZkSuccess()
@@ -155,8 +154,10 @@ class SyncLocal(ZooKeeperServer):
 
 
 class AcceptsNewerSession(ZooKeeperServer):
-    """Takes a session in although its client has seen what this server has not applied. It answers
-    from its state as it is when the session is in the log, which it has not waited for."""
+    """Accepts a session whose client has seen a newer state than this server has applied.
+
+    It also serves the session without waiting for the move to be committed.
+    """
 
     def _rejection_reason(self, request: ConnectRequest) -> str | None:
         return None
@@ -172,10 +173,9 @@ class AcceptsNewerSession(ZooKeeperServer):
 
 
 class ProposesUnfenced(LeaderSessionTracker):
-    """Proposes writes that come through a server that the session has left."""
+    """Proposes writes from a server that the session has left."""
 
     def propose_write(self, write: ForwardedWrite, now: Nanos) -> None:
-        """Propose such a write unchanged."""
         session = self._machine.sessions.get(write.session)
         if session is None or write.connection_id >= session.connection_id:
             super().propose_write(write, now)
@@ -188,8 +188,7 @@ class ProposesUnfenced(LeaderSessionTracker):
 
 
 class AppliesUnfenced(ZooKeeperStateMachine):
-    """Carries out writes that come through a server that the session has left, though its new
-    server may have had them done before."""
+    """Applies writes from a server that the session has left, even if they are duplicates."""
 
     def _apply_txn(
         self, session_id: str, seq: int, txn: SessionTxn, zxid: int, time_ms: int
@@ -208,10 +207,10 @@ class AppliesUnfenced(ZooKeeperStateMachine):
 
 
 class WatchAfterReply(ZooKeeperServer):
-    """Sends events at its next look at the time, and not before the answers that follow."""
+    """Delays watch events until the next timer, so replies from newer states overtake them."""
 
     def trigger_watches(self, changes: Iterable[ZnodeChange]) -> None:
-        """Keep the events back."""
+        """Queue the events instead of sending them."""
         fired = list(self.watches.pop_triggered(changes))
         self._delayed_events = [
             *getattr(self, "_delayed_events", []),
@@ -219,7 +218,7 @@ class WatchAfterReply(ZooKeeperServer):
         ]
 
     def on_service_timer(self, name: str) -> None:
-        """Send the events that were kept back."""
+        """Send the queued events."""
         super().on_service_timer(name)
         delayed, self._delayed_events = getattr(self, "_delayed_events", []), []
         for session, (kind, path), position in delayed:
@@ -229,12 +228,11 @@ class WatchAfterReply(ZooKeeperServer):
 
 
 class WatchLostOnMove(ZooKeeperServer):
-    """Sets the watches of a session that comes again, and fires none that were missed."""
+    """Restores a reconnecting session's watches without firing those that it missed."""
 
     def restore_watch(
         self, connection: ClientConnection, watch: WatchKey, last_seen_zxid: int
     ) -> None:
-        """Do not look at what has changed meanwhile."""
         self.watches.add(connection.session, watch)
 
 
@@ -242,7 +240,6 @@ class WatchTwice(ZooKeeperServer):
     """Leaves a watch set after it has fired."""
 
     def trigger_watches(self, changes: Iterable[ZnodeChange]) -> None:
-        """Set each watch again as soon as it has fired."""
         for session, (kind, path) in list(self.watches.pop_triggered(changes)):
             self.send_on_stream(
                 self.connections[session], WatchNotification(kind, path, self.applied_position)
@@ -252,14 +249,13 @@ class WatchTwice(ZooKeeperServer):
 
 
 class WatchOfWrongKind(ZooKeeperServer):
-    """Says of a znode that it was changed when it was deleted."""
+    """Reports the deletion of a znode as a data change."""
 
     def trigger_watches(self, changes: Iterable[ZnodeChange]) -> None:
-        """Fire as usual; `say` changes the kind."""
+        """Fire watches as usual; `send_on_stream` changes the event's kind."""
         super().trigger_watches([("deleted" if k == "deleted" else k, p) for k, p in changes])
 
     def send_on_stream(self, connection: ClientConnection, payload: Any) -> None:
-        """Report every deletion as a change."""
         if isinstance(payload, WatchNotification) and payload.kind == "deleted":
             payload = replace(payload, kind="changed")
         super().send_on_stream(connection, payload)
@@ -269,7 +265,7 @@ class WatchOfWrongKind(ZooKeeperServer):
 
 
 class EphemeralLeak(ZooKeeperStateMachine):
-    """Closes a session and leaves its ephemerals."""
+    """Closes a session without deleting its ephemeral znodes."""
 
     def _end_session(self, session_id: str, zxid: int) -> None:
         self.ended_session = session_id
@@ -277,11 +273,9 @@ class EphemeralLeak(ZooKeeperStateMachine):
 
 
 class ExpiryByFollower(ZooKeeperServer):
-    """Deletes the ephemerals of a session whose client it has not heard itself for the timeout, in
-    its own tree, by its own clock."""
+    """Deletes a silent session's ephemeral znodes locally, without going through the leader."""
 
     def on_service_timer(self, name: str) -> None:
-        """Expire sessions by this server's own clock."""
         super().on_service_timer(name)
         last_heard = {
             session: connection.last_heard_at for session, connection in self.connections.items()
@@ -293,21 +287,18 @@ class ExpiryByFollower(ZooKeeperServer):
 
 
 class ExpiresEarly(LeaderSessionTracker):
-    """Takes what it has heard itself for all there is: what other servers have heard counts for
-    nothing."""
+    """Ignores session activity after the first contact, so active sessions expire."""
 
     def expire_sessions(self, now: Nanos) -> None:
-        """Expire sessions by the time of the last write."""
         super().expire_sessions(now)
 
     def touch_sessions(self, session_ids: Iterable[str], now: Nanos) -> None:
-        """Note only sessions that are heard of for the first time."""
         for name in session_ids:
             self._last_heard_at.setdefault(name, now)
 
 
 class TimeoutShortened(ZooKeeperStateMachine):
-    """Agrees on another timeout with a client that comes again, and does not tell it."""
+    """Shortens a session's timeout on reconnection without informing the client."""
 
     def _attach_session(
         self, session_id: str, session: ReplicatedSession, command: AttachSession
@@ -329,10 +320,9 @@ class TimeoutShortened(ZooKeeperStateMachine):
 
 
 class ProposesForExpiredSession(LeaderSessionTracker):
-    """Proposes the writes of sessions that are over."""
+    """Proposes writes of sessions that have ended."""
 
     def propose_write(self, write: ForwardedWrite, now: Nanos) -> None:
-        """Propose such a write unchanged."""
         if write.session in self._machine.sessions:
             super().propose_write(write, now)
             return
@@ -344,7 +334,7 @@ class ProposesForExpiredSession(LeaderSessionTracker):
 
 
 class AppliesForExpiredSession(ZooKeeperStateMachine):
-    """Does the writes of sessions that are over."""
+    """Applies writes of sessions that have ended."""
 
     def _apply_txn_without_session(
         self, session_id: str, txn: SessionTxn, zxid: int, time_ms: int
@@ -358,7 +348,7 @@ class AppliesForExpiredSession(ZooKeeperStateMachine):
 
 
 class StampsWithLocalClock(ZooKeeperServer):
-    """Stamps znodes with the server's own time when it applies them."""
+    """Timestamps znodes with the server's local clock when it applies a write."""
 
     def _apply_entry(self, entry: Any = None) -> None:
         self.machine.local = self.now // MS  # type: ignore[attr-defined]
@@ -366,22 +356,20 @@ class StampsWithLocalClock(ZooKeeperServer):
 
 
 class LocalClockStateMachine(ZooKeeperStateMachine):
-    """The state machine of LocalClock."""
+    """Uses the time that `StampsWithLocalClock` provides instead of the entry's time."""
 
     local = 0
 
     def apply_write(self, op: Any, zxid: int, time_ms: int, session_id: str) -> Any:
-        """Ignore the entry's time."""
         return super().apply_write(op, zxid, self.local, session_id)
 
 
 class ZxidReuse(ZooKeeperStateMachine):
-    """Counts zxids from 1 again under a new leader, whose epoch is not raised."""
+    """Restarts zxids from 1 under each new leader, without incrementing the epoch."""
 
     _term = _term_base_index = 0
 
     def apply(self, entry: RaftEntry[Any], zxid: int) -> AppliedWrite:
-        """Use the first epoch for every entry."""
         index = zxid & 0xFFFFFFFF
         if entry.term != self._term:
             self._term, self._term_base_index = entry.term, index - 1
@@ -389,10 +377,9 @@ class ZxidReuse(ZooKeeperStateMachine):
 
 
 class SequenceReuse(DataTree):
-    """Numbers a sequential znode by how many children there are."""
+    """Numbers sequential znodes by the child count, which reuses numbers after a deletion."""
 
     def resolve_create_path(self, op: Create, parent: Znode) -> str:
-        """Give out a number again after its znode was deleted."""
         if "s" not in op.flags:
             return op.path
         parent_path, _ = split_path(op.path)
@@ -403,14 +390,14 @@ class SequenceReuse(DataTree):
 
 
 class PartialMulti(DataTree):
-    """Leaves what a multi did before one of its operations was refused."""
+    """Does not roll back a multi when one of its operations fails."""
 
     def _roll_back(self) -> None:
         self._undo_log = None
 
 
 class TornMulti(DataTree):
-    """Gives each operation of a successful multi a zxid of its own."""
+    """Gives each operation of a successful multi a different zxid."""
 
     def _apply_op(self, op: MultiOp, zxid: int, time_ms: int, owner: str) -> Any:
         if self._undo_log is not None:
@@ -419,7 +406,7 @@ class TornMulti(DataTree):
 
 
 class NoVersionCheck(DataTree):
-    """Does not compare versions where they are 0."""
+    """Skips the version check of a setData that expects version 0."""
 
     def _apply_op(self, op: MultiOp, zxid: int, time_ms: int, owner: str) -> Any:
         if isinstance(op, SetData) and op.version == 0:
@@ -428,11 +415,9 @@ class NoVersionCheck(DataTree):
 
 
 class SnapshotDropsSessions(ZooKeeperStateMachine):
-    """A snapshot without what was answered to sessions: a write that is in the log twice is done
-    twice after it."""
+    """Restores sessions from a snapshot without their write results, so duplicates reapply."""
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """The sessions are there, and know of no write."""
         super().restore(chunks)
         for name, session in list(self.sessions.items()):
             self._put_session(
@@ -441,20 +426,19 @@ class SnapshotDropsSessions(ZooKeeperStateMachine):
 
 
 class SnapshotDropsOwners(ZooKeeperStateMachine):
-    """A snapshot without which ephemerals are whose: they outlive their sessions after it."""
+    """Restores a snapshot without ephemeral owners, so those znodes outlive their sessions."""
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Load the state without the owners of znodes."""
         super().restore(chunks)
         for paths in self.tree.ephemerals.values():
             paths.clear()
 
 
-# --- harmless differences
+# --- harmless variants
 
 
 class TicksOften(ZooKeeperServer):
-    """Tells the leader five times as often whom it has heard."""
+    """Reports session activity to the leader five times as often."""
 
     def __init__(self, *args: Any, tick: Nanos, **kwargs: Any) -> None:
         super().__init__(*args, tick=tick // 5, **kwargs)
@@ -464,10 +448,9 @@ class TicksOften(ZooKeeperServer):
 
 
 class ForwardsOneWriteAtATime(ClientConnection):
-    """Forwards a session's next write only when the write before it is done."""
+    """Forwards a session's next write only after the previous one completes."""
 
     def take_writes_to_forward(self, *, resend: bool = False) -> Iterable[ForwardedWrite]:
-        """The first write only."""
         for forward in super().take_writes_to_forward(resend=True):
             return [forward]
         return []
@@ -482,10 +465,9 @@ class SendsRequestsTwice(SessionLink):
 
 
 class HoldsWritesBehindReads(ClientConnection):
-    """Keeps writes back that are behind a read, as behind a sync: no read may see them."""
+    """Holds back writes that are queued behind a read, so that the read cannot see them."""
 
     def take_writes_to_forward(self, *, resend: bool = False) -> Iterable[ForwardedWrite]:
-        """The writes before the first read."""
         first_read_seq = next((w.request.seq for w in self.queue if not w.is_write), None)
         for forward in super().take_writes_to_forward(resend=resend):
             if first_read_seq is None or forward.seq < first_read_seq:
@@ -497,7 +479,7 @@ class HoldsWritesBehindReads(ClientConnection):
 
 
 class SyncsEverything(ZooKeeperServer):
-    """Answers a read only when the leader has confirmed that it is not old."""
+    """Serves a read only after the leader confirms that the local state is current."""
 
     def _request_sync_indexes(
         self, connection: ClientConnection, requests: Iterable[QueuedZkRequest]
@@ -510,7 +492,7 @@ class SyncsEverything(ZooKeeperServer):
                 )
 
     def on_read_index(self, token: int, position: int) -> None:
-        """Take the index for reads as well as for syncs."""
+        """Handle the read index for reads as well as for syncs."""
         session, seq = self._syncs_awaiting_index.get(token, ("", 0))
         connection = self.connections.get(session)
         pending = None if connection is None else connection.find_request(seq)
@@ -524,7 +506,6 @@ class SyncsEverything(ZooKeeperServer):
     def make_reply(
         self, connection: ClientConnection, queued: QueuedZkRequest
     ) -> SessionReply | None:
-        """Answer as soon as the state is known to be fresh."""
         if not queued.is_write and queued.sync_zxid is None:
             return None
         if not queued.is_write and queued.sync_zxid & 0xFFFFFFFF > self.last_applied:  # type: ignore[operator]
@@ -533,12 +514,11 @@ class SyncsEverything(ZooKeeperServer):
 
 
 class LogsExtraField(ZooKeeperStateMachine):
-    """Remembers fewer results than it may: exactly those that a client can still ask for."""
+    """Adds a redundant `zxid` field to each entry of the state dump."""
 
     def describe_entry(
         self, entry: RaftEntry[Any], position: int, result: AppliedWrite
     ) -> dict[str, Any]:
-        """The usual line of the dump, with the position once more."""
         return {
             **super().describe_entry(entry, position, result),
             "zxid": format_session_id(position),
@@ -546,7 +526,7 @@ class LogsExtraField(ZooKeeperStateMachine):
 
 
 def _patch_snapshot_interval(interval: int) -> SystemPatch:
-    """Takes a snapshot after every so many entries."""
+    """Return a patch that takes a snapshot every `interval` entries, or never if it is 0."""
 
     def patch(system: Any) -> Any:
         retention = replace(system.retention, snapshot_every=interval, keep_log=True)
@@ -582,64 +562,66 @@ def _harmless_in_all_plans(description: str, patch: SystemPatch) -> SeededVarian
 
 VARIANTS: dict[str, SeededVariant] = {
     "read-passes-own-write": _zookeeper_bug(
-        "a read does not wait for its session's writes before it",
+        "a read does not wait for earlier writes of its session",
         patch_node(ReadPassesWrite),
         PIPELINE_PLAN,
     ),
     "lost-pipelined-write": _zookeeper_bug(
-        "the leader loses a write and proposes the later ones of its session; the log takes them",
+        "the leader drops a write, but later writes of the same session are applied",
         lambda system: patch_node(session_tracker_type=ProposesOutOfOrder)(
             patch_state_machine(IgnoresLostWrite)(system)
         ),
         PIPELINE_PLAN,
     ),
     "sync-local": _zookeeper_bug(
-        "a sync is answered without asking the leader", patch_node(SyncLocal), GUARANTEE_PLAN
+        "a sync completes without contacting the leader", patch_node(SyncLocal), GUARANTEE_PLAN
     ),
     "session-moves-back": _zookeeper_bug(
-        "a server takes a session that has seen a later state",
+        "a server accepts a session that has seen a newer state",
         patch_node(AcceptsNewerSession),
         MOVES_PLAN,
     ),
     "old-server-not-fenced": _zookeeper_bug(
-        "a write by a server that its session has left is done, be it done already",
+        "a write from a session's previous server is applied, even if it is a duplicate",
         lambda system: patch_node(session_tracker_type=ProposesUnfenced)(
             patch_state_machine(AppliesUnfenced)(system)
         ),
         MOVES_PLAN,
     ),
     "watch-after-reply": _zookeeper_bug(
-        "events come after answers from newer states", patch_node(WatchAfterReply), WATCHES_PLAN
+        "watch events arrive after replies from newer states",
+        patch_node(WatchAfterReply),
+        WATCHES_PLAN,
     ),
     "watch-lost-on-move": _zookeeper_bug(
-        "what a session's watches missed while it moved is never told",
+        "watches do not fire for changes that occur while a session moves",
         patch_node(WatchLostOnMove),
         WATCHES_PLAN,
     ),
     "watch-twice": _zookeeper_bug(
-        "a watch fires again and again", patch_node(WatchTwice), WATCHES_PLAN
+        "a watch fires more than once", patch_node(WatchTwice), WATCHES_PLAN
     ),
     "watch-wrong-event": _zookeeper_bug(
-        "a deletion is told as a change", patch_node(WatchOfWrongKind), WATCHES_PLAN
+        "a deletion is reported as a data change", patch_node(WatchOfWrongKind), WATCHES_PLAN
     ),
     "ephemeral-leak": _zookeeper_bug(
-        "ephemerals outlive their session", patch_state_machine(EphemeralLeak), SESSIONS_PLAN
+        "ephemeral znodes outlive their session", patch_state_machine(EphemeralLeak), SESSIONS_PLAN
     ),
     "expiry-by-follower": _zookeeper_bug(
-        "a server deletes ephemerals by its own clock, in its own tree",
+        "a server deletes ephemeral znodes locally, based on its own clock",
         patch_node(ExpiryByFollower),
         SESSIONS_PLAN,
         caught_by="invariants",
     ),
     "expired-session-writes": _zookeeper_bug(
-        "writes of a session that is over are done",
+        "writes of an expired session are applied",
         lambda system: patch_node(session_tracker_type=ProposesForExpiredSession)(
             patch_state_machine(AppliesForExpiredSession)(system)
         ),
         SESSIONS_PLAN,
     ),
     "local-clock-at-apply": _zookeeper_bug(
-        "times are those at which each server applied the write",
+        "each server timestamps znodes with its local clock",
         lambda system: patch_node(StampsWithLocalClock)(
             patch_state_machine(LocalClockStateMachine)(system)
         ),
@@ -647,64 +629,66 @@ VARIANTS: dict[str, SeededVariant] = {
         caught_by="invariants",
     ),
     "zxid-reuse": _zookeeper_bug(
-        "a new leader counts zxids from 1 again, in the same epoch",
+        "a new leader restarts zxids from 1 in the same epoch",
         patch_state_machine(ZxidReuse),
         GUARANTEE_PLAN,
         snapshot_every=0,
     ),
     "sequence-reuse": _zookeeper_bug(
-        "a sequential name comes twice", _patch_tree(SequenceReuse), GUARANTEE_PLAN
+        "sequence numbers of znodes are reused", _patch_tree(SequenceReuse), GUARANTEE_PLAN
     ),
     "partial-multi": _zookeeper_bug(
-        "what a refused multi did before stays", _patch_tree(PartialMulti), MULTI_PLAN
+        "a failed multi is not rolled back", _patch_tree(PartialMulti), MULTI_PLAN
     ),
     "torn-multi": _zookeeper_bug(
-        "a multi's operations have several zxids", _patch_tree(TornMulti), MULTI_PLAN
+        "the operations of a multi have different zxids", _patch_tree(TornMulti), MULTI_PLAN
     ),
     "no-version-check": _zookeeper_bug(
-        "version 0 is taken for any", _patch_tree(NoVersionCheck), GUARANTEE_PLAN
+        "an expected version of 0 matches any version", _patch_tree(NoVersionCheck), GUARANTEE_PLAN
     ),
     "snapshot-drops-owners": _zookeeper_bug(
-        "a snapshot loses which ephemerals are whose",
+        "snapshots omit the owners of ephemeral znodes",
         patch_state_machine(SnapshotDropsOwners),
         SNAPSHOTS_PLAN,
         caught_by="invariants",
     ),
     "snapshot-drops-answers": _zookeeper_bug(
-        "a snapshot loses which writes were done",
+        "snapshots omit the records that deduplicate writes",
         patch_state_machine(SnapshotDropsSessions),
         SNAPSHOTS_PLAN,
         caught_by="invariants",
     ),
     "expires-early": _zookeeper_bug(
-        "sessions expire though their clients are heard",
+        "sessions expire although their clients are active",
         patch_node(session_tracker_type=ExpiresEarly),
         SESSIONS_PLAN,
     ),
     "timeout-shortened": _zookeeper_bug(
-        "a session's timeout is a quarter of what was agreed once it has moved",
+        "a session's timeout drops to a quarter of the negotiated value after a move",
         patch_state_machine(TimeoutShortened),
         SESSIONS_PLAN,
     ),
     "ticks-often": _harmless_in_all_plans(
-        "servers tell the leader more often whom they hear", patch_node(TicksOften)
+        "servers report session activity to the leader more often", patch_node(TicksOften)
     ),
     "one-write-at-a-time": _harmless_in_all_plans(
-        "a session's next write goes to the leader when the one before is done",
+        "a session's next write is forwarded only after the previous one completes",
         patch_node(connection_type=ForwardsOneWriteAtATime),
     ),
     "asks-twice": _harmless_in_all_plans(
         "clients send every request twice", patch_client_link(SendsRequestsTwice)
     ),
     "syncs-everything": _harmless_in_all_plans(
-        "every read is a sync, too",
+        "every read implies a sync",
         patch_node(SyncsEverything, connection_type=HoldsWritesBehindReads),
     ),
     "snapshot-every-7": _harmless_in_all_plans(
-        "a snapshot after every seven entries", _patch_snapshot_interval(7)
+        "a snapshot is taken every seven entries", _patch_snapshot_interval(7)
     ),
-    "no-snapshots": _harmless_in_all_plans("the log is kept for ever", _patch_snapshot_interval(0)),
+    "no-snapshots": _harmless_in_all_plans(
+        "the log is never compacted", _patch_snapshot_interval(0)
+    ),
     "log-says-more": _harmless_in_all_plans(
-        "lines of the log have another field", patch_state_machine(LogsExtraField)
+        "dumped log entries have an extra field", patch_state_machine(LogsExtraField)
     ),
 }

@@ -1,5 +1,7 @@
-"""Bugs of the ZooKeeper-like service that take a rare situation, for `weaklink fuzz` to find.
-No plan of zookeeper was made for any of them."""
+"""Seeded bugs of the ZooKeeper-like service that need rare conditions.
+
+No bundled plan targets them. They measure the effectiveness of `weaklink fuzz`.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +29,7 @@ from weaklink.systems.zookeeper.state_machine import (
 
 
 class AcceptsSessionWhileBehind(ZooKeeperServer):
-    """Takes a session in if it lacks no more than ten entries of what its client has seen."""
+    """Accepts a session while up to ten entries behind the state that its client has seen."""
 
     def _rejection_reason(self, request: ConnectRequest) -> str | None:
         reason = super()._rejection_reason(request)
@@ -38,7 +40,7 @@ class AcceptsSessionWhileBehind(ZooKeeperServer):
 
 
 class AppliesLateDuplicates(ZooKeeperStateMachine):
-    """Does a write again that its session has long gone on from."""
+    """Applies a duplicate of a write that is older than the session's latest write."""
 
     def _apply_txn(
         self, session_id: str, seq: int, txn: SessionTxn, zxid: int, time_ms: int
@@ -54,7 +56,7 @@ class AppliesLateDuplicates(ZooKeeperStateMachine):
 
 
 class ProposesDuplicates(LeaderSessionTracker):
-    """Proposes what it has proposed before, unless that was the last."""
+    """Proposes duplicates of any write other than the session's latest."""
 
     def propose_write(self, write: ForwardedWrite, now: Nanos) -> None:
         attach, last_seq = self._last_proposed.get(write.session, (0, 0))
@@ -66,15 +68,14 @@ class ProposesDuplicates(LeaderSessionTracker):
 
 
 def allow_late_duplicates(system: Any) -> Any:
-    """Leaders propose late copies, and servers do them."""
+    """Return a copy of `system` that proposes and applies late duplicates of writes."""
     return patch_state_machine(AppliesLateDuplicates)(
         patch_node(session_tracker_type=ProposesDuplicates)(system)
     )
 
 
 class KeepsOneResult(ZooKeeperStateMachine):
-    """Remembers the last answer of a session alone: who asks again for one before is told that the
-    write was refused."""
+    """Keeps only a session's latest result, so a retry of an earlier write appears to fail."""
 
     def _put_session(self, session_id: str, session: ReplicatedSession | None) -> None:
         if session is not None:
@@ -89,29 +90,32 @@ class KeepsOneResult(ZooKeeperStateMachine):
 
 
 class HalfElects(RaftElection):
-    """Leads with the votes of half of the voters."""
+    """Wins an election with the votes of only half of the voters."""
 
     def _has_majority(self) -> bool:
         return 2 * len(self._votes & self.raft.config.voters.keys()) >= len(self.raft.config.voters)
 
 
 class HalfCommits(RaftLeader[Any]):
-    """Commits what half of the voters have."""
+    """Commits entries that only half of the voters have."""
 
     def quorum_size(self) -> int:
         return (len(self.raft.config.voters) + 1) // 2
 
 
 class StaysAttached(ZooKeeperServer):
-    """Keeps its sessions when a snapshot takes the place of its state."""
+    """Keeps sessions connected when a snapshot replaces the server's state."""
 
     def on_snapshot_restored(self) -> None:
         return
 
 
 class FuzzySnapshot(ZooKeeperStateMachine):
-    """Saves the tree without copying it first. A write that is applied while the snapshot is being
-    made gets into it, and is applied again by whoever loads it."""
+    """Serializes the tree without copying it first.
+
+    A write that is applied during the snapshot is included in it, and is applied again after the
+    snapshot is restored.
+    """
 
     def snapshot(self) -> Iterator[bytes]:
         owned = {name: tuple(paths) for name, paths in self.tree.ephemerals.items() if paths}
@@ -119,8 +123,10 @@ class FuzzySnapshot(ZooKeeperStateMachine):
 
 
 class KeepsOldChildren(ZooKeeperStateMachine):
-    """Does not clear the lists of children when it loads a snapshot. A server that was running
-    still lists the znodes that were deleted while it was behind."""
+    """Does not clear the child lists when it restores a snapshot.
+
+    A running server then still lists the znodes that were deleted while it was behind.
+    """
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         old_children = self.tree.children
@@ -130,8 +136,10 @@ class KeepsOldChildren(ZooKeeperStateMachine):
 
 
 class KeepsOldHeartbeatTimes(ZooKeeperServer):
-    """Keeps the times at which it last heard each session when it stops leading. If it leads again,
-    it takes the time in between for silence."""
+    """Keeps the sessions' last heartbeat times after losing leadership.
+
+    If the server is elected again, it treats the sessions as silent in between.
+    """
 
     _saved_heartbeat_times: dict[str, Nanos] | None = None
 
@@ -145,8 +153,7 @@ class KeepsOldHeartbeatTimes(ZooKeeperServer):
 
 
 class ExpiredMeansFailed(ZkSessionClient):
-    """Reports the open writes of an expired session as refused. They may have been done before it
-    expired."""
+    """Reports the pending writes of an expired session as failed, although they may have run."""
 
     def on_request_lost(self, link: SessionLink, token: int, seq: int, error_code: str) -> None:
         if error_code != "session-expired" or not seq:
@@ -157,8 +164,7 @@ class ExpiredMeansFailed(ZkSessionClient):
 
 
 class RepeatsReads(SessionLink):
-    """Sends all open reads again to its next server. A later write of the session may be done by
-    then, and the read sees it."""
+    """Resends all pending reads to the next server, where they may see later writes."""
 
     def _fail_unretryable_reads(self) -> None:
         return
@@ -171,52 +177,53 @@ VARIANTS: dict[str, SeededVariant] = {
         caught_by="zookeeper",
     ),
     "sync-tokens-again": rare_bug(
-        "a server that was started again takes answers to its last life for new ones",
+        "a restarted server accepts replies that were meant for its previous incarnation",
         patch_node(ReusesTokens),
         caught_by="zookeeper",
     ),
     "stays-after-snapshot": rare_bug(
-        "sessions stay at a server whose state a snapshot replaces, and miss what changed",
+        "sessions stay connected while a snapshot replaces the server's state, and miss changes",
         patch_node(StaysAttached),
         caught_by="zookeeper",
     ),
     "nearly-there": rare_bug(
-        "a server takes a session in though it lacks some of what its client has seen",
+        "a server accepts a session while slightly behind the state that its client has seen",
         patch_node(AcceptsSessionWhileBehind),
         caught_by="zookeeper",
     ),
     "write-copied-late": rare_bug(
-        "a late copy of a write is done again when its session has gone on",
+        "a late duplicate of a write is applied again after newer writes of its session",
         allow_late_duplicates,
         caught_by="zookeeper",
     ),
     "one-answer-kept": rare_bug(
-        "a write before a session's last is said to have failed when it is asked for again",
+        "a retry of any write but the session's latest is reported as failed",
         patch_state_machine(KeepsOneResult),
         caught_by="zookeeper",
     ),
     "fuzzy-snapshot": rare_bug(
-        "a write that is applied while a snapshot is made gets into it, and is applied twice",
+        "a write that is applied during a snapshot is included in it, and later applied again",
         patch_state_machine(FuzzySnapshot),
         caught_by="zookeeper",
     ),
     "children-survive-snapshot": rare_bug(
-        "a running server that is sent a snapshot still lists children that were deleted",
+        "a running server still lists deleted children after installing a snapshot",
         patch_state_machine(KeepsOldChildren),
         caught_by="zookeeper",
     ),
     "silent-between-terms": rare_bug(
-        "a server that leads again expires the sessions that it has not heard since it last led",
+        "a re-elected leader expires sessions based on heartbeat times from its earlier term",
         patch_node(KeepsOldHeartbeatTimes),
         caught_by="zookeeper",
     ),
     "expired-means-failed": rare_bug(
-        "a write that is open when its session expires is reported as failed, though it was done",
+        "a write that is pending when its session expires is reported as failed, although it was "
+        "applied",
         lambda system: copy_with(system, client_type=ExpiredMeansFailed),
         caught_by="zookeeper",
     ),
     "read-repeated-after-move": rare_bug(
-        "a read is sent again to the session's next server, and sees a later write of the session",
+        "a read is resent to the session's next server, and sees a later write of the session",
         patch_client_link(RepeatsReads),
         caught_by="zookeeper",
     ),

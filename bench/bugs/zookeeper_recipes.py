@@ -1,6 +1,6 @@
-"""Recipes with one thing changed: the mistakes that people make, and harmless differences.
+"""Seeded variants of the ZooKeeper recipes: common bugs, and harmless changes.
 
-Each is made of a plain workload by putting another client in its `wrap`.
+Each variant replaces the recipe client or its settings in the workload's `wrap_client`.
 """
 
 from __future__ import annotations
@@ -35,31 +35,29 @@ from weaklink.workloads.zookeeper_recipes.queue import (
 
 
 class WatchLowest(ScalableLock):
-    """Every waiting client watches the holder, not the znode just before its own."""
+    """Watches the lock holder's znode instead of the immediately preceding one."""
 
     def predecessor(self, order: list[str], index: int) -> str:
-        """The lowest znode."""
         return order[0]
 
 
 class ForgetsCreate(ScalableLock):
-    """After a create that nobody answered it just creates another, and waits behind the first."""
+    """Retries an indeterminate create without cleanup, then waits behind its own orphan."""
 
     def remove_indeterminate_create(self, key: Any, prefix: str) -> RecipeSubroutine:
-        """Do not look for the znode."""
+        """Skip the search for the znode that may have been created."""
         response: Op = yield SubOp("exists", self.parent_path(key))
         return response
 
     def find_orphans(self, names: list[str]) -> list[str]:
-        """No orphans, even if one is seen later."""
         return []
 
 
 class ChecksThenWatches(ScalableLock):
-    """Looks whether the znode is there, and sets the watch in a second request."""
+    """Checks that a znode exists, then sets the watch in a second request."""
 
     def watch_exists(self, path: str) -> RecipeSubroutine:
-        """Look, then watch: a deletion between the two goes unnoticed."""
+        """Check and watch separately, so that a deletion in between is missed."""
         response: Op = yield SubOp("exists", path)
         if response.type == OK and response.value is not None:
             yield SubOp("exists", [path, True])
@@ -67,61 +65,56 @@ class ChecksThenWatches(ScalableLock):
 
 
 class RenamedLockNodes(ScalableLock):
-    """Gives its znodes names that begin differently."""
+    """Uses znode names whose alphabetical order differs from their sequence order."""
 
     def next_prefix(self, key: Any) -> str:
-        """Longer names, which sort otherwise than their numbers."""
         base_name = super().next_prefix(key).rpartition("/")[2]
         return f"{self.parent_path(key)}/{'zyx'[self.attempt % 3]}-lock-{base_name}"
 
     def is_own_znode(self, name: str) -> bool:
-        """Compare what follows the first letters."""
         return super().is_own_znode(name.partition("-lock-")[2])
 
 
 class LockSyncsFirst(ScalableLock):
-    """Asks for a sync before it looks who is in the queue."""
+    """Syncs before listing the lock's queue."""
 
     def enqueue(self, key: Any, deadline: int) -> RecipeSubroutine:
-        """Sync after entering the queue."""
         created = yield from super().enqueue(key, deadline)
         yield SubOp("sync", self.parent_path(key))
         return created
 
 
 class LeadsAfterSessionExpiry(ElectionCandidate):
-    """A leader that goes on in a new session as if nothing had happened."""
+    """Keeps acting as leader in a new session after the old one has expired."""
 
     @property
     def must_stop(self) -> bool:
-        """Never stop."""
         return False
 
 
 class ElectsByName(ElectionCandidate):
-    """Takes for the first who is so by its whole name; that begins with the client's."""
+    """Orders candidates by full name, which starts with the client's, not by sequence number."""
 
     def sort_by_sequence(self, names: list[str]) -> list[str]:
-        """Sort by whole name: a newer candidate may come before the leader."""
+        """Sort alphabetically, so that a newer candidate may precede the leader."""
         return sorted(names)
 
 
 class RenamedCandidateNodes(RenamedLockNodes, ElectionCandidate):
-    """Gives its znodes names that begin differently, and do not sort by number."""
+    """Uses znode names whose alphabetical order differs from their sequence order."""
 
 
 class CandidateSyncsFirst(LockSyncsFirst, ElectionCandidate):
-    """Asks for a sync before it looks who is in line."""
+    """Syncs before listing the candidates."""
 
 
 # --- counters, configurations and queues
 
 
 class WritesWithoutVersion(CounterRecipeClient):
-    """Writes without regard to the version."""
+    """Writes the counter without a version check."""
 
     def write_if_unchanged(self, path: str, value: int, read_result: Op) -> RecipeSubroutine:
-        """Call setData without a version."""
         if read_result.type != OK:
             return (yield from super().write_if_unchanged(path, value, read_result))
         write_result: Op = yield SubOp("setData", [path, value, ANY_VERSION])
@@ -129,28 +122,25 @@ class WritesWithoutVersion(CounterRecipeClient):
 
 
 class RetriesUnknownIncrement(CounterRecipeClient):
-    """Takes a setData without an answer for one that was refused."""
+    """Treats an indeterminate setData as failed, so the increment is retried."""
 
     def write_if_unchanged(self, path: str, value: int, read_result: Op) -> RecipeSubroutine:
-        """Report an unknown outcome as refused, so that the client counts again."""
         write_result = yield from super().write_if_unchanged(path, value, read_result)
         return fail(write_result, "bad-version") if write_result.type == INFO else write_result
 
 
 class CounterSyncsFirst(CounterRecipeClient):
-    """Asks for a sync before it reads the counter."""
+    """Syncs before reading the counter, which costs a round trip but reduces conflicts."""
 
     def read_versioned(self, path: str) -> RecipeSubroutine:
-        """A round through the leader more, and fewer refusals."""
         yield SubOp("sync", path)
         return (yield from super().read_versioned(path))
 
 
 class ChecksVersionInMulti(CounterRecipeClient):
-    """Checks the version in a multi, and sets whatever is there."""
+    """Uses a multi with a version check and an unconditional setData."""
 
     def write_if_unchanged(self, path: str, value: int, read_result: Op) -> RecipeSubroutine:
-        """Check the version and write in one multi."""
         if read_result.type != OK:
             return (yield from super().write_if_unchanged(path, value, read_result))
         multi_ops = [
@@ -162,11 +152,14 @@ class ChecksVersionInMulti(CounterRecipeClient):
 
 
 class WritesSequentially(ConfigUpdateClient):
-    """Writes one part after the other, each when the one before is answered."""
+    """Writes the parts of a configuration one at a time instead of pipelining them."""
 
     def write_config(self, op: Op) -> PipelineSteps:
-        """Whatever is left when the session has ended is not done: another may be the writer. Nor
-        is what comes after a step that was not done: ready may be there still."""
+        """Send the requests in order, and stop after a failure or the end of the session.
+
+        After the session ends, another client may be the writer. After a failure, the `ready` znode
+        may still exist.
+        """
         completions: list[Op] = []
         for step in self.update_requests(op):
             self.discard_events()
@@ -180,19 +173,17 @@ class WritesSequentially(ConfigUpdateClient):
 
 
 class ReadyTooEarly(WritesSequentially):
-    """Creates ready again before the parts are written."""
+    """Recreates the `ready` znode before writing the parts."""
 
     def update_requests(self, op: Op) -> list[SubOp]:
-        """Put the last step second."""
         delete, *parts, create = super().update_requests(op)
         return [delete, create, *parts]
 
 
 class PipelinesReads(ConfigUpdateClient):
-    """Reads all parts at once."""
+    """Pipelines the reads of all parts, relying on FIFO order."""
 
     def read_parts(self, op: Op) -> PipelineSteps:
-        """Send all reads at once; they are answered in order."""
         responses: list[Op] = yield PipelinedOps(
             tuple(SubOp("getData", path) for path in self.part_paths(op))
         )
@@ -200,10 +191,9 @@ class PipelinesReads(ConfigUpdateClient):
 
 
 class BlindDelete(QueueRecipeClient):
-    """Takes an item by reading it, whatever the outcome of the delete."""
+    """Returns an item that it has read, even if another client deleted the item first."""
 
     def take_item(self, op: Op, path: str) -> TakeAttempt:
-        """Take the item, though another may have deleted it before."""
         response: Op = yield SubOp("getData", path)
         if response.type != OK:
             return None
@@ -216,28 +206,25 @@ class BlindDelete(QueueRecipeClient):
 
 
 class RetriesUnknownPut(QueueRecipeClient):
-    """Takes a create without an answer for one that was not done."""
+    """Treats an indeterminate create as failed, so the item is enqueued again."""
 
     def create_item(self, op: Op) -> RecipeSubroutine:
-        """Report an unknown outcome as failed, so that the client creates the item again."""
         created = yield from super().create_item(op)
         return fail(created, "unavailable") if created.type == INFO else created
 
 
 class TakesOutOfOrder(QueueRecipeClient):
-    """Takes one of the lowest, so as to meet others less often."""
+    """Takes one of the first three items at random, to reduce contention."""
 
     def take_first(self, op: Op, items: Sequence[str]) -> TakeAttempt:
-        """Take one of the lowest three."""
         return (yield from super().take_first(op, [self.rng.choice(items[:3])]))
 
 
 class TriesNextItem(QueueRecipeClient):
-    """Goes on with the next item of its list where another client was faster, without listing
-    again."""
+    """Tries the next listed item after losing a race, without listing the queue again."""
 
     def take_first(self, op: Op, items: Sequence[str]) -> TakeAttempt:
-        """Whatever is lower is gone, so the next is the lowest."""
+        """Try the items in order. Each is the lowest once all earlier ones are gone."""
         for item in items:
             taken = yield from super().take_first(op, [item])
             if taken is not None:
@@ -246,10 +233,9 @@ class TriesNextItem(QueueRecipeClient):
 
 
 class QueueSyncsFirst(QueueRecipeClient):
-    """Asks for a sync before each look at the queue, and never watches it."""
+    """Syncs before each listing of the queue, and never watches it."""
 
     def list_items(self, op: Op, sync: bool) -> RecipeSubroutine:
-        """Sync before looking."""
         return (yield from super().list_items(op, sync=True))
 
 
@@ -257,15 +243,14 @@ class QueueSyncsFirst(QueueRecipeClient):
 
 
 class SkipsEntryWait(BarrierParticipant):
-    """Begins as soon as it has entered."""
+    """Starts work immediately after entering, without waiting for the other participants."""
 
     def wait_until_ready(self, round_path: str, created: Op, deadline: int) -> RecipeSubroutine:
-        """Wait for nobody."""
         yield RecipeSleep(0)
         return created
 
     def ready_czxid(self, response: Op) -> int | None:
-        """No czxid: the client has not looked at `ready`."""
+        """Return None, because this client never reads `ready`."""
         return None
 
 
@@ -273,27 +258,25 @@ class SkipsExitWait(BarrierParticipant):
     """Deletes its znode and leaves, without waiting."""
 
     def wait_until_empty(self, round_path: str, deleted: Op, deadline: int) -> RecipeSubroutine:
-        """Wait for nobody."""
         yield RecipeSleep(0)
         return deleted
 
 
 class WaitsForOne(BarrierParticipant):
-    """Waits until one of the others is gone, and does not look again."""
+    """Leaves as soon as one other participant has left, without checking the rest."""
 
     departure_zxid: Any = None
 
     def wait_for_participant(
         self, round_path: str, others: list[str], deadline: int
     ) -> RecipeSubroutine:
-        """Wait for the first of the others."""
+        """Wait for the first of `others`, and record the zxid of its departure."""
         event: Op = yield from super().wait_for_participant(round_path, others, deadline)
         if event is not None and event.f == WATCH:
             self.departure_zxid = event.position
         return event
 
     def wait_until_empty(self, round_path: str, deleted: Op, deadline: int) -> RecipeSubroutine:
-        """Leave as soon as one of the others has gone."""
         self.departure_zxid = None
         response: Op = deleted
         while self.now < deadline and self.departure_zxid is None:
@@ -314,17 +297,18 @@ class WaitsForOne(BarrierParticipant):
 
 
 class CountsOnce(BarrierParticipant):
-    """Counts who is there when it comes, but looks only once whether it is the last."""
+    """Counts the participants only once, before creating its own znode.
+
+    If the last two arrive together, neither sees a full barrier, and all participants wait.
+    """
 
     def create_own_znode(self, round_path: str, own_path: str, deadline: int) -> RecipeSubroutine:
-        """Count the others before creating the client's own znode, so that two that come together
-        both find that somebody is missing."""
         response: Op = yield SubOp("getChildren", round_path)
         self.earlier_arrivals = len(participant_names(response)) if response.type == OK else 0
         return (yield from super().create_own_znode(round_path, own_path, deadline))
 
     def wait_until_ready(self, round_path: str, created: Op, deadline: int) -> RecipeSubroutine:
-        """Create `ready` if the client has counted all others; else wait for it."""
+        """Create `ready` if the client counted all other participants, then wait for it."""
         if self.earlier_arrivals + 1 >= self.settings.size:
             yield SubOp("create", [f"{round_path}/ready", None])
         while self.now < deadline:
@@ -337,12 +321,11 @@ class CountsOnce(BarrierParticipant):
 
 
 class WatchesAll(BarrierParticipant):
-    """Waits for any change among the others that are still there."""
+    """Watches the list of remaining participants instead of a single participant."""
 
     def wait_for_participant(
         self, round_path: str, others: list[str], deadline: int
     ) -> RecipeSubroutine:
-        """Watch the children of the round, not one of them."""
         response: Op = yield SubOp("getChildren", [round_path, True])
         if response.type != OK or not participant_names(response):
             return response
@@ -355,10 +338,9 @@ class WatchesAll(BarrierParticipant):
 
 
 class ParticipantSyncsFirst(BarrierParticipant):
-    """Asks for a sync before each look whether all are there."""
+    """Syncs before each check of whether all participants have arrived."""
 
     def watch_exists(self, path: str) -> RecipeSubroutine:
-        """Sync before looking."""
         yield SubOp("sync", path)
         return (yield from super().watch_exists(path))
 
@@ -367,19 +349,17 @@ class ParticipantSyncsFirst(BarrierParticipant):
 
 
 class ReadsUnchecked(ListAppendClient):
-    """Does not check lists that it only read: two transactions may each miss what the other appends
-    (write skew)."""
+    """Does not validate the lists that a transaction only read, which allows write skew."""
 
     def build_multi_ops(
         self, reads: Mapping[Any, Op], lists: Mapping[Any, Sequence[Any]]
     ) -> list[Any]:
-        """The writes only, without checks."""
         return super().build_multi_ops(
             {key: read for key, read in reads.items() if key in lists}, lists
         )
 
     def commit(self, multi_ops: list[Any]) -> RecipeSubroutine:
-        """Ask for a multi only where there are writes."""
+        """Send the multi only if it has writes."""
         if multi_ops:
             return (yield from super().commit(multi_ops))
         response: Op = yield SubOp("exists", "/")
@@ -387,11 +367,10 @@ class ReadsUnchecked(ListAppendClient):
 
 
 class CommitsWritesSeparately(ListAppendClient):
-    """Sends one write after the other, so that others see half of a transaction."""
+    """Commits each write separately, so other clients can see a partial transaction."""
 
     def commit(self, multi_ops: list[Any]) -> RecipeSubroutine:
-        """Carry out each step on its own condition; earlier steps stay done where a later one is
-        refused."""
+        """Send each operation as a separate multi, without rolling back after a failure."""
         responses: list[Op] = []
         for step in multi_ops:
             response: Op = yield SubOp("multi", [step])
@@ -403,19 +382,17 @@ class CommitsWritesSeparately(ListAppendClient):
 
 
 class ListsSyncFirst(ListAppendClient):
-    """Asks for a sync before each look at a list."""
+    """Syncs before reading a list, which costs a round trip but reduces conflicts."""
 
     def read_versioned(self, path: str) -> RecipeSubroutine:
-        """A round through the leader more, and fewer refusals."""
         yield SubOp("sync", path)
         return (yield from super().read_versioned(path))
 
 
 class ReversesMulti(ListAppendClient):
-    """Asks for the parts of its multi in the opposite order."""
+    """Sends the operations of each multi in reverse order."""
 
     def commit(self, multi_ops: list[Any]) -> RecipeSubroutine:
-        """Carry out all steps in reverse order, or none."""
         return (yield from super().commit(multi_ops[::-1]))
 
 
@@ -426,21 +403,25 @@ COUNTER_WORKLOADS = ("counter", "counter-herd")
 
 
 def _patch_client(recipe: type, *workload_names: str) -> Callable[[Workload], Workload]:
-    """Replaces the client in a workload of one of these names."""
+    """Return a patch that replaces a workload's recipe client with `recipe`.
+
+    The patch raises ValueError if the workload's name is not in `workload_names`.
+    """
 
     def patch(workload: Workload) -> Workload:
         if (
             not isinstance(workload.wrap_client, RecipeClientWrapper)
             or workload.name not in workload_names
         ):
-            raise ValueError(f"bug: goes with {' or '.join(workload_names)}, not {workload.name!r}")
+            expected = " or ".join(workload_names)
+            raise ValueError(f"bug: requires the workload {expected}, not {workload.name!r}")
         return replace(workload, wrap_client=replace(workload.wrap_client, recipe=recipe))
 
     return patch
 
 
 def _disable_fencing(workload: Workload) -> Workload:
-    """Writes without looking at the tokens; the judge goes on as if there were a guard."""
+    """Make clients write without fencing tokens, while the checker still expects fencing."""
     assert isinstance(workload.wrap_client, RecipeClientWrapper), f"{workload.name} has no lock"
     return replace(
         workload,
@@ -451,22 +432,22 @@ def _disable_fencing(workload: Workload) -> Workload:
 
 
 def _ignore_expiry_and_fencing(workload: Workload) -> Workload:
-    """Looks neither whether its session has ended nor at the register's token."""
+    """Make leaders ignore both session expiry and fencing tokens."""
     return _disable_fencing(_patch_client(LeadsAfterSessionExpiry, "election")(workload))
 
 
 def _disable_election_fencing(workload: Workload) -> Workload:
-    """A leader that stops by itself, and a register that would let it go on."""
+    """Disable fencing for an election whose leaders still step down on session expiry."""
     return _disable_fencing(_patch_client(ElectionCandidate, "election")(workload))
 
 
 def _disable_ready_watch(workload: Workload) -> Workload:
-    """Readers ask for ready without a watch."""
+    """Make readers check the `ready` znode without setting a watch."""
     if (
         not isinstance(workload.wrap_client, RecipeClientWrapper)
         or workload.wrap_client.recipe is not ConfigUpdateClient
     ):
-        raise ValueError(f"bug: the workload {workload.name!r} has no ready file")
+        raise ValueError(f"bug: the workload {workload.name!r} does not use a `ready` znode")
     return replace(
         workload,
         wrap_client=replace(
@@ -482,7 +463,7 @@ def _recipe_variant(
     *plans: str,
     caught_by: str = "",
 ) -> SeededVariant:
-    """A variant that these plans of plans/zookeeper/recipes/ hunt."""
+    """Declare a variant of a recipe. `plans` are names in plans/zookeeper/recipes/."""
     return SeededVariant(
         description, kind, patch, tuple(f"recipes/{plan}" for plan in plans), detected_by=caught_by
     )
@@ -490,102 +471,103 @@ def _recipe_variant(
 
 VARIANTS: dict[str, SeededVariant] = {
     "no-fencing-token": _recipe_variant(
-        "a holder that was paused past its session writes, though the next one has written",
+        "a lock holder that was paused past its session timeout writes after the next holder",
         SAFETY,
         _disable_fencing,
         "lock-fencing",
         caught_by="lock",
     ),
     "watch-lowest": _recipe_variant(
-        "every release wakes all that wait (the herd)",
+        "every release wakes all waiting clients (herd effect)",
         LIVENESS,
         _patch_client(WatchLowest, *LOCK_WORKLOADS),
         "lock-scalable",
         caught_by="herd",
     ),
     "lost-create-reply": _recipe_variant(
-        "a create without an answer leaves an orphan, for which all wait until its session ends",
+        "an indeterminate create leaves an orphan znode, which blocks the lock until its session "
+        "ends",
         LIVENESS,
         _patch_client(ForgetsCreate, *LOCK_WORKLOADS),
         "lock-orphan",
         caught_by="progress",
     ),
     "non-atomic-watch": _recipe_variant(
-        "a znode that goes between the look and the watch is waited for in vain (lost wake-up)",
+        "a deletion between the existence check and the watch is missed (lost wakeup)",
         LIVENESS,
         _patch_client(ChecksThenWatches, *LOCK_WORKLOADS),
         "lock-scalable",
         caught_by="progress",
     ),
     "leader-goes-on": _recipe_variant(
-        "a leader looks neither at its session's end nor at the register's token: two leaders",
+        "a leader ignores session expiry and fencing tokens: two leaders",
         SAFETY,
         _ignore_expiry_and_fencing,
         "election",
         caught_by="leader",
     ),
     "leader-does-not-stop": _recipe_variant(
-        "a leader goes on in a new session, and only the register's guard is in its way",
+        "a leader continues in a new session, and only fencing stops its writes",
         SAFETY,
         _patch_client(LeadsAfterSessionExpiry, "election"),
         "election",
         caught_by="leader",
     ),
     "leader-by-name": _recipe_variant(
-        "who is first by its whole name leads, not who has the lowest number: two leaders",
+        "candidates are ordered by name instead of by sequence number: two leaders",
         SAFETY,
         _patch_client(ElectsByName, "election"),
         "election",
         caught_by="leader",
     ),
     "leader-no-guard": _recipe_variant(
-        "the register compares no tokens: the service refuses an ended session's writes anyway",
+        "fencing is disabled, but the service rejects writes of an expired session anyway",
         CORRECT,
         _disable_election_fencing,
         "election",
     ),
     "leader-other-names": _recipe_variant(
-        "the candidates' names begin otherwise, and do not sort as their numbers",
+        "candidate names do not sort in sequence order",
         CORRECT,
         _patch_client(RenamedCandidateNodes, "election"),
         "election",
     ),
     "leader-sync-first": _recipe_variant(
-        "a sync before each look who is in line",
+        "clients sync before listing the candidates",
         CORRECT,
         _patch_client(CandidateSyncsFirst, "election"),
         "election",
     ),
     "lock-other-names": _recipe_variant(
-        "the znodes' names begin otherwise, and do not sort as their numbers",
+        "znode names do not sort in sequence order",
         CORRECT,
         _patch_client(RenamedLockNodes, *LOCK_WORKLOADS),
         "lock-scalable",
         "lock-fencing",
     ),
     "lock-sync-first": _recipe_variant(
-        "a sync before each look at the queue",
+        "clients sync before listing the lock's queue",
         CORRECT,
         _patch_client(LockSyncsFirst, *LOCK_WORKLOADS),
         "lock-scalable",
         "lock-fencing",
     ),
     "counter-no-version": _recipe_variant(
-        "a setData without the version writes over what came between: an increment is lost",
+        "a setData without a version check overwrites a concurrent increment",
         SAFETY,
         _patch_client(WritesWithoutVersion, *COUNTER_WORKLOADS),
         "counter",
         caught_by="counter",
     ),
     "counter-again": _recipe_variant(
-        "an increment without an answer is done again: it is counted twice",
+        "an indeterminate increment is retried, and counted twice",
         SAFETY,
         _patch_client(RetriesUnknownIncrement, *COUNTER_WORKLOADS),
         "counter",
         caught_by="counter",
     ),
     "counter-sync-first": _recipe_variant(
-        "a sync before each look at the counter",
+        "clients sync before reading the counter",
         CORRECT,
         _patch_client(CounterSyncsFirst, *COUNTER_WORKLOADS),
         "counter",
@@ -597,66 +579,66 @@ VARIANTS: dict[str, SeededVariant] = {
         "counter",
     ),
     "ready-without-watch": _recipe_variant(
-        "a reader does not hear that the configuration changes while it reads: it reads a mix",
+        "a reader does not watch `ready`, and reads a mix of two configurations",
         SAFETY,
         _disable_ready_watch,
         "config",
         caught_by="config",
     ),
     "ready-too-early": _recipe_variant(
-        "ready is created again before the parts are written: half of it is read",
+        "`ready` is recreated before the parts are written, exposing a partial configuration",
         SAFETY,
         _patch_client(ReadyTooEarly, "config"),
         "config",
         caught_by="config",
     ),
     "config-one-by-one": _recipe_variant(
-        "parts are written one after the other, not all at once",
+        "parts are written sequentially instead of pipelined",
         CORRECT,
         _patch_client(WritesSequentially, "config"),
         "config",
     ),
     "config-reads-together": _recipe_variant(
-        "parts are read all at once, not one after the other",
+        "reads of the parts are pipelined instead of sequential",
         CORRECT,
         _patch_client(PipelinesReads, "config"),
         "config",
     ),
     "queue-blind-delete": _recipe_variant(
-        "whoever has read an item takes it, though its delete was refused: it is taken twice",
+        "a client returns an item although its delete failed, so the item is dequeued twice",
         SAFETY,
         _patch_client(BlindDelete, "queue"),
         "queue",
         caught_by="queue",
     ),
     "queue-puts-again": _recipe_variant(
-        "a put without an answer is done again: the item is there, and taken, twice",
+        "an indeterminate put is retried, so the item is enqueued twice",
         SAFETY,
         _patch_client(RetriesUnknownPut, "queue"),
         "queue",
         caught_by="queue",
     ),
     "queue-takes-any": _recipe_variant(
-        "one of the three lowest is taken: items go out of order",
+        "clients take any of the first three items, so items are dequeued out of order",
         SAFETY,
         _patch_client(TakesOutOfOrder, "queue"),
         "queue",
         caught_by="queue",
     ),
     "queue-next-in-list": _recipe_variant(
-        "where another was faster the next of the list is taken, without a new look",
+        "after losing a race, a client tries the next item without listing the queue again",
         CORRECT,
         _patch_client(TriesNextItem, "queue"),
         "queue",
     ),
     "queue-sync-first": _recipe_variant(
-        "a sync before each look at the queue, and no watch",
+        "clients sync before listing the queue, and do not watch it",
         CORRECT,
         _patch_client(QueueSyncsFirst, "queue"),
         "queue",
     ),
     "barrier-begins-alone": _recipe_variant(
-        "a participant begins as soon as it has entered, without waiting for ready",
+        "a participant starts work without waiting for `ready`",
         SAFETY,
         _patch_client(SkipsEntryWait, "barrier"),
         "barrier",
@@ -670,53 +652,53 @@ VARIANTS: dict[str, SeededVariant] = {
         caught_by="barrier",
     ),
     "barrier-waits-for-one": _recipe_variant(
-        "a participant leaves when one of the others is gone, and does not look again",
+        "a participant leaves as soon as one other participant has left",
         SAFETY,
         _patch_client(WaitsForOne, "barrier"),
         "barrier",
         caught_by="barrier",
     ),
     "barrier-counts-once": _recipe_variant(
-        "who is there is counted before one's own znode is made: two come together, all wait",
+        "participants count the others before registering, so simultaneous arrivals deadlock",
         LIVENESS,
         _patch_client(CountsOnce, "barrier"),
         "barrier",
         caught_by="progress",
     ),
     "barrier-watches-all": _recipe_variant(
-        "those that leave wait for any change among the others",
+        "leaving participants watch all remaining participants instead of one",
         CORRECT,
         _patch_client(WatchesAll, "barrier"),
         "barrier",
     ),
     "barrier-sync-first": _recipe_variant(
-        "a sync before each look whether all are there",
+        "participants sync before checking whether all have arrived",
         CORRECT,
         _patch_client(ParticipantSyncsFirst, "barrier"),
         "barrier",
     ),
     "append-reads-unchecked": _recipe_variant(
-        "what a transaction only read is not checked when it is done: write skew",
+        "keys that a transaction only read are not validated at commit: write skew",
         SAFETY,
         _patch_client(ReadsUnchecked, "list-append"),
         "list-append",
         caught_by="transactions",
     ),
     "append-part-by-part": _recipe_variant(
-        "a transaction's writes are done one by one: half of it is seen, or stays",
+        "a transaction's writes are committed one at a time, exposing partial transactions",
         SAFETY,
         _patch_client(CommitsWritesSeparately, "list-append"),
         "list-append",
         caught_by="transactions",
     ),
     "append-sync-first": _recipe_variant(
-        "a sync before each look at a list",
+        "clients sync before reading a list",
         CORRECT,
         _patch_client(ListsSyncFirst, "list-append"),
         "list-append",
     ),
     "append-back-to-front": _recipe_variant(
-        "the parts of the multi in the opposite order",
+        "the operations of each multi are sent in reverse order",
         CORRECT,
         _patch_client(ReversesMulti, "list-append"),
         "list-append",

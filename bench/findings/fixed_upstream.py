@@ -1,14 +1,18 @@
-"""Bugs that people had, found again: the runs of `weaklink fuzz PLAN --driver sim --seed 0`,
-with the last wrong version of a library and with the mended one. bench/findings/fixed_upstream.yaml
-lists the bugs, bench/findings/fixed_upstream.tsv has what came out, and the tables in
-docs/findings/fixed-upstream.md are made of that.
+"""Reproduce bugs that third-party libraries have since fixed.
+
+For each bug in fixed_upstream.yaml, this runs the equivalent of `weaklink fuzz PLAN --driver sim
+--seed 0` against the last buggy version and the fixed version. Results are appended to
+fixed_upstream.tsv, from which the tables in docs/findings/fixed-upstream.md are generated.
 
     python -m bench.findings.fixed_upstream [--wrong] [--mended RUNS] [--minutes 10] [BUG...]
 
-A bug is called as its library and wrong version, saq-0.16.3; saq stands for all of that library.
-`--wrong` hunts from seed 0 until the bug shows. `--mended` goes on from the last seed that was
-tried. Without either, only the tables are written. Whoever changes a plan takes its lines out of
-the record. Runs that fail are kept below results/mended/: look whether they show that bug.
+A bug's name is its library and buggy version, such as saq-0.16.3. A library's name selects all its
+bugs. `--wrong` fuzzes the buggy version from seed 0 until the bug appears. `--mended` fuzzes the
+fixed version, continuing from the last recorded seed. Without either option, only the tables are
+written.
+
+After changing a plan, delete its lines from the TSV file. Failed runs are saved in results/mended/;
+inspect them to confirm that they show the intended bug.
 """
 
 from __future__ import annotations
@@ -40,14 +44,14 @@ from weaklink.harness.runner.run_options import Retention, RunOptions
 
 ROOT = Path(__file__).resolve().parents[2]
 RUN_LOG_PATH = Path(__file__).with_suffix(".tsv")
-PAGE_PATH = ROOT / "docs" / "why" / "mended.md"
-TABLE_HEADER = "| library | what goes wrong | found | mended in | drawn runs that pass there |\n"
+PAGE_PATH = ROOT / "docs" / "findings" / "fixed-upstream.md"
+TABLE_HEADER = "| library | bug | found | fixed in | passing runs of the fixed version |\n"
 BUGGY, FIXED = "wrong", "mended"
-PR_SET_CHILD_SUBREAPER = 36  # PR_SET_CHILD_SUBREAPER
+PR_SET_CHILD_SUBREAPER = 36  # From <linux/prctl.h>.
 
 
 class UpstreamBug(Struct, frozen=True, forbid_unknown_fields=True):
-    """An entry of bench/findings/fixed_upstream.yaml, which says what its keys mean."""
+    """An entry of fixed_upstream.yaml. That file documents the keys."""
 
     library: str
     what: str
@@ -65,28 +69,32 @@ class UpstreamBug(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class FuzzBatch(Struct, frozen=True):
-    """Runs with seeds that follow one another, a line of the record. Of those that neither passed
-    nor are unknown, `failures` has the first seeds and what went wrong."""
+    """The results of runs with consecutive seeds: one line of the TSV file.
+
+    `failures` lists each distinct failure signature with the first seed that produced it.
+    """
 
     date: str
     bug: str
-    release: str  # WRONG or MENDED
+    release: str  # BUGGY or FIXED.
     first_seed: int
     runs: int
     passed: int
     unknown: int
-    cpu_s: int  # of the processor
-    reproductions: int  # runs that showed the bug
+    cpu_s: int
+    reproductions: int  # The number of runs that showed the bug.
     failures: str
 
 
 def main() -> int:
-    """1 if a wrong version did not show its bug, or a mended one failed."""
-    parser = argparse.ArgumentParser(description=__doc__.partition(":")[0])
+    """Fuzz the selected bugs. Return 1 if a bug was not reproduced or a fixed version failed."""
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("bugs", nargs="*")
-    parser.add_argument("--wrong", action="store_true")
-    parser.add_argument("--mended", type=int, default=0, metavar="RUNS")
-    parser.add_argument("--minutes", type=float, default=10, help="of the processor, for each")
+    parser.add_argument("--wrong", action="store_true", help="fuzz the buggy versions")
+    parser.add_argument(
+        "--mended", type=int, default=0, metavar="RUNS", help="fuzz the fixed versions"
+    )
+    parser.add_argument("--minutes", type=float, default=10, help="CPU time limit per version")
     parser.add_argument(
         "--results-dir", dest="results", type=Path, default=ROOT / "results" / "mended"
     )
@@ -94,7 +102,8 @@ def main() -> int:
     bugs = [bug for section in load_bugs().values() for bug in section]
     if unknown := set(args.bugs) - {name for bug in bugs for name in (bug.name, bug.library)}:
         parser.error(f"not in bench/findings/fixed_upstream.yaml: {', '.join(sorted(unknown))}")
-    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)  # so that their time is counted
+    # Adopt orphaned descendants, so that their CPU time is counted.
+    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     new_batches = []
     for bug in (bug for bug in bugs if not args.bugs or {bug.name, bug.library} & {*args.bugs}):
         previous_runs = sum(
@@ -122,13 +131,13 @@ def main() -> int:
 
 
 def load_bugs() -> dict[str, list[UpstreamBug]]:
-    """The bugs, by the headings of their tables."""
+    """Load the bugs, grouped by the table in which they appear."""
     text = Path(__file__).with_suffix(".yaml").read_bytes()
     return msgspec.yaml.decode(text, type=dict[str, list[UpstreamBug]])
 
 
 def load_batches() -> list[FuzzBatch]:
-    """All runs so far."""
+    """Load all recorded batches from the TSV file."""
     lines = RUN_LOG_PATH.read_text().splitlines() if RUN_LOG_PATH.exists() else []
     return [
         FuzzBatch(run_date, bug, release, *map(int, numbers), failures)
@@ -141,8 +150,12 @@ def parse_version(requirements: Sequence[str]) -> str:
 
 
 def ensure_virtualenv(bug: UpstreamBug, release: str) -> Path:
-    """The folder with the commands of a virtual environment that has this version. Raises
-    FileNotFoundError without that Python, and CalledProcessError where pip fails."""
+    """Create or reuse a virtual environment for a release, and return its `bin` directory.
+
+    Raises:
+        FileNotFoundError: If the required Python version is not installed.
+        CalledProcessError: If the installation fails.
+    """
     requirements = getattr(bug, release)
     digest = hashlib.sha256(repr((bug.python, requirements, bug.prepare)).encode()).hexdigest()[:8]
     directory = (
@@ -163,8 +176,10 @@ def ensure_virtualenv(bug: UpstreamBug, release: str) -> Path:
 def fuzz_version(
     bug: UpstreamBug, release: str, seeds: range, max_cpu_s: float, results: Path
 ) -> FuzzBatch:
-    """Drawn runs of a version, until its seeds or seconds are spent; of a wrong one, until its bug
-    shows. Ctrl-C ends them, too."""
+    """Fuzz one release of a library until the seeds or the CPU time run out.
+
+    Fuzzing also stops on Ctrl-C and, for the buggy release, at the first reproduction.
+    """
     saved_path, bin_dir = os.environ["PATH"], ensure_virtualenv(bug, release)
     os.environ["PATH"] = f"{bin_dir}{os.pathsep}{saved_path}"
     exit_codes, failures, reproductions, start_cpu_s = (
@@ -214,14 +229,14 @@ def fuzz_version(
 
 
 def read_cpu_seconds() -> float:
-    """Seconds of the processor that this process and all below it have had, living or dead."""
+    """Return the CPU time of this process and all its descendants, running or exited."""
     with suppress(ChildProcessError):
         while os.waitpid(-1, os.WNOHANG)[0]:
             pass
     ticks, pids = 0, [os.getpid()]
     while pids:
         directory = Path(f"/proc/{pids.pop()}")
-        with suppress(OSError):  # it has just ended
+        with suppress(OSError):  # The process has just exited.
             ticks += sum(
                 map(int, (directory / "stat").read_text().rpartition(")")[2].split()[11:15])
             )
@@ -231,7 +246,7 @@ def read_cpu_seconds() -> float:
 
 
 def write_tables() -> None:
-    """Put a table for each section of the list into the page, in their order."""
+    """Replace the tables in the documentation page, one for each section of the YAML file."""
     batches, sections = load_batches(), iter(load_bugs().values())
 
     def format_table(_: re.Match[str]) -> str:
@@ -242,13 +257,13 @@ def write_tables() -> None:
         return f"{TABLE_HEADER}|---|---|---|---|---|\n{''.join(rows)}"
 
     PAGE_PATH.write_text(
-        re.sub(rf"{re.escape(TABLE_HEADER)}(\|.*\n)*", format_table, PAGE_PATH.read_text())
+        re.sub(r"(?m)^\| library \|.*\n(\|.*\n)*", format_table, PAGE_PATH.read_text())
     )
 
 
 def _format_row(bug: UpstreamBug, batches: Sequence[FuzzBatch]) -> str:
-    found_cell = "not tried"
-    # the last one counts
+    found_cell = "not run"
+    # The latest batch takes precedence.
     for attempt_batch in (batch for batch in batches if batch.release == BUGGY):
         found_cell = (
             f"in run {attempt_batch.runs}"
@@ -257,7 +272,8 @@ def _format_row(bug: UpstreamBug, batches: Sequence[FuzzBatch]) -> str:
         )
         found_cell += f", {attempt_batch.cpu_s} s"
     fixed_batches = [batch for batch in batches if batch.release == FIXED]
-    passes_cell = f"{sum(batch.passed for batch in fixed_batches):,} of {sum(batch.runs for batch in fixed_batches):,}"
+    passed = sum(batch.passed for batch in fixed_batches)
+    passes_cell = f"{passed:,} of {sum(batch.runs for batch in fixed_batches):,}"
     if unknown := sum(batch.unknown for batch in fixed_batches):
         passes_cell += f", {unknown} unknown"
     library = f"[{bug.library}](../../{bug.plan})" if (ROOT / bug.plan).exists() else bug.library

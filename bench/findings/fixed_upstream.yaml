@@ -1,14 +1,15 @@
-# Bugs that people had, for bench/findings/fixed_upstream.py. Each section is a table of docs/findings/fixed-upstream.md.
+# Fixed bugs in third-party libraries, for fixed_upstream.py. Each section becomes a table in
+# docs/findings/fixed-upstream.md.
 #
-#   what, source    what goes wrong, and where that is told
-#   wrong, mended   requirements for pip; the library's own comes first
-#   shows           a pattern for what `weaklink fuzz` calls the failure. Write it down only after
-#                   you have looked at such a run, and have seen that it is this bug
-#   prepare         a shell command that runs in the virtual environment's folder, after pip
+#   what, source    a description of the bug, and a link to its report
+#   wrong, mended   pip requirements for the buggy and the fixed version; list the library first
+#   shows           a regular expression for the failure signature. Add it only after inspecting
+#                   a failed run and confirming that it shows this bug
+#   prepare         a shell command to run in the virtual environment's directory, after pip
 
 known beforehand:
   - library: procrastinate
-    what: two jobs with one lock run at once
+    what: two jobs with the same lock run concurrently
     source: https://github.com/procrastinate-org/procrastinate/issues/103
     python: "3.9"
     wrong: [procrastinate==0.2.1, psycopg2-binary==2.9.9, setuptools<70]
@@ -16,7 +17,7 @@ known beforehand:
     plan: plans/libraries/fixed/procrastinate.yaml
     shows: never run at once
   - library: procrastinate
-    what: jobs with one lock run out of order
+    what: jobs with the same lock run out of order
     source: https://github.com/procrastinate-org/procrastinate/issues/212
     python: "3.9"
     wrong: [procrastinate==0.10.0, psycopg2-binary==2.9.9, setuptools<70]
@@ -24,7 +25,7 @@ known beforehand:
     plan: plans/libraries/fixed/procrastinate.yaml
     shows: run in order
   - library: saq
-    what: a worker hangs once its connection to PostgreSQL broke
+    what: a worker hangs after losing its connection to PostgreSQL
     source: https://github.com/tobymao/saq/pull/163
     python: "3.11"
     wrong: [saq==0.16.3, "psycopg[binary]==3.2.3", psycopg-pool==3.2.3]
@@ -32,7 +33,7 @@ known beforehand:
     plan: plans/libraries/fixed/saq.yaml
     shows: no job is left waiting
   - library: rq
-    what: a client that is killed between two commands leaves a job that nobody does
+    what: a client that is killed between two commands leaves a job that never runs
     source: https://github.com/rq/rq/pull/761
     python: "3.9"
     wrong: [rq==0.7.0, redis==2.10.6, click<8]
@@ -42,7 +43,7 @@ known beforehand:
     # Since Python 3.7, `async` can no longer be the name of an argument.
     prepare: sed -i 's/\basync\b/is_async/g' lib/*/site-packages/rq/queue.py
   - library: kombu
-    what: Celery's workers take no more jobs after Redis restarts
+    what: Celery workers stop taking jobs after Redis restarts
     source: https://github.com/celery/kombu/pull/2007
     python: "3.11"
     wrong: [kombu==5.3.7, celery==5.4.0, redis==5.0.4]
@@ -50,10 +51,10 @@ known beforehand:
     plan: plans/libraries/fixed/kombu.yaml
     shows: no job is left waiting
 
-# This list was committed before any of these versions had run in Weaklink. It does not change.
+# This list was committed before any of these versions had run in Weaklink. Do not change it.
 listed first:
   - library: dramatiq
-    what: workers hang once their connection to Redis broke
+    what: workers hang after losing their connection to Redis
     source: https://github.com/Bogdanp/dramatiq/issues/207
     python: "3.9"
     wrong: [dramatiq==1.5.0, redis==3.5.3]
@@ -85,7 +86,7 @@ listed first:
     plan: plans/libraries/fixed/spinach.yaml
     shows: each job that was accepted is done
   - library: taskiq-redis
-    what: a worker is killed while it holds a lock, and unfinished jobs are never taken up again
+    what: if a worker is killed while it holds a lock, unfinished jobs are never reclaimed
     source: https://github.com/taskiq-python/taskiq-redis/pull/107
     python: "3.11"
     wrong: [taskiq-redis==1.2.1, taskiq==0.12.1, redis==7.1.0]
@@ -109,7 +110,7 @@ listed first:
     plan: plans/libraries/fixed/django-q.yaml
     shows: no schedule becomes two tasks
   - library: procrastinate
-    what: after an error of the database, a worker starts no more periodic jobs
+    what: after a database error, a worker stops starting periodic jobs
     source: https://github.com/procrastinate-org/procrastinate/pull/1463
     python: "3.11"
     wrong: [procrastinate==3.5.3, "psycopg[binary]==3.2.10", psycopg-pool==3.2.6]
@@ -117,7 +118,7 @@ listed first:
     plan: plans/libraries/fixed/procrastinate-3.yaml
     shows: periodic jobs go on
   - library: chancy
-    what: a job that waits for its next try is deleted
+    what: a job that is waiting for a retry is deleted
     source: https://github.com/TkTech/chancy/blob/main/CHANGELOG.md#0260
     python: "3.11"
     wrong: [chancy==0.25.1, "psycopg[binary]==3.3.6"]

@@ -1,12 +1,15 @@
-"""Known results, found again: runs the plans of plans/databases/, programs/ and services/, and adds
-what came out to bench/findings/known_anomalies.tsv, one line a run. The tables in docs/why/, on the
-pages of these names, count those lines, so they grow.
+"""Reproduce known anomalies in real systems, and record how reliably they appear.
+
+This runs the plans in plans/databases/, plans/programs/ and plans/services/, and appends one line
+per run to known_anomalies.tsv. The tables in docs/findings/ are generated from all recorded runs.
 
     python -m bench.findings.known_anomalies [--minutes 30] [--jobs 2] [PLAN...]
 
-The plan that lacks most comes first: a finding needs 10 runs, a setting that prevents it 20, or 10
-where a run takes over a minute, and of each plan one more run, whose controller is killed midway.
-Whoever changes a plan takes its lines out of the file.
+A plan that expects an anomaly needs 10 runs. Any other plan needs 20, or 10 if a run takes over a
+minute. Each plan also needs one run whose controller is killed midway, to test cleanup. The plan
+with the smallest fraction of its runs completed goes first.
+
+After changing a plan, delete its lines from the TSV file.
 """
 
 from __future__ import annotations
@@ -35,13 +38,17 @@ from weaklink.harness.runner.build import load_plan
 
 ROOT = Path(__file__).resolve().parents[2]
 RUN_LOG_PATH = Path(__file__).with_suffix(".tsv")
-# Directories of plans, each with its page in docs/why/.
-PAGE_BY_PLAN_DIR = {"databases": "known.md", "programs": "programs.md", "services": "services.md"}
+# Directories of plans, each with its page in docs/findings/.
+PAGE_BY_PLAN_DIR = {
+    "databases": "databases.md",
+    "programs": "third-party-programs.md",
+    "services": "applications.md",
+}
 TABLE_HEADER = (
-    "| plan | lines | expected | came out so | median | worst |\n|---|---|---|---|---|---|\n"
+    "| plan | lines | expected | runs as expected | median | worst |\n|---|---|---|---|---|---|\n"
 )
 EXPECTED, KILLED = "as expected", "killed midway"
-CLEANUP_TIMEOUT_S = 15.0  # seconds after a run's end until its processes are gone
+CLEANUP_TIMEOUT_S = 15.0  # How long a run's processes may take to exit after it ends.
 RESOURCE_LIST_COMMANDS = (
     ("ip", "netns", "list"),
     ("ip", "-o", "link"),
@@ -51,18 +58,18 @@ RESOURCE_LIST_COMMANDS = (
 
 
 class ReproductionRun(Struct, frozen=True):
-    """One run, a line of the record."""
+    """The result of one run: one line of the TSV file."""
 
     date: str
     plan: str
     seed: int
     duration_s: float
-    outcome: str  # EXPECTED, KILLED, or what was otherwise
-    leaked_processes: str  # which processes were still there
+    outcome: str  # EXPECTED, KILLED, or a description of the failure.
+    leaked_processes: str
 
 
 def main() -> int:
-    """Run plans until their time is over; 0 if all came out as expected and left nothing."""
+    """Run the plans and update the tables. Return 1 after any unexpected result or leak."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("plans", nargs="*", type=Path)
     parser.add_argument("--minutes", type=float, default=30)
@@ -86,7 +93,7 @@ def main() -> int:
     for plan_dir in PAGE_BY_PLAN_DIR:
         write_table(plan_dir, [*past_runs, *new_runs])
     leaked = sorted(_list_host_resources() - resources_before)
-    print(f"{len(new_runs)} runs; left behind: {', '.join(leaked) or 'nothing'}")
+    print(f"{len(new_runs)} runs; leaked resources: {', '.join(leaked) or 'none'}")
     return int(
         bool(leaked)
         or any(run.leaked_processes or run.outcome not in (EXPECTED, KILLED) for run in new_runs)
@@ -94,7 +101,7 @@ def main() -> int:
 
 
 def load_runs() -> list[ReproductionRun]:
-    """All runs so far."""
+    """Load all recorded runs from the TSV file."""
     lines = RUN_LOG_PATH.read_text().splitlines() if RUN_LOG_PATH.exists() else []
     return [
         ReproductionRun(run_date, plan, int(seed), float(seconds), outcome, leaked)
@@ -105,7 +112,11 @@ def load_runs() -> list[ReproductionRun]:
 def run_campaign(
     plans: Sequence[Path], past_runs: Sequence[ReproductionRun], jobs: int, deadline: float
 ) -> Iterator[ReproductionRun]:
-    """Run `jobs` plans at a time, the one that lacks most first, until time is over."""
+    """Run plans, `jobs` at a time, and yield each result as it completes.
+
+    The plan with the smallest fraction of its required runs goes first. No run starts after
+    `deadline`, a `time.monotonic` value.
+    """
     runs_by_plan = {plan: [run for run in past_runs if run.plan == plan.stem] for plan in plans}
     started = {plan: len(runs_by_plan[plan]) for plan in plans}
     killed = {plan for plan in plans if any(run.outcome == KILLED for run in runs_by_plan[plan])}
@@ -134,15 +145,17 @@ def run_campaign(
 
 
 def count_required_runs(plan: Path, runs: Sequence[ReproductionRun]) -> int:
-    """How many runs a plan needs, with those that are killed."""
+    """Return the number of runs that a plan needs, including those that are killed midway."""
     is_long = bool(runs) and median(run.duration_s for run in runs) > 60
     complete_runs = 10 if is_long or "invalid" in load_plan(plan).expect.values() else 20
     return complete_runs + max(1, sum(run.outcome == KILLED for run in runs))
 
 
 def run_in_subprocess(plan: Path, seed: int, kill_after_s: float | None) -> ReproductionRun:
-    """One run in a process of its own, whose controller is killed after so many seconds. Its folder
-    is below results/known/."""
+    """Run a plan in a subprocess, saving its results in results/known/.
+
+    If `kill_after_s` is not None, the controller receives SIGKILL after that many seconds.
+    """
     token = uuid.uuid4().hex
     results = ROOT / "results" / "known" / f"{plan.stem}-{seed}"
     command = [
@@ -159,7 +172,7 @@ def run_in_subprocess(plan: Path, seed: int, kill_after_s: float | None) -> Repr
         [*command, "--results-dir", str(results), "--json"],
         env={**os.environ, RUN_TOKEN_VARIABLE: token},
         stdout=subprocess.PIPE,
-        stderr=subprocess.DEVNULL,  # how far it is
+        stderr=subprocess.DEVNULL,  # Progress output.
         start_new_session=True,
     )
     try:
@@ -181,9 +194,9 @@ def run_in_subprocess(plan: Path, seed: int, kill_after_s: float | None) -> Repr
 
 
 def _describe_failure(output: bytes) -> str:
-    """Which checks of a run did not come out as expected, or why it broke off, from its JSON."""
+    """Describe a run's unexpected verdicts, or else its error, from its JSON output."""
     if not output.strip():
-        return "it printed nothing"
+        return "the run produced no output"
     summary: dict[str, Any] = json.loads(output.splitlines()[-1])
     mismatches = [
         f"{name}: {result['verdict']} ({result.get('message')})"
@@ -196,7 +209,7 @@ def _describe_failure(output: bytes) -> str:
 
 
 def find_leaked_processes(token: str) -> Sequence[str]:
-    """Processes of a run that are still there once all had time to go."""
+    """Return the processes of the run with this token that outlive the cleanup timeout."""
     deadline = time.monotonic() + CLEANUP_TIMEOUT_S
     while (processes := _find_processes(token)) and time.monotonic() < deadline:
         time.sleep(0.1)
@@ -204,9 +217,10 @@ def find_leaked_processes(token: str) -> Sequence[str]:
 
 
 def _list_host_resources() -> set[str]:
-    """Namespaces, links, tables and mounts of this machine."""
+    """List this machine's network namespaces, links, nftables tables and mounts."""
     lines = {line for command in RESOURCE_LIST_COMMANDS for line in _read_output_lines(command)}
-    return {line for line in lines if " /run/netns " not in line}  # ip's own, made once a boot
+    # `ip` creates the /run/netns mount once per boot, so it is not a leak.
+    return {line for line in lines if " /run/netns " not in line}
 
 
 def _read_output_lines(command: Sequence[str]) -> list[str]:
@@ -230,10 +244,10 @@ def _find_processes(token: str) -> list[str]:
 
 
 def write_table(plan_dir: str, past_runs: Sequence[ReproductionRun]) -> None:
-    """Put the counts of all runs into the folder's page; what a plan expects stays as it is."""
-    path = ROOT / "docs" / "why" / PAGE_BY_PLAN_DIR[plan_dir]
+    """Update the table in the page for `plan_dir`, preserving its "expected" column."""
+    path = ROOT / "docs" / "findings" / PAGE_BY_PLAN_DIR[plan_dir]
     page = path.read_text()
-    start = page.index(TABLE_HEADER) + len(TABLE_HEADER)
+    start = page.index("| plan | lines |")
     end = page.index("\n\n", start) + 1
     rows = re.findall(r"^\| `.+?/(.+?)` \| .*? \| (.+?) \|", page[start:end], re.MULTILINE)
     complete_runs = [run for run in past_runs if run.outcome != KILLED]
@@ -243,7 +257,7 @@ def write_table(plan_dir: str, past_runs: Sequence[ReproductionRun]) -> None:
         )
         for plan, expected in rows
     )
-    path.write_text(page[:start] + "".join(lines) + page[end:])
+    path.write_text(page[:start] + TABLE_HEADER + "".join(lines) + page[end:])
 
 
 def _format_row(plan: str, expected: str, runs: Sequence[ReproductionRun]) -> str:

@@ -1,1 +1,1 @@
-"""What the lectures and papers claim of the bundled systems, measured: `python -m bench.papers`."""
+"""Experiments that test the claims of papers and lectures against the bundled systems."""

@@ -1,4 +1,4 @@
-"""What the lectures claim of chains: order, recovery, reads, configuration, and many of them."""
+"""Lecture claims about chain replication: order, recovery, reads, membership and sharding."""
 
 from __future__ import annotations
 
@@ -55,12 +55,13 @@ def _measure_write_order(runner: ExperimentRunner) -> ClaimMeasurement:
         for nodes in item.values()
     )
     return ClaimMeasurement(
-        paper="writes enter at the head, pass every node in order, commit at the tail, which "
-        "answers; the head sends each write once, a Raft leader N−1 times",
-        ours=f"{writes:,} writes in chains of 3, 5, 7: "
-        f"{'every one' if in_order else 'NOT every one'} passed all nodes in the "
-        f"chain's order; {tail_reads:,} of {reads:,} reads answered by the "
-        f"tail; sent for a write: head {join_numbers(head_sent)}, Raft leader {join_numbers(leader_sent)}",
+        paper="writes enter at the head, pass through every node in order, and commit at the "
+        "tail, which replies; the head sends each write once, and a Raft leader N−1 "
+        "times",
+        ours=f"{writes:,} writes in chains of 3, 5 and 7 nodes: "
+        f"{'all' if in_order else 'NOT all'} passed through every node in order; the "
+        f"tail served {tail_reads:,} of {reads:,} reads; messages sent per write: head "
+        f"{join_numbers(head_sent)}, Raft leader {join_numbers(leader_sent)}",
         how=EXACT_COUNT,
         holds=in_order
         and writes > 0
@@ -68,13 +69,13 @@ def _measure_write_order(runner: ExperimentRunner) -> ClaimMeasurement:
         and all_have_verdict(runs, "linearizable")
         and all(item == 1 for item in head_sent)
         and all(m == 2 * (n - 1) for n, m in zip(CHAIN_LENGTHS, leader_sent, strict=True)),
-        note="The Raft leader sends each entry to N−1 followers, and to each that it is "
-        "committed. What passed where is read off every message of the runs.",
+        note="The Raft leader sends each entry, and then a commit notice, to N−1 followers. "
+        "The path of each write is reconstructed from a trace of all messages.",
     )
 
 
 def _trace_entry_paths(run: ExperimentRun) -> dict[int, list[NodeId]]:
-    """For each entry of the log, by its number: the nodes in the order in which they took it."""
+    """Map each log entry's sequence number to the nodes that it visited, in order."""
     visited: dict[int, dict[NodeId, None]] = defaultdict(dict)
     for event in run.trace.events:
         if event.kind == "Update" and not event.was_sent:
@@ -97,24 +98,25 @@ def _measure_recovery(runner: ExperimentRunner) -> ClaimMeasurement:
     invariant_checks = sum(run.checks["invariants"].data["checked"] for run in runs)
     kills = sum(op.f == "kill" for run in runs for op in run.history.faults) // 2
     return ClaimMeasurement(
-        paper="committed writes are at every node, uncommitted ones at a prefix of the chain",
-        ours=f"{kills} kills of heads, middles and tails: of {sum(map(len, writes_by_run)):,} "
-        f"acknowledged writes {missing} missing at any node at the end; that a later node's log "
-        f"is a prefix of an earlier one's was checked {invariant_checks:,} times, "
-        f"{'always so' if all(not run.invariant_violation for run in runs) else 'NOT always so'}",
+        paper="committed writes are on every node, and uncommitted writes on a prefix of the chain",
+        ours=f"{kills} kills of head, middle and tail nodes: {missing} of "
+        f"{sum(map(len, writes_by_run)):,} acknowledged writes missing from any node at "
+        f"the end; the log prefix invariant was checked {invariant_checks:,} times, and "
+        f"{'always held' if all(not run.invariant_violation for run in runs) else 'was VIOLATED'}",
         how=SIMULATION,
         holds=missing == 0
         and kills > 0
         and invariant_checks > 0
         and all_have_verdict(runs, "linearizable"),
-        note=f"{len(runs)} runs. The invariants look into the nodes while they run: a later node's "
-        "log is a prefix of an earlier one's (but at a change of the chain, until the two have "
-        "agreed), and what is committed anywhere is in every log of the chain.",
+        note=f"{len(runs)} runs. Two invariants are checked during each run. A node's log is "
+        "a prefix of its predecessor's, except while the two synchronize after a "
+        "reconfiguration. An entry that is committed on any node is in every log of the "
+        "chain.",
     )
 
 
 def _collect_acknowledged_writes(run: ExperimentRun) -> set[str]:
-    """Key and value of every write that was acknowledged; values are written once."""
+    """Return the `repr` of (key, value) for each acknowledged write. Values are unique."""
     writes = set()
     for call in run.ok_calls("write", "cas"):
         value = call.invoke.value if call.invoke.f == "write" else call.invoke.value[1]
@@ -123,7 +125,7 @@ def _collect_acknowledged_writes(run: ExperimentRun) -> set[str]:
 
 
 def _collect_logged_writes(log: Sequence[Any]) -> set[str]:
-    """Key and value of every entry of a dumped log (see systems.craq.store)."""
+    """Return the `repr` of (key, value) for each write in a CRAQ node's dumped log."""
     return {repr((key, value)) for _, writes, _ in log for key, _, value in writes}
 
 
@@ -139,18 +141,20 @@ def _measure_read_distribution(runner: ExperimentRunner) -> ClaimMeasurement:
     plain_fractions = _compute_read_fractions(plain)
     clean_read = count_messages(runner, "messages-craq", "workload.read_ratio=1")
     return ClaimMeasurement(
-        paper="any replica answers, and still linearizably; read throughput grows with the chain",
-        ours=f"reads answered by head, middle, tail: CRAQ {_format_percentages(fractions)}, plain chain "
-        f"{_format_percentages(plain_fractions)}; a clean read is {clean_read.total} messages at one node; "
-        f"{count_ok_ops(fault_runs, 'read'):,} reads under faults, all linearizable: "
+        paper="any replica serves linearizable reads; read throughput grows with the chain's "
+        "length",
+        ours=f"reads served by head / middle / tail: CRAQ {_format_percentages(fractions)}, "
+        f"plain chain {_format_percentages(plain_fractions)}; a clean read takes "
+        f"{clean_read.total} messages at one node; {count_ok_ops(fault_runs, 'read'):,} "
+        "reads under faults, all linearizable: "
         f"{'yes' if all_have_verdict(fault_runs, 'linearizable') else 'NO'}",
         how=EXACT_COUNT,
         holds=all_have_verdict([craq, plain, *fault_runs], "linearizable")
         and plain_fractions == [0, 0, 1]
         and min(fractions) > 0.3
         and clean_read.total == 2,
-        note=f"{len(fault_runs)} runs under partitions, slow links, kills and pauses. Throughput "
-        "itself is in the rows of CRAQ's figures.",
+        note=f"{len(fault_runs)} runs with partitions, slow links, kills and pauses. See the "
+        "claim craq-figure-5 for throughput.",
     )
 
 
@@ -174,12 +178,13 @@ def _measure_split_brain(runner: ExperimentRunner) -> ClaimMeasurement:
     traced_run = runner.simulate("craq-managers", trace=True)
     chains = _collect_chains_by_epoch(traced_run)
     return ClaimMeasurement(
-        paper="a chain resists no partition by itself; a configuration manager, on ZooKeeper, on "
-        "a Raft-like log, decides who is in it",
-        ours=f"a pair without a manager: {stale_counts[0]:,} of {count_ok_ops(split_brain_runs, 'read'):,} reads stale "
-        f"when it is cut in two; chains with managers: {stale_counts[1]} of {count_ok_ops(runs, 'read'):,} under "
-        f"partitions, of managers too; {len(chains)} epochs followed in one such run, "
-        f"{max(map(len, chains.values()))} chain an epoch",
+        paper="a chain alone does not tolerate partitions; a configuration manager, built on "
+        "ZooKeeper and a Raft-like log, decides its membership",
+        ours=f"two partitioned nodes without a manager: {stale_counts[0]:,} of "
+        f"{count_ok_ops(split_brain_runs, 'read'):,} reads stale; chains with managers, "
+        f"which are also partitioned: {stale_counts[1]} of "
+        f"{count_ok_ops(runs, 'read'):,}; one traced run had {len(chains)} epochs, with "
+        f"at most {max(map(len, chains.values()))} chain per epoch",
         how=SIMULATION,
         holds=all_have_verdict(split_brain_runs, "linearizable", Verdict.INVALID)
         and stale_counts[0] > 0
@@ -187,14 +192,15 @@ def _measure_split_brain(runner: ExperimentRunner) -> ClaimMeasurement:
         and all_have_verdict(runs, "linearizable")
         and len(chains) > 2
         and all(len(group) == 1 for group in chains.values()),
-        note=f"{len(split_brain_runs)} and {len(runs)} runs. Two managers elect one through the "
-        "ZooKeeper-like service, whose three servers stand on the Raft log, and change the "
-        "chain only by a write at the version that was read; nodes serve only under a lease.",
+        note=f"{len(split_brain_runs)} runs without managers and {len(runs)} with them. Two "
+        "managers elect a leader through the ZooKeeper-like service, which has three "
+        "servers that use Raft. They change the chain only with a version-checked "
+        "write. Nodes serve requests only while they hold a lease.",
     )
 
 
 def _collect_chains_by_epoch(run: ExperimentRun) -> dict[int, set[str]]:
-    """The chains that were granted in each epoch."""
+    """Map each epoch to the distinct chain memberships that lease grants announced for it."""
     chains: dict[int, set[str]] = defaultdict(set)
     for event in run.trace.events:
         if event.kind == "LeaseGrant" and not event.was_sent:
@@ -203,7 +209,7 @@ def _collect_chains_by_epoch(run: ExperimentRun) -> dict[int, set[str]]:
     return dict(chains)
 
 
-# --- sharding: many chains, whose keys the managers assign
+# --- sharding: the managers assign keys to several chains
 
 MOVE_PLANS = ("shard-move", "shard-storm")
 TRANSACTION_PLANS = ("shard-txn", "shard-txn-move")
@@ -223,12 +229,14 @@ def _measure_sharding(runner: ExperimentRunner) -> ClaimMeasurement:
     )
     per_chain = " and ".join(f"{n:,}" for _, n in sorted(own_replies.items()))
     return ClaimMeasurement(
-        paper="many chains, keys assigned by the configuration manager",
-        ours=f"two chains answered {per_chain} operations, each on its own keys, {misrouted} on others'; "
-        f"writes a second of 1, 2, 4 chains {' / '.join(f'{rate:,.0f}' for rate in rates)}; "
-        f"{moves} ranges moved under load, {count_ok_ops(move_runs):,} operations linearizable and "
-        f"{count_ok_ops(txn_runs):,} transactions strict serializable: "
-        f"{'none' if all_have_verdict(move_runs, 'linearizable') else 'SOME'} lost or doubled",
+        paper="the configuration manager assigns keys to many chains",
+        ours=f"two chains served {per_chain} operations on their own keys, and {misrouted} on "
+        "other keys; writes per second with 1 / 2 / 4 chains: "
+        f"{' / '.join(f'{rate:,.0f}' for rate in rates)}; {moves} ranges migrated under "
+        f"load, with {count_ok_ops(move_runs):,} operations checked for linearizability "
+        f"and {count_ok_ops(txn_runs):,} transactions for strict serializability: "
+        f"{'none' if all_have_verdict(move_runs, 'linearizable') else 'SOME'} lost or "
+        "duplicated",
         how=SERVICE_TIMES,
         holds=misrouted == 0
         and len(own_replies) == 2
@@ -237,17 +245,20 @@ def _measure_sharding(runner: ExperimentRunner) -> ClaimMeasurement:
         and moves > 0
         and all_have_verdict(move_runs, "linearizable")
         and all_have_verdict(txn_runs, "transactions"),
-        note="Who answered is read off every message, and compared with the layout that the "
-        f"manager had given. {len(move_runs) + len(txn_runs)} runs with moves, partitions, kills, "
-        "pauses and lossy links. In the writes a second an update costs each node 5 ms, which is "
-        "chosen: that they double with the chains is what is claimed.",
+        note="The sender of each traced reply is compared with the manager's layout. "
+        f"{len(move_runs) + len(txn_runs)} runs have migrations, partitions, kills, "
+        "pauses and lossy links. For throughput, an update takes an arbitrary 5 ms at "
+        "each node; the claim is only that throughput doubles with the number of chains.",
         data={"writes_per_s": rates, "moves": moves},
     )
 
 
 def _count_replies_by_chain(run: ExperimentRun) -> tuple[Counter[int], int]:
-    """How many operations each chain answered for keys of its own, and how many were answered by a
-    node of another."""
+    """Count the replies that came from the chain that owns the key, and those that did not.
+
+    Returns:
+        The number of correctly routed replies by chain index, and the number of misrouted replies.
+    """
     layout: Any = None
     keys: dict[tuple[str, int], Any] = {}
     own_replies: Counter[int] = Counter()
@@ -277,40 +288,42 @@ CLAIMS = (
     PaperClaim(
         "chain-order",
         LECTURE,
-        "lectures 8; Chain Replication 2",
-        "Writes go from the head to the tail, which commits and answers; the head sends each once.",
+        "lecture claim 8; Chain Replication 2",
+        "Writes travel from the head to the tail, which commits and replies. The head sends each "
+        "write once.",
         ("chain-order", "messages-chain", "messages-raft"),
         _measure_write_order,
     ),
     PaperClaim(
         "chain-recovery",
         LECTURE,
-        "lectures 9; Chain Replication 3",
-        "Committed writes survive at every node; uncommitted ones are at a prefix of the chain.",
+        "lecture claim 9; Chain Replication 3",
+        "Committed writes survive on every node. Uncommitted writes are on a prefix of the chain.",
         ("craq-kill-head", "craq-kill-middle", "craq-kill-tail", "craq-kill-slow"),
         _measure_recovery,
     ),
     PaperClaim(
         "craq-reads",
         LECTURE,
-        "lectures 10; CRAQ 2.3",
-        "Any replica of CRAQ answers reads, and the result is still linearizable.",
+        "lecture claim 10; CRAQ 2.3",
+        "Any CRAQ replica serves reads, and the reads are still linearizable.",
         ("craq-reads", "craq-partition", "craq-hot-keys", "craq-storm"),
         _measure_read_distribution,
     ),
     PaperClaim(
         "configuration-manager",
         LECTURE,
-        "lectures 11; Chain Replication 3",
-        "Neither chain resists partitions by itself: an outside authority says who is in it.",
+        "lecture claim 11; Chain Replication 3",
+        "Neither chain replication nor CRAQ tolerates partitions without an external service "
+        "that decides membership.",
         ("toy-split-brain", "craq-old-tail", "chain-partition", "craq-deposed", "craq-managers"),
         _measure_split_brain,
     ),
     PaperClaim(
         "sharding",
         LECTURE,
-        "lectures 12; CRAQ 3",
-        "Many chains, keys assigned by the configuration manager.",
+        "lecture claim 12; CRAQ 3",
+        "The configuration manager shards keys across many chains.",
         ("shards", "shards-throughput", *MOVE_PLANS, *TRANSACTION_PLANS),
         _measure_sharding,
     ),

@@ -1,6 +1,6 @@
-"""The figures of Chain Replication (OSDI 2004): latency, throughput, outages.
+"""Reproductions of Chain Replication (OSDI 2004): latency, throughput and outages.
 
-All are simulated with the paper's own times, as the paper's are.
+Like the paper's experiments, these are simulations, and they use the paper's service times.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from bench.papers.experiment import (
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.history.node_state import NodeId
 
-# Section 5.1, in ms
+# Service times and message latency from section 5.1.
 QUERY_MS, UPDATE_MS, FORWARD_MS, MESSAGE_MS = 5, 50, 20, 1
 
-# --- section 5.1: one operation alone
+# --- section 5.1: latency without contention
 
 
 def _measure_latency(runner: ExperimentRunner) -> ClaimMeasurement:
@@ -37,20 +37,23 @@ def _measure_latency(runner: ExperimentRunner) -> ClaimMeasurement:
     reads, writes = ({n: by_f[f] for n, by_f in latencies.items()} for f in ("read", "write"))
     return ClaimMeasurement(
         paper="t = 3: an update takes 94 ms, a query 7 ms",
-        ours=f"t = 3: every one of {sum(writes[3].values())} updates {_format_latencies(writes[3])} ms, every "
-        f"one of {sum(reads[3].values())} queries {_format_latencies(reads[3])} ms (t = 2: {_format_latencies(writes[2])} and "
-        f"{_format_latencies(reads[2])}; t = 10: {_format_latencies(writes[10])} and {_format_latencies(reads[10])})",
+        ours=f"t = 3: all {sum(writes[3].values())} updates take "
+        f"{_format_latencies(writes[3])} ms, and all {sum(reads[3].values())} queries "
+        f"{_format_latencies(reads[3])} ms (t = 2: {_format_latencies(writes[2])} and "
+        f"{_format_latencies(reads[2])}; t = 10: {_format_latencies(writes[10])} and "
+        f"{_format_latencies(reads[10])})",
         how=SERVICE_TIMES,
         holds=set(writes[3]) == {94 * MS} and set(reads[3]) == {7 * MS},
-        note="The paper's own times are put in (a query 5 ms, an update 50 ms at the head and "
-        "20 ms at each other server, a message 1 ms); that an update passes one message and one "
-        "server after the other, and a query one server, is our nodes' doing. To the nanosecond.",
+        note="The inputs are the paper's times: 5 ms per query, 50 ms per update at the head "
+        "and 20 ms at each other server, and 1 ms per message. The number of servers "
+        "and messages that each operation passes through comes from the implementation. "
+        "The latencies must match to the nanosecond.",
         data={"read": {n: dict(c) for n, c in reads.items()}, "write": dict(writes[3])},
     )
 
 
 def _count_latencies(run: ExperimentRun) -> dict[str, Counter[Nanos]]:
-    """How long operations took, once the cluster has settled; not the final reads."""
+    """Return latency histograms for "read" and "write", excluding warm-up and final reads."""
     return {
         f: Counter(
             call.completion.time - call.invoke.time
@@ -67,14 +70,14 @@ def _format_latencies(latencies: Counter[Nanos]) -> str:
 
 # --- figure 4: throughput
 
-UPDATE_PERCENTAGES = (0, 5, 10, 15, 20, 30, 50, 75, 100)  # per cent of updates
+UPDATE_PERCENTAGES = (0, 5, 10, 15, 20, 30, 50, 75, 100)
 CHAIN_LENGTHS = (2, 3, 10)
 SYSTEMS = {
     "chain": ("cr-throughput-chain", plot.BLUE, "chain"),
     "primary": ("cr-throughput-primary", plot.RED, "primary/backup"),
     "weak": ("cr-throughput-weak", plot.GREEN, "weak chain"),
 }
-TIME_SCALES = {"primary": 10}  # times as fast as the paper's; see the plan
+TIME_SCALES = {"primary": 10}  # Speedup over the paper's times; see the plan.
 
 
 def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
@@ -100,25 +103,28 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
         for i in range(len(UPDATE_PERCENTAGES))
     )
     return ClaimMeasurement(
-        paper="chain ≥ primary/backup for all shares of updates and all t; weak is better for few "
-        "updates, the more so with larger t, and worse above 15 %; t does not change chain nor "
-        "primary/backup",
-        ours=f"chain ≥ primary/backup {'everywhere' if never_worse else 'NOT everywhere'}; without "
-        f"updates weak is {' / '.join(f'{x:.1f}' for x in weak_speedups)} times chain for t = 2 / "
-        f"3 / 10, and worse than chain above {' / '.join(f'{x:.0f}' for x in crossovers)} %; "
-        f"with t chain and primary/backup change by at most {spread - 1:.0%}",
+        paper="chain ≥ primary/backup for every update ratio and every t; weak chain is "
+        "better with few updates, increasingly so for larger t, and worse above 15 %; "
+        "t does not affect chain or primary/backup",
+        ours=f"chain ≥ primary/backup {'everywhere' if never_worse else 'NOT everywhere'}; "
+        "without updates, weak chain has "
+        f"{' / '.join(f'{x:.1f}' for x in weak_speedups)} times the throughput of chain "
+        "for t = 2 / 3 / 10, and it is worse above "
+        f"{' / '.join(f'{x:.0f}' for x in crossovers)} % updates; t changes chain and "
+        f"primary/backup by at most {spread - 1:.0%}",
         how=SERVICE_TIMES,
         holds=never_worse
         and weak_speedups == sorted(weak_speedups)
         and weak_speedups[0] > 1.5
         and all(x <= 15 for x in crossovers)
         and spread < 1.1,
-        note="The paper's own times (5.1) and its 25 clients. The paper prints this figure without "
-        "numbers: what is compared is what its text says of it; the dashed lines are how much the "
-        "busiest server can do at these times. Weak chain is CRAQ's `read_mode: eventual`, asked "
-        "at every node in turn. Primary/backup is the toy system, whose clients ask the primary "
-        "here; it runs ten times as fast as the paper's (see its plan). Weak primary/backup, which "
-        "the paper found the same as weak chain, has no system here.",
+        note="The experiment uses the paper's times (section 5.1) and its 25 clients. The "
+        "paper gives no numbers for this figure, so the results are compared with its "
+        "text. The dashed lines show the capacity of the busiest server. Weak chain is "
+        "CRAQ with `read_mode: eventual` and round-robin reads. Primary/backup is the "
+        "toy system with all requests sent to the primary; it runs ten times as fast as "
+        "the paper's (see its plan). Weak primary/backup, which the paper found equal "
+        "to weak chain, is not implemented.",
         plots=("cr-throughput.png",),
         data={f"{name} {n}": rates for (name, n), rates in measured.items()},
     )
@@ -127,7 +133,7 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
 def _measure_ops_per_second(
     runner: ExperimentRunner, system: str, n: int, update_percent: int
 ) -> float:
-    """Operations a second, of the paper's seconds."""
+    """Return the throughput of `system` with `n` nodes, scaled to the paper's service times."""
     plan = SYSTEMS[system][0]
     read_ratio = f"workload.read_ratio={1 - update_percent / 100:g}"
     run = runner.simulate(
@@ -141,7 +147,7 @@ def _measure_ops_per_second(
 
 
 def _find_crossover(above: list[float], below: list[float]) -> float:
-    """The share from which the first curve is under the second, between the points by a line."""
+    """Interpolate the update percentage at which the curve `above` drops below `below`."""
     differences = [a - b for a, b in zip(above, below, strict=True)]
     i = next(i for i, difference in enumerate(differences) if difference < 0)
     fraction = differences[i - 1] / (differences[i - 1] - differences[i])
@@ -151,7 +157,7 @@ def _find_crossover(above: list[float], below: list[float]) -> float:
 
 
 def compute_throughput_bound(system: str, n: int, update_ratio: float) -> float:
-    """Operations a second that the busiest server can do, `update_ratio` of them updates."""
+    """Return the operations per second at which the busiest of `n` servers saturates."""
     query_ratio = 1 - update_ratio
     if system == "weak":
         query_ms_per_node = query_ratio * QUERY_MS / n
@@ -183,15 +189,15 @@ def _plot_throughput(
                 axes.plot(
                     UPDATE_PERCENTAGES, measured[name, n], "o", color=color, ms=4, label=label
                 )
-            axes.plot([], [], "--", color=plot.GRAY, lw=0.8, label="the busiest server's limit")
+            axes.plot([], [], "--", color=plot.GRAY, lw=0.8, label="capacity of the busiest server")
             axes.set(xlim=(-2, 102), ylim=(0, 210 * n))
             axes.set_xlabel("updates, % of requests")
-            axes.set_ylabel("requests a second")
+            axes.set_ylabel("requests per second")
             plot.set_title(axes, f"t = {n}")
             plot.add_legend(axes, "upper right")
-        # with ten servers 25 clients do far more queries than the others' scale shows
+        # Weak chain with ten servers is far beyond the scale of the other panels.
         panels[-1].set(yscale="log", ylim=(15, 3000))
-        panels[-1].set_ylabel("requests a second (logarithmic)")
+        panels[-1].set_ylabel("requests per second (log scale)")
         plot.use_plain_tick_labels(panels[-1].yaxis)
 
 
@@ -215,39 +221,45 @@ def _measure_outage(runner: ExperimentRunner) -> ClaimMeasurement:
     phases, waits = phases_by_seed[0], waits_by_seed[0]
     _plot_outage(runner, waits)
     return ClaimMeasurement(
-        paper="from the master's decision, in message delays: head 2, middle 4, tail 2",
+        paper="message delays after the master's decision: head 2, middle 4, tail 2",
         ours=", ".join(f"{role} {waits[role]:g}" for role in PAPER_OUTAGE_DELAYS)
-        + f" (of the middle's {waits['middle']:g}, {phases['middle']['mended']:g} until the "
-        "successor has what it lacked)",
+        + f" (for the middle, the successor has caught up after {phases['middle']['caught_up']:g} "
+        f"of the {waits['middle']:g})",
         how=SIMULATION,
         holds=all(seed_waits == PAPER_OUTAGE_DELAYS for seed_waits in waits_by_seed),
-        note="Every message takes one delay and nothing else takes time; counted is from when the "
-        f"manager sends the new chain, the same with {len(SEEDS)} seeds. *Tail*: until clients "
-        "whose updates were under way have the new tail's answer. *Head*: one delay until the new "
-        "head knows (measured), one for its word to a client that asks it (measured): the paper's "
-        "master tells all clients, our manager none, so a client that waits for the dead head asks "
-        "another node only when its own patience (a quarter of its timeout) is over. *Middle*: the "
-        "paper counts the four messages of its figure 3 (master, successor, master, predecessor, "
-        f"successor). Ours needs {phases['middle']['mended']:g} for that, since the successor asks "
-        "its predecessor itself; the fourth is the answer to the client that had waited.",
+        note="Each message takes one delay, and processing takes no time. Delays are counted "
+        "from the manager's broadcast of the new chain, and are the same for "
+        f"{len(SEEDS)} seeds. *Tail*: until clients with pending updates receive the new "
+        "tail's reply. *Head*: one measured delay to notify the new head, and one for a "
+        "redirect to reach a client. The paper's master notifies all clients, but our "
+        "manager does not, so a client of the failed head tries another node only after "
+        "a quarter of its timeout. *Middle*: the paper counts the four messages of its "
+        "figure 3 (master, successor, master, predecessor, successor). Our protocol "
+        f"needs {phases['middle']['caught_up']:g}, because the successor contacts its "
+        "predecessor directly; the fourth delay is the reply to the waiting client.",
         plots=("cr-outage.png",),
         data=phases,
     )
 
 
 def _compute_client_waits(phases: Mapping[str, Mapping[str, float]]) -> dict[str, float]:
-    """How many message delays a client waits at least, once each node has failed."""
+    """Return the minimum client outage, in message delays, for each role of the failed node."""
     return {
-        "head": phases["head"]["configured"] + phases["head"]["telling"],
+        "head": phases["head"]["configured"] + phases["head"]["redirect"],
         "middle": phases["middle"]["answered"],
         "tail": phases["tail"]["answered"],
     }
 
 
 def _measure_recovery_phases(run: ExperimentRun) -> dict[str, float]:
-    """Message delays (of 1 ms) from the manager's broadcast of the chain without the killed node:
-    until all left in it are `configured`, until the last of them has what it lacked (`mended`),
-    until the first client that waited is `answered`; and what one word to a client takes."""
+    """Measure the phases of recovery from a node failure, in message delays of 1 ms.
+
+    Returns:
+        The delays from the manager's broadcast of the new chain until all remaining nodes have
+        received it ("configured"), until the tail receives its missing entries ("caught_up"), and
+        until a client receives the first reply ("answered"). "redirect" is the latency of one
+        redirect to a client.
+    """
     start, chain, epoch = _find_reconfiguration(run)
     events = [event for event in run.trace.events if event.time >= start]
     config_times = [
@@ -278,21 +290,21 @@ def _measure_recovery_phases(run: ExperimentRun) -> dict[str, float]:
     )
     return {
         "configured": (max(config_times) - start) / MS,
-        "mended": (catch_up_times[0] - start) / MS,
+        "caught_up": (catch_up_times[0] - start) / MS,
         "answered": (replies[0].time - start) / MS,
-        "telling": redirect_delay / MS,
+        "redirect": redirect_delay / MS,
     }
 
 
 def _find_reconfiguration(run: ExperimentRun) -> tuple[Nanos, tuple[NodeId, ...], int]:
-    """When the manager first sends a layout with a node less, the chain and its epoch."""
+    """Return the time, nodes and epoch of the first layout that is sent after a node fails."""
     nodes = run.plan.nodes
     for event in run.trace.events:
         if event.kind == "LeaseGrant" and event.was_sent:
             (config,) = event.message.layout.chains
             if 0 < len(config.nodes) < nodes:
                 return event.time, config.nodes, config.epoch
-    raise AssertionError("the chain has lost no node")
+    raise AssertionError("no node was removed from the chain")
 
 
 def _plot_outage(runner: ExperimentRunner, waits: Mapping[str, float]) -> None:
@@ -303,7 +315,7 @@ def _plot_outage(runner: ExperimentRunner, waits: Mapping[str, float]) -> None:
             axes.bar(i - 0.2, PAPER_OUTAGE_DELAYS[role], 0.36, label=labels[0], **hollow)
             axes.bar(i + 0.2, waits[role], 0.36, label=labels[1], color=plot.BLUE)
         axes.set_xticks(range(3), [f"{role} fails" for role in PAPER_OUTAGE_DELAYS])
-        axes.set(ylim=(0, 5.4), ylabel="message delays until service goes on")
+        axes.set(ylim=(0, 5.4), ylabel="message delays until service resumes")
         plot.set_title(axes, "Outage after the master's decision")
         plot.add_legend(axes, "upper right")
 
@@ -313,7 +325,7 @@ CLAIMS = (
         "cr-latency",
         FIGURE,
         "Chain Replication 5.1",
-        "What an update and a query take in a chain of three, alone.",
+        "The latency of an update and a query in an otherwise idle chain of three nodes.",
         ("cr-latency",),
         _measure_latency,
     ),
@@ -321,7 +333,7 @@ CLAIMS = (
         "cr-outage",
         FIGURE,
         "Chain Replication 3, 4",
-        "How long clients wait once the master has decided that a server is lost.",
+        "How long clients wait after the master detects a server failure.",
         tuple(f"cr-outage-{role}" for role in PAPER_OUTAGE_DELAYS),
         _measure_outage,
     ),
@@ -329,7 +341,7 @@ CLAIMS = (
         "cr-throughput",
         FIGURE,
         "Chain Replication figure 4",
-        "Throughput against the share of updates: chain, primary/backup, weak chain.",
+        "Throughput by update ratio for chain, primary/backup and weak chain.",
         tuple(plan for plan, _, _ in SYSTEMS.values()),
         _measure_throughput,
     ),

@@ -1,4 +1,4 @@
-"""Chains and majorities side by side: messages a write, a slow node, and one workload on all."""
+"""Comparisons of chains and quorum systems: messages per write, a slow node, and throughput."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ COLORS = {
     "chain": plot.RED,
     "CRAQ": plot.ORANGE,
 }
-# Of two lines that lie on one another both are seen: one is wide, one dashed on top of it.
+# Pair a wide line with a dashed one, so that both are visible where they coincide.
 _WIDE_LINE = {"marker": "o", "ms": 9, "lw": 5, "alpha": 0.45}
 _DASHED_LINE = {"marker": "x", "ls": "--", "lw": 1.3, "zorder": 4}
 LINE_STYLES: dict[str, dict[str, Any]] = {
@@ -66,20 +66,23 @@ def _measure_messages(runner: ExperimentRunner) -> ClaimMeasurement:
     )
     _plot_messages(runner, loads, leader_sent, head_sent)
     return ClaimMeasurement(
-        paper="a Raft leader sends 2(N−1) messages a write, a chain node at most 2",
-        ours=f"N = {join_numbers(CLUSTER_SIZES)}: Raft leader {join_numbers(leader_sent)}, chain head {join_numbers(head_sent)}, a "
-        f"chain node at most {join_numbers(max_sent)}; sent and received by the busiest node: Raft "
-        f"{raft}, chain {chain}",
+        paper="a Raft leader sends 2(N−1) messages per write, and a chain node at most 2",
+        ours=f"N = {join_numbers(CLUSTER_SIZES)}: Raft leader {join_numbers(leader_sent)}, "
+        f"chain head {join_numbers(head_sent)}, any chain node at most "
+        f"{join_numbers(max_sent)}; sent and received by the busiest node: Raft {raft}, "
+        f"chain {chain}",
         how=EXACT_COUNT,
         holds=leader_sent == [2 * (n - 1) for n in CLUSTER_SIZES]
         and all(count == 1 for count in head_sent)
         and all(count <= 2 for count in max_sent),
-        note="One client, one write after the other, over 16 s of a run; heartbeats, leases and "
-        "sessions are left out. The leader sends each follower the entry and, once, that it is "
-        "committed; a chain node sends the update on and the acknowledgement back (the tail: the "
-        "answer). What the client and a follower that passes its request on send comes on top: "
-        f"all messages of a write with N = 3: Raft {counts['Raft', 3].total}, ZooKeeper-like "
-        f"{counts['ZooKeeper-like', 3].total}, chain {counts['chain', 3].total}.",
+        note="One client writes sequentially for 16 s. Heartbeats, lease messages and "
+        "session messages are excluded. The leader sends each follower the entry and "
+        "one commit notice. A chain node forwards the update and returns an "
+        "acknowledgment; the tail sends the reply instead of forwarding. Including the "
+        "client's messages and requests that followers forward, a write with N = 3 "
+        f"takes {counts['Raft', 3].total} messages in Raft, "
+        f"{counts['ZooKeeper-like', 3].total} in the ZooKeeper-like service, and "
+        f"{counts['chain', 3].total} in a chain.",
         plots=("messages.png",),
         data={f"{name} {n}": _serialize_counts(count) for (name, n), count in counts.items()},
     )
@@ -111,8 +114,8 @@ def _plot_messages(
             line = [float(loads[name, n]) for n in CLUSTER_SIZES]
             load_axes.plot(CLUSTER_SIZES, line, color=color, label=name, **LINE_STYLES[name])
         for axes, caption in (
-            (sent_axes, "sent for a write"),
-            (load_axes, "sent and received for a write"),
+            (sent_axes, "sent per write"),
+            (load_axes, "sent and received per write"),
         ):
             axes.set(xlim=(2, 10), ylim=(0, 30 if axes is load_axes else 20))
             axes.set_xticks(CLUSTER_SIZES)
@@ -127,14 +130,14 @@ def _plot_messages(
 
 # --- one node ten times slower
 
-SLOW_NODE_PLANS = {  # the plan, and the node that is slow in it
+SLOW_NODE_PLANS = {  # The plan and its slow node.
     "chain": ("slow-node-chain", "n2"),
     "CRAQ": ("slow-node-craq", "n2"),
     "Raft": ("slow-node-raft", "n3"),
     "ZooKeeper-like": ("slow-node-zookeeper", "n3"),
 }
 SLOWDOWN_FACTORS = (1, 2, 5, 10, 20)
-SERVICE_TIME_MS = 1.0  # of each message along the way, as the plans have it
+SERVICE_TIME_MS = 1.0  # Per replication message, as in the plans.
 
 
 def _measure_slow_node(runner: ExperimentRunner) -> ClaimMeasurement:
@@ -148,9 +151,9 @@ def _measure_slow_node(runner: ExperimentRunner) -> ClaimMeasurement:
     _plot_slow_node(runner, latencies_ms)
     increase_ms = {name: latencies_ms[name, 10] - latencies_ms[name, 1] for name in SLOW_NODE_PLANS}
     return ClaimMeasurement(
-        paper="with one node ten times slower a chain's write latency grows by that node; a "
-        "majority's does not",
-        ours="median write, all alike → one of three ten times slower: "
+        paper="a node that is ten times slower adds its delay to a chain's write latency, "
+        "but not to a quorum system's",
+        ours="median write latency, with equal nodes → with one of three ten times slower: "
         + "; ".join(
             f"{name} {latencies_ms[name, 1]:.2f} → {latencies_ms[name, 10]:.2f} ms"
             for name in SLOW_NODE_PLANS
@@ -158,10 +161,10 @@ def _measure_slow_node(runner: ExperimentRunner) -> ClaimMeasurement:
         how=SERVICE_TIMES,
         holds=all(abs(increase_ms[name] - 9 * SERVICE_TIME_MS) < 0.01 for name in ("chain", "CRAQ"))
         and all(abs(increase_ms[name]) < 0.01 for name in ("Raft", "ZooKeeper-like")),
-        note="Each update (append) costs a node 1 ms, and so many times as much the chain's "
-        "middle, or a follower that is not the client's; a message takes 0.2 ms. The numbers are "
-        "chosen, not fitted to anything. The chain grows by exactly what the slow node's work "
-        "grows, 9 ms.",
+        note="Each update or append takes a node 1 ms, multiplied by the slowdown at the "
+        "slow node. That node is the middle of the chain, or a follower that the client "
+        "does not use. A message takes 0.2 ms. These times are arbitrary. The chain's "
+        "latency grows by exactly the slow node's extra 9 ms.",
         plots=("slow-node.png",),
         data={f"{name} x{factor}": ms for (name, factor), ms in latencies_ms.items()},
     )
@@ -181,13 +184,13 @@ def _plot_slow_node(
             axes.plot(SLOWDOWN_FACTORS, line, color=COLORS[name], label=name, **LINE_STYLES[name])
         axes.set(xlim=(0, 21), ylim=(0, 26))
         axes.set_xticks(SLOWDOWN_FACTORS)
-        axes.set_xlabel("one of three nodes takes so many times as long for everything")
-        axes.set_ylabel("a write takes, ms (median)")
-        plot.set_title(axes, "A slow node in a chain and in a majority")
+        axes.set_xlabel("slowdown factor of one of three nodes")
+        axes.set_ylabel("median write latency (ms)")
+        plot.set_title(axes, "A slow node in a chain and in a quorum system")
         plot.add_legend(axes, "upper left")
 
 
-# --- CRAQ, Raft's key-value store and the ZooKeeper-like service with sync reads, one workload
+# --- one workload on CRAQ, Raft and the ZooKeeper-like service with sync reads
 
 COMPARISON_PLANS = {
     "CRAQ": "three-craq",
@@ -195,14 +198,15 @@ COMPARISON_PLANS = {
     "ZooKeeper-like, sync": "three-zookeeper",
 }
 COMPARISON_COLORS = dict(zip(COMPARISON_PLANS, (plot.ORANGE, plot.BLUE, plot.GREEN), strict=True))
-MESSAGE_COUNT_PLANS = {  # the plan that counts its messages, and the change that makes its reads linearizable
+# The plan that counts each system's messages, and the overrides for linearizable reads.
+MESSAGE_COUNT_PLANS = {
     "CRAQ": ("messages-craq", ()),
     "Raft": ("messages-raft", ()),
     "ZooKeeper-like, sync": ("messages-zookeeper", ("workload.read_mode=sync",)),
 }
-READ_PERCENTAGES = (100, 90, 50, 10, 0)  # per cent of reads
+READ_PERCENTAGES = (100, 90, 50, 10, 0)
 SINGLE_CLIENT_OVERRIDES = ("concurrency=1", "rate=50", "workload.keys=1", "workload.read_ratio=0.5")
-REPORTED_READ_PERCENTAGE = 90  # of these the text speaks
+REPORTED_READ_PERCENTAGE = 90  # The mix that the table reports.
 
 
 def _compare_systems(runner: ExperimentRunner) -> ClaimMeasurement:
@@ -231,7 +235,7 @@ def _compare_systems(runner: ExperimentRunner) -> ClaimMeasurement:
         if reads >= 50
     ]
     return ClaimMeasurement(
-        paper="(no figure: the same workload on the three, all reads linearizable)",
+        paper="(no published figure: one workload on three systems, all with linearizable reads)",
         ours="; ".join(
             _format_system_summary(name, messages, latencies_ms, rates) for name in COMPARISON_PLANS
         ),
@@ -239,12 +243,12 @@ def _compare_systems(runner: ExperimentRunner) -> ClaimMeasurement:
         holds=all(run.verdict("linearizable") == "valid" for run in runs.values())
         and min(speedups) > 1
         and messages["CRAQ", "read"].total < messages["Raft", "read"].total,
-        note="Three nodes. Messages an operation, counted, of a client that asks a node which is "
-        "not the leader; what an operation takes alone, read / write; operations a second of 30 "
-        f"clients with {REPORTED_READ_PERCENTAGE} % reads. Handling any message costs a node 0.5 ms and a message "
-        "takes 2 ms: chosen, so the operations a second are not the systems' own, but who is ahead "
-        "and by how much is what their messages make of it. The row holds if every history is "
-        "linearizable and CRAQ is ahead with half reads or more.",
+        note="Each system has three nodes. The table shows messages per operation for a "
+        "client of a non-leader node, read / write latency with one client, and the "
+        f"throughput of 30 clients with {REPORTED_READ_PERCENTAGE} % reads. A message "
+        "takes 0.5 ms to process and 2 ms to deliver. These times are arbitrary, so "
+        "only the relative throughput is meaningful. The claim holds if every history "
+        "is linearizable and CRAQ is fastest with at least 50 % reads.",
         plots=("three-systems.png",),
         data={f"{name} {reads} % reads": rate for (name, reads), rate in rates.items()},
     )
@@ -257,14 +261,14 @@ def _format_system_summary(
     rates: Mapping[tuple[str, int], float],
 ) -> str:
     return (
-        f"{name}: a read {messages[name, 'read'].total} messages, a write "
-        f"{messages[name, 'write'].total}; alone {latencies_ms[name, 'read']:.2f} / "
-        f"{latencies_ms[name, 'write']:.2f} ms; {rates[name, REPORTED_READ_PERCENTAGE]:,.0f} a second"
+        f"{name}: {messages[name, 'read'].total} messages per read, "
+        f"{messages[name, 'write'].total} per write; latency {latencies_ms[name, 'read']:.2f} / "
+        f"{latencies_ms[name, 'write']:.2f} ms; {rates[name, REPORTED_READ_PERCENTAGE]:,.0f} ops/s"
     )
 
 
 def _steady_ops_per_second(run: ExperimentRun) -> float:
-    """Operations a second, once the cluster has settled."""
+    """Return the throughput after the first second, which is warm-up."""
     assert not run.invariant_violation, run.invariant_violation
     return ops_per_second(run, "", MeasurementWindow(SECOND, run.plan.time_limit))
 
@@ -284,9 +288,9 @@ def _plot_comparison(runner: ExperimentRunner, rates: Mapping[tuple[str, int], f
         axes.set_xticks(
             range(len(READ_PERCENTAGES)), [f"{percent} %" for percent in READ_PERCENTAGES]
         )
-        axes.set_xlabel("reads, of all operations")
-        axes.set_ylabel("operations a second")
-        plot.set_title(axes, "Three nodes, 30 clients, 0.5 ms a message")
+        axes.set_xlabel("percentage of reads")
+        axes.set_ylabel("operations per second")
+        plot.set_title(axes, "Three nodes, 30 clients, 0.5 ms per message")
         plot.add_legend(axes, "upper right")
 
 
@@ -294,16 +298,16 @@ CLAIMS = (
     PaperClaim(
         "messages",
         FIGURE,
-        "lectures 8; Raft vs chain",
-        "What a write costs a Raft leader and a chain's nodes in messages.",
+        "lecture claim 8; Raft vs chain",
+        "Messages per write at a Raft leader and at the nodes of a chain.",
         tuple(MESSAGE_PLANS.values()),
         _measure_messages,
     ),
     PaperClaim(
         "slow-node",
         FIGURE,
-        "lectures 13; Raft vs chain",
-        "One node that works ten times slower, in a chain and in a majority.",
+        "lecture claim 13; Raft vs chain",
+        "The effect of one node that is ten times slower on a chain and on a quorum system.",
         tuple(plan for plan, _ in SLOW_NODE_PLANS.values()),
         _measure_slow_node,
     ),

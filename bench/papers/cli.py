@@ -1,4 +1,4 @@
-"""`python -m bench.papers`: measure what the lectures and papers claim, two rows at a time."""
+"""Measure the claims of papers and lectures in worker processes, and write the results."""
 
 from __future__ import annotations
 
@@ -21,17 +21,25 @@ from weaklink.harness.cli.terminal import echo
 from weaklink.harness.runner.process_pool import imap_unordered
 from weaklink.harness.store.run_directory import ensure_inside, write_atomic
 
-CLAIM_TIMEOUT_S = 900.0  # seconds; a row that takes longer is given up
+CLAIM_TIMEOUT_S = 900.0
 
 
 def measure_claims(
     names: Sequence[str], *, live: bool, jobs: int, results: Path, table_path: Path | None
 ) -> int:
-    """Measure the rows of these names, or all, print the table, and keep what was found in
-    `results`/claims/; with `table_path` also write the page there, its plots in a folder beside it.
-    Rows of the page that were not measured now are as they were kept there.
+    """Measure claims, print a table, and save the results in `results`/claims/.
 
-    0: every row holds; 1: one does not; 255: one broke, which is told, and the others are measured.
+    Args:
+        names: The claims to measure. If empty, all are measured.
+        live: Whether to include live claims when `names` is empty.
+        jobs: The number of worker processes.
+        results: The results directory.
+        table_path: If given, a Markdown page is written there, with its plots in a directory of the
+            same name. Claims that were not measured keep their saved results.
+
+    Returns:
+        Exit code 0 if every claim holds, 1 if one does not, and 255 if an experiment raised an
+            error. An error does not stop the other experiments.
     """
     if jobs < 1:
         raise UserError(f"--jobs: expected at least 1, got {jobs}")
@@ -47,14 +55,14 @@ def measure_claims(
     rows = [by_name[claim.name] for claim in CLAIMS if claim.name in by_name]
     echo(report.format_terminal_table(rows, shutil.get_terminal_size((140, 24)).columns))
     _write_pages(_merge_saved_rows(rows, directory), directory, table_path)
-    echo(f"{time.monotonic() - start:.0f} s; figures and plots are in {directory}/")
+    echo(f"finished in {time.monotonic() - start:.0f} s; results and plots are in {directory}/")
     if any(row.found is None for row in rows):
         return EXIT_ERROR
     return EXIT_OK if all(row.holds for row in rows) else EXIT_FAILED
 
 
 def list_claims() -> int:
-    """Say which rows there are, and what each runs."""
+    """Print each claim's name, statement and plans."""
     name_width = max(len(claim.name) for claim in CLAIMS)
     for claim in CLAIMS:
         suffix = " (live)" if claim.live else ""
@@ -63,7 +71,7 @@ def list_claims() -> int:
 
 
 def _merge_saved_rows(rows: Sequence[ClaimRow], directory: Path) -> list[ClaimRow]:
-    """These rows, and the kept rows of all other claims, in the order of the table."""
+    """Return `rows` and the saved rows of all other claims, in table order."""
     by_name = {row.name: row for row in rows}
     for claim in CLAIMS:
         path = _row_path(directory, claim.name)
@@ -71,7 +79,7 @@ def _merge_saved_rows(rows: Sequence[ClaimRow], directory: Path) -> list[ClaimRo
             by_name[claim.name] = _load_row(path)
     saved_count = len(by_name) - len(rows)
     if saved_count:
-        echo(f"rows kept from before: {saved_count}")
+        echo(f"reusing the saved results of {saved_count} other claims")
     return [by_name[claim.name] for claim in CLAIMS if claim.name in by_name]
 
 
@@ -96,12 +104,14 @@ def _load_row(path: Path) -> ClaimRow:
 def _measure_in_workers(
     selected: Sequence[PaperClaim], directory: Path, jobs: int
 ) -> Iterator[ClaimRow]:
-    """Measure each claim in a process of its own, `jobs` at a time, live ones alone; yields rows as
-    they are done."""
-    for claim in selected:  # what was kept is of another run
+    """Measure claims in worker processes, and yield their rows as they complete.
+
+    Simulated claims run `jobs` at a time. Live claims then run one at a time.
+    """
+    for claim in selected:  # Discard results from earlier runs.
         _row_path(directory, claim.name).unlink(missing_ok=True)
     completed = 0
-    with show_count_progress("all", "rows measured") as progress:
+    with show_count_progress("all", "claims measured") as progress:
         for is_live in (False, True):
             claims = [claim for claim in selected if claim.live == is_live]
             names = [claim.name for claim in claims]
@@ -123,7 +133,7 @@ def _measure_in_workers(
 
 
 def _format_progress(row: ClaimRow) -> str:
-    status = "holds" if row.holds else "does NOT hold" if row.found else f"broke: {row.broke}"
+    status = "holds" if row.holds else "does NOT hold" if row.found else f"error: {row.broke}"
     return f"{row.name}: {status} ({row.took_s:.1f} s)"
 
 
@@ -132,7 +142,7 @@ def _row_path(directory: Path, name: str) -> Path:
 
 
 def _measure_and_save(directory: Path, name: str) -> ClaimRow:
-    """One row, which is kept in its file."""
+    """Measure the named claim, save its row as JSON, and return the row."""
     claim = next(claim for claim in CLAIMS if claim.name == name)
     start, start_cpu = time.monotonic(), time.process_time()
     try:
@@ -143,8 +153,8 @@ def _measure_and_save(directory: Path, name: str) -> ClaimRow:
         )
         result = msgspec.structs.replace(result, took_s=wall_s, cpu_s=cpu_s)
         write_atomic(_row_path(directory, name), msgspec.json.format(msgspec.json.encode(result)))
-    except OSError as error:  # a full disk, for one
-        return make_claim_row(claim, None, f"it could not be kept: {error}")
+    except OSError as error:  # For example, a full disk.
+        return make_claim_row(claim, None, f"cannot save the result: {error}")
     return result
 
 
@@ -155,5 +165,5 @@ def _measure_claim(claim: PaperClaim, directory: Path) -> ClaimRow:
         log_path = directory / "rows" / f"{claim.name}.log"
         log_path.write_text(traceback.format_exc())
         return make_claim_row(
-            claim, None, f"{type(error).__name__}: {error} (all of it: {log_path})"
+            claim, None, f"{type(error).__name__}: {error} (traceback: {log_path})"
         )

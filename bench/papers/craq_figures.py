@@ -1,4 +1,4 @@
-"""The figures of CRAQ (USENIX ATC 2009): throughput, mixed loads, latency, a lost node."""
+"""Reproductions of CRAQ (USENIX ATC 2009): throughput, mixed load, latency and node failure."""
 
 from __future__ import annotations
 
@@ -30,16 +30,16 @@ from weaklink.harness.history.history import Call
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-# --- figure 5: reads grow with the chain, writes do not
+# --- figure 5: read throughput scales with chain length, but write throughput does not
 
 THROUGHPUT_PLAN = "craq-throughput"
 CHAIN_LENGTHS = (3, 5, 7)
 THROUGHPUT_WINDOW = MeasurementWindow(100 * MS, 400 * MS)
 WRITE_ONLY_CLIENTS = 50
-PLAIN_CHAIN = "CR-3"  # plain chain replication of three nodes
+PLAIN_CHAIN = "CR-3"  # Plain chain replication with three nodes.
 PAPER_READS = {PLAIN_CHAIN: 20_552, "CRAQ-3": 59_882, "CRAQ-5": 99_466, "CRAQ-7": 138_833}
 PAPER_WRITES = {"CRAQ-3": 5_514, "CRAQ-5": 4_999, "CRAQ-7": 4_538}
-# times the reads of the plain chain
+# Read throughput relative to the plain chain.
 TARGET_SPEEDUPS = {"CRAQ-3": 2.9, "CRAQ-5": 4.8, "CRAQ-7": 6.8}
 TOLERANCE = 0.05
 
@@ -70,11 +70,12 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
         how=SERVICE_TIMES,
         holds=all(abs(speedups[chain] / n - 1) <= TOLERANCE for chain, n in TARGET_SPEEDUPS.items())
         and max(writes.values()) <= 1.02 * writes["CRAQ-3"],
-        note="Given: one read costs a node 48.7 us, the paper's CR-3. That reads are so many times "
-        "as many is then the protocol's doing, and is to be within 5 % of 2.9, 4.8 and 6.8. What "
-        "a write costs a node is calibrated to CRAQ-3's 5,514 writes a second, so only that writes "
-        "do not grow with the chain is shown: the paper's even fall by 18 % from three nodes to "
-        "seven, while nothing in our costs does.",
+        note="The input is a service time of 48.7 us per read, from the paper's CR-3. The "
+        "speedups follow from the protocol, and must be within 5 % of 2.9, 4.8 and 6.8. "
+        "The service time of a write is calibrated to CRAQ-3's 5,514 writes per second, "
+        "so the experiment shows only that write throughput does not grow with the "
+        "chain. In the paper it falls by 18 % from three nodes to seven, which our "
+        "service times do not model.",
         plots=("craq-figure-5.png",),
         data={"reads": reads, "writes": writes, "times": speedups},
     )
@@ -91,25 +92,26 @@ def _plot_bars(
         for x, top in zip(positions, tops, strict=True):
             axes.text(x, top, f"{top:,.0f}", ha="center", va="bottom", fontsize=7)
     axes.set_xticks(range(len(paper)), list(paper))
-    axes.set_ylabel(f"{metric} a second")
+    axes.set_ylabel(f"{metric} per second")
     axes.margins(y=0.25)
     plot.set_title(axes, f"{metric.capitalize()} of saturated chains")
     plot.add_legend(axes, "upper left")
 
 
-# --- figures 6 and 8: reads, clean and dirty, as writes to the same object rise
+# --- figures 6 and 8: clean and dirty reads as the write rate to one object rises
 
 MIXED_PLAN = "craq-mixed"
-WRITE_RATES = (0, 10, 25, 50, 100, 150, 200, 250)  # writes a second
+WRITE_RATES = (0, 10, 25, 50, 100, 150, 200, 250)  # Writes per second.
 PLAIN_WRITE_RATES = (0, 100, 250)
-# the paper's reads a second
+# Reads per second in the paper.
 PAPER_READS_NO_WRITES, PAPER_READS_SATURATED, PAPER_READS_PLAIN = (59_882, 39_873, 20_430)
-PAPER_CLEAN_FRACTION, PAPER_DIRTY_FRACTION = 0.254, 0.423  # of ALONE, at saturation
+# At saturation, as fractions of PAPER_READS_NO_WRITES.
+PAPER_CLEAN_FRACTION, PAPER_DIRTY_FRACTION = 0.254, 0.423
 MIXED_TOLERANCE = 0.10
 
 
 class MixedLoadPoint(Struct, frozen=True):
-    """Reads a second at so many writes a second; `dirty` of them had to ask the tail."""
+    """Rates per second of writes, all reads, and dirty reads (those that query the tail)."""
 
     writes: int
     reads: float
@@ -120,7 +122,7 @@ def _measure_point(
     runner: ExperimentRunner, write_rate: int, *, plain: bool = False
 ) -> MixedLoadPoint:
     overrides = [f"workload.write_rate={write_rate}"]
-    if not write_rate:  # then the writers' threads are left out
+    if not write_rate:  # Omit the writer threads.
         overrides = ["workload.writers=0", "concurrency=300"]
     if plain:
         overrides.append("system.apportioned=false")
@@ -143,10 +145,12 @@ def _measure_mixed_load(runner: ExperimentRunner) -> ClaimMeasurement:
     clean, dirty = (last.reads - last.dirty) / first.reads, last.dirty / first.reads
     _plot_mixed_load(runner, measured, plain)
     return ClaimMeasurement(
-        paper="reads/s of CRAQ-3 fall from 59,882 to 39,873, of CR-3 stay at 20,430; at the end "
-        "25.4 % clean and 42.3 % dirty, of the reads without writes",
-        ours=f"CRAQ-3 from {first.reads:,.0f} to {last.reads:,.0f}, CR-3 {plain[0].reads:,.0f} to "
-        f"{plain[-1].reads:,.0f}; at the end {clean:.1%} clean, {dirty:.1%} dirty",
+        paper="reads/s of CRAQ-3 fall from 59,882 to 39,873, while CR-3 stays at 20,430; at "
+        "saturation, clean reads are 25.4 % and dirty reads 42.3 % of the read-only "
+        "throughput",
+        ours=f"CRAQ-3 from {first.reads:,.0f} to {last.reads:,.0f}, CR-3 from "
+        f"{plain[0].reads:,.0f} to {plain[-1].reads:,.0f}; at saturation {clean:.1%} "
+        f"clean, {dirty:.1%} dirty",
         how=SERVICE_TIMES,
         holds=_is_within_tolerance(first.reads, PAPER_READS_NO_WRITES)
         and _is_within_tolerance(last.reads, PAPER_READS_SATURATED)
@@ -154,13 +158,16 @@ def _measure_mixed_load(runner: ExperimentRunner) -> ClaimMeasurement:
         and _is_within_tolerance(clean, PAPER_CLEAN_FRACTION)
         and _is_within_tolerance(dirty, PAPER_DIRTY_FRACTION)
         and all(a.reads >= b.reads for a, b in pairwise(measured)),
-        note="Within 10 %. Of the costs one is given, a read's 48.7 us. Calibrated to figure 8 are "
-        "two: a version query costs the tail 0.19 of a read, and the answer 26 us its asker; and "
-        "the number of readers, 100 at each node: on how long messages wait depends at how many "
-        "writes a second the object is dirty nearly all the time, so where on the axis the curve "
-        "falls is our doing, and where it ends (250 writes a second) too. That the shares of the "
-        "end come out together with the reads, and that the curve falls towards twice the plain "
-        "chain's, is the protocol's. The size of objects (500 bytes) is in the costs alone.",
+        note="The results must be within 10 % of the paper's. The service time of a read, "
+        "48.7 us, comes from the paper. Two times are calibrated to figure 8: a version "
+        "query costs the tail 0.19 of a read, and its reply costs the querying node 26 "
+        "us. So is the number of readers, 100 per node. Queueing delays determine the "
+        "write rate at which the object is almost always dirty, so the horizontal "
+        "position of the curve and its end (250 writes per second) depend on this "
+        "calibration. The protocol accounts for the rest: the clean and dirty fractions "
+        "match together with the total, and throughput approaches twice that of the "
+        "plain chain. The object size (500 bytes) is modeled only through the service "
+        "times.",
         plots=("craq-figure-6-8.png",),
         data={"craq": measured, "plain": plain},
     )
@@ -191,12 +198,12 @@ def _plot_mixed_load(
             mfc="none",
             ms=10,
             color=plot.BLUE,
-            label="the paper's ends",
+            label="endpoints in the paper",
         )
-        left.axhline(PAPER_READS_PLAIN, color=plot.RED, ls="--", lw=1, label="CR-3, the paper's")
+        left.axhline(PAPER_READS_PLAIN, color=plot.RED, ls="--", lw=1, label="CR-3, paper")
         left.axhline(2 * PAPER_READS_PLAIN, color=plot.GRAY, ls=":", lw=1, label="twice CR-3")
-        left.set(ylim=(0, 70_000), ylabel="reads a second")
-        plot.set_title(left, "Reads beside writes (figure 6)")
+        left.set(ylim=(0, 70_000), ylabel="reads per second")
+        plot.set_title(left, "Reads with concurrent writes (figure 6)")
         baseline = measured[0].reads
         fractions = {
             "clean": [(p.reads - p.dirty) / baseline for p in measured],
@@ -215,16 +222,16 @@ def _plot_mixed_load(
                 mfc="none",
                 ms=10,
                 color=colors[kind],
-                label=f"{kind}, the paper's end",
+                label=f"{kind}, endpoint in the paper",
             )
-        right.set(ylim=(0, 1.05), ylabel="share of the reads without writes")
+        right.set(ylim=(0, 1.05), ylabel="fraction of read-only throughput")
         plot.set_title(right, "Clean and dirty reads (figure 8)")
         for axes, location in ((left, "lower left"), (right, "upper right")):
-            axes.set_xlabel("writes a second to the one object")
+            axes.set_xlabel("writes per second to one object")
             plot.add_legend(axes, location)
 
 
-# --- figure 9: how long clean reads, dirty reads and writes take
+# --- figure 9: latency of clean reads, dirty reads and writes
 
 LATENCY_PLAN = "craq-latency"
 LATENCY_LENGTHS = (3, 6)
@@ -232,7 +239,7 @@ LATENCY_WINDOW = MeasurementWindow(50 * MS, 1 * SECOND)
 LIVE_PLAN = "craq-latency-live"
 LIVE_WINDOW = MeasurementWindow(1 * SECOND, 3 * SECOND)
 CLEAN, DIRTY, WRITE3, WRITE6 = "clean read", "dirty read", "write, chain of 3", "write, chain of 6"
-PAPER_MS = {CLEAN: 0.49, DIRTY: 0.98, WRITE3: 2.05, WRITE6: 4.51}  # medians in ms
+PAPER_MS = {CLEAN: 0.49, DIRTY: 0.98, WRITE3: 2.05, WRITE6: 4.51}  # Medians.
 LATENCY_COLORS = dict(zip(PAPER_MS, (plot.GREEN, plot.ORANGE, plot.BLUE, plot.PURPLE), strict=True))
 
 
@@ -256,12 +263,13 @@ def _measure_latency(runner: ExperimentRunner) -> ClaimMeasurement:
         f"{len(calls[WRITE3])} and {len(calls[WRITE6])})",
         how=SERVICE_TIMES,
         holds=_has_expected_order(medians, calls),
-        note="The order is what is to hold. The network's 0.22 ms is calibrated to a clean read, "
-        "the costs are those of figures 5 and 8; that a dirty read takes twice as long, by one "
-        "more round trip, is then the protocol's. Our writes are faster than the paper's and grow "
-        "less with the chain: our tail answers the client itself, as chain replication has it, so "
-        "a write crosses the network n + 1 times; 2.05 and 4.51 ms look as if the answer came "
-        "back up the chain.",
+        note="Only the order of the medians must match. The network latency of 0.22 ms is "
+        "calibrated to a clean read, and the service times are those of figures 5 and "
+        "8. A dirty read takes twice as long because the protocol adds a round trip. "
+        "Our writes are faster than the paper's, and grow less with the chain. Our tail "
+        "replies directly to the client, as in chain replication, so a write crosses "
+        "the network n + 1 times. The paper's 2.05 and 4.51 ms suggest that its replies "
+        "travel back up the chain.",
         plots=("craq-figure-9.png",),
         data={"medians_ms": medians},
     )
@@ -283,28 +291,28 @@ def _measure_live_latency(runner: ExperimentRunner) -> ClaimMeasurement:
         ours="medians: " + _format_medians(medians),
         how=LIVE,
         holds=_has_expected_order(medians, calls),
-        note="Clean are the reads of a run without writes; dirty, those that the head "
-        "answered while three clients wrote the object without a pause, so that it hardly ever "
-        "held a clean version. All processes share this machine and its disk, so only the order "
-        "is to hold: a write waits for every node's fsync.",
+        note="Clean reads come from a run without writes. Dirty reads are those that the "
+        "head served while three clients wrote the object continuously, so that it was "
+        "rarely clean. All processes share one machine and disk, and a write waits for "
+        "an fsync on every node, so only the order of the medians must match.",
         data={"medians_ms": medians},
     )
 
 
 def _has_expected_order(medians: dict[str, float], calls: dict[str, list[Call]]) -> bool:
-    """The medians, each of enough operations to speak of one."""
+    """Return whether the medians rank as in the paper, with at least 20 operations each."""
     is_ordered = medians[CLEAN] < medians[DIRTY] < medians[WRITE3] < medians[WRITE6]
     return is_ordered and all(len(group) >= 20 for group in calls.values())
 
 
 def split_clean_and_dirty_reads(run: ExperimentRun) -> tuple[list[Call], list[Call]]:
-    """The reads that were answered at once, and those for which a node asked the tail."""
+    """Split a traced run's reads into (served locally, required a version query to the tail)."""
     queried = {
         (p.message.client, p.message.id) for p in run.trace.iter_sent() if p.kind == "VersionQuery"
     }
     counts: dict[str, int] = {}
     dirty = set()
-    for call in run.history.calls:  # a client numbers what it does
+    for call in run.history.calls:  # Each client numbers its requests from 1.
         client = f"c{call.invoke.process}"
         counts[client] = counts.get(client, 0) + 1
         if (client, counts[client]) in queried:
@@ -331,19 +339,19 @@ def _plot_latency(runner: ExperimentRunner, calls: dict[str, list[Call]]) -> Non
             axes.step(latencies, quantiles, where="post", color=LATENCY_COLORS[kind], label=kind)
             axes.plot([PAPER_MS[kind]], [0.5], "o", mfc="none", ms=9, color=LATENCY_COLORS[kind])
         axes.plot([], [], "o", mfc="none", ms=9, color=plot.GRAY, label="the paper's medians")
-        axes.set(xlim=(0, 5), ylim=(0, 1.02), xlabel="latency in ms", ylabel="share of operations")
-        plot.set_title(axes, "Latency of few clients' operations")
+        axes.set(xlim=(0, 5), ylim=(0, 1.02), xlabel="latency (ms)", ylabel="cumulative fraction")
+        plot.set_title(axes, "Latency under light load")
         plot.add_legend(axes, "lower right")
 
 
-# --- figures 10 to 12: what a lost node costs, reads and writes, until it is back
+# --- figures 10 to 12: read and write throughput during a node failure
 
 FAILURE_PLAN = "craq-failure"
-READERS_PER_NODE, WRITERS = 30, 8  # at each node, and in all; as in the plan
-KILL_AT_S, RESTART_AT_S, END_S = 2, 4, 6  # seconds; as in the plan
+READERS_PER_NODE, WRITERS = 30, 8  # As in the plan.
+KILL_AT_S, RESTART_AT_S, END_S = 2, 4, 6  # As in the plan.
 BEFORE_FAILURE, DURING_FAILURE, AFTER_RECOVERY = (
     MeasurementWindow(1 * SECOND, KILL_AT_S * SECOND),
-    # its readers have gone to others by then
+    # Start after the failed node's readers have moved to other nodes.
     MeasurementWindow(KILL_AT_S * SECOND + 800 * MS, RESTART_AT_S * SECOND),
     MeasurementWindow(RESTART_AT_S * SECOND + 500 * MS, END_S * SECOND),
 )
@@ -365,25 +373,26 @@ def _measure_node_failure(runner: ExperimentRunner) -> ClaimMeasurement:
     }
     _plot_node_failure(runner, runs_by_length, runs_by_role)
     return ClaimMeasurement(
-        paper="a lost node costs about 1/C of the reads until it rejoins; writes stall until it is "
-        "detected",
-        ours="reads lost in chains of 3, 5, 7: "
+        paper="a node failure costs about 1/C of the read throughput until the node rejoins; "
+        "writes stall until the failure is detected",
+        ours="read throughput lost in chains of 3, 5 and 7 nodes: "
         + ", ".join(f"{loss:.1%}" for loss in loss_during.values())
-        + " (1/C: 33.3 %, 20.0 %, 14.3 %), after its return "
+        + " (1/C: 33.3 %, 20.0 %, 14.3 %), and after the node rejoins: "
         + ", ".join(f"{abs(loss):.1%}" for loss in loss_after.values())
-        + "; no write for "
+        + "; writes stall for "
         + ", ".join(f"{stall:,.0f} ms ({role})" for role, stall in write_stalls.items()),
         how=SERVICE_TIMES,
         holds=all(abs(loss * n - 1) <= TOLERANCE for n, loss in loss_during.items())
         and all(abs(loss) <= 0.02 for loss in loss_after.values())
         and all(500 <= stall <= 1200 for stall in write_stalls.values()),
-        note="A node is killed at 2 s, started again at 4 s, and joins as the tail. Costs are ten "
-        "times those of figures 5 and 8, which changes no share. Clients whose node is gone wait "
-        "for half a second, then ask another. A node is missed after 0.5 s without news, and left "
-        "out when its lease of 0.6 s (and a tenth, and 50 ms) is surely over: so about 0.7 s, and "
-        "at the head what its clients wait before they ask again. Until then reads have the time "
-        "that writes took. What is to hold is the share, within 5 % of 1/C, and that writes are "
-        "back after 0.5 to 1.2 s; the paper detects with times of its own.",
+        note="A node is killed at 2 s, restarts at 4 s, and rejoins as the tail. Service "
+        "times are ten times those of figures 5 and 8, which does not affect the "
+        "ratios. Clients of the failed node try another after half a second. The "
+        "manager suspects a node after 0.5 s of silence, and removes it when its lease "
+        "has expired (0.6 s, plus 10 % and 50 ms). Writes therefore stall for about 0.7 "
+        "s, plus the clients' retry delay if the head failed. Meanwhile, reads use the "
+        "capacity that writes would have used. The loss must be within 5 % of 1/C, and "
+        "writes must resume after 0.5 to 1.2 s. The paper uses different timeouts.",
         plots=("craq-figure-10-12.png",),
         data={
             "reads_lost": loss_during,
@@ -403,7 +412,7 @@ def _run_with_killed_node(runner: ExperimentRunner, chain_length: int, node: str
 
 
 def _compute_read_loss(run: ExperimentRun, window: MeasurementWindow) -> float:
-    """The share of reads that are missing in this window."""
+    """Return the fraction of the pre-failure read throughput that is lost in `window`."""
     return 1 - ops_per_second(run, "read", window) / ops_per_second(run, "read", BEFORE_FAILURE)
 
 
@@ -418,14 +427,14 @@ def _plot_node_failure(
             left.plot(*zip(*line, strict=True), color=color, label=f"CRAQ-{n}")
             baseline = ops_per_second(run, "read", BEFORE_FAILURE)
             left.hlines(baseline * (n - 1) / n, KILL_AT_S, RESTART_AT_S, color=color, ls="--", lw=1)
-        left.plot([], [], "--", color=plot.GRAY, lw=1, label="less 1/C (the paper)")
-        left.set(ylim=(0, 19_000), ylabel="reads a second")
-        plot.set_title(left, "Reads while the middle n2 is gone (figure 10)")
+        left.plot([], [], "--", color=plot.GRAY, lw=1, label="reduced by 1/C (paper)")
+        left.set(ylim=(0, 19_000), ylabel="reads per second")
+        plot.set_title(left, "Reads while the middle node n2 is down (figure 10)")
         for (role, run), color in zip(runs_by_role.items(), COLORS, strict=True):
             line = compute_rate_series(run, "write", 200 * MS, END_S * SECOND)
-            right.plot(*zip(*line, strict=True), color=color, label=f"the {role} is lost")
-        right.set(ylim=(0, 190), ylabel="writes a second")
-        plot.set_title(right, "Writes of a chain of 3 (figures 11 and 12)")
+            right.plot(*zip(*line, strict=True), color=color, label=f"{role} fails")
+        right.set(ylim=(0, 190), ylabel="writes per second")
+        plot.set_title(right, "Writes in a chain of 3 (figures 11 and 12)")
         for axes in (left, right):
             axes.axvspan(KILL_AT_S, RESTART_AT_S, color=plot.FAULT_BAND, lw=0, label="node down")
             axes.set(xlim=(0, END_S), xlabel="seconds")
@@ -437,8 +446,8 @@ CLAIMS = (
         name="craq-figure-5",
         kind=FIGURE,
         source="CRAQ, figure 5",
-        statement="Reads grow with the length of a CRAQ chain, and not with that of a plain one; writes "
-        "do not grow.",
+        statement="Read throughput grows with chain length in CRAQ, but not in plain chain "
+        "replication. Write throughput does not grow.",
         plans=(THROUGHPUT_PLAN,),
         measure=_measure_throughput,
     ),
@@ -446,8 +455,9 @@ CLAIMS = (
         name="craq-figure-6-8",
         kind=FIGURE,
         source="CRAQ, figures 6 and 8",
-        statement="As writes to one object rise, reads fall from three times those of a plain chain "
-        "towards twice: dirty reads cost the tail less than reads.",
+        statement="As the write rate to one object rises, read throughput falls from three "
+        "times that of a plain chain toward twice, because a version query costs "
+        "the tail less than a read.",
         plans=(MIXED_PLAN,),
         measure=_measure_mixed_load,
     ),
@@ -455,8 +465,8 @@ CLAIMS = (
         name="craq-figure-9",
         kind=FIGURE,
         source="CRAQ, figure 9",
-        statement="A clean read is faster than a dirty one, that than a write, and a write waits for "
-        "the whole chain.",
+        statement="A clean read is faster than a dirty read, which is faster than a write. A "
+        "write waits for the whole chain.",
         plans=(LATENCY_PLAN,),
         measure=_measure_latency,
     ),
@@ -464,7 +474,8 @@ CLAIMS = (
         name="craq-figure-9-live",
         kind=FIGURE,
         source="CRAQ, figure 9",
-        statement="The same order with real processes.",
+        statement="Clean reads, dirty reads and writes have the same latency order with real "
+        "processes.",
         plans=(LIVE_PLAN,),
         measure=_measure_live_latency,
         live=True,
@@ -473,8 +484,8 @@ CLAIMS = (
         name="craq-figure-10-12",
         kind=FIGURE,
         source="CRAQ, figures 10 to 12",
-        statement="A lost node costs its share of the reads until it rejoins, and writes stall until it "
-        "is detected.",
+        statement="A node failure costs that node's share of the reads until it rejoins. "
+        "Writes stall until the failure is detected.",
         plans=(FAILURE_PLAN,),
         measure=_measure_node_failure,
     ),

@@ -1,7 +1,4 @@
-"""The lab: where a claim's plans are run, simulated or live, and its plots are kept.
-
-Here is also what a claim is, and what the history of a run shows for it.
-"""
+"""The experiment runner, the types that describe claims, and measurements over histories."""
 
 from __future__ import annotations
 
@@ -41,7 +38,7 @@ PLANS_DIR = ROOT / "bench" / "papers" / "plans"
 
 
 class ExperimentRun(Struct, frozen=True):
-    """A run with all that came of it. `trace` is empty unless it was asked for."""
+    """A finished run and its results. `trace` is empty unless tracing was requested."""
 
     plan: Plan
     history: History
@@ -51,22 +48,23 @@ class ExperimentRun(Struct, frozen=True):
     directory: Path | None = None
 
     def verdict(self, checker: str) -> str:
-        """The verdict of this checker."""
         return self.checks[checker].verdict
 
     @property
     def invariant_violation(self) -> str:
-        """The invariant that was broken, "" for none."""
+        """The message of the violated invariant, or "" if all invariants held."""
         outcome = self.checks.get("invariants")
         return (
             ""
             if outcome is None or outcome.verdict == Verdict.VALID
-            else outcome.message or "broken"
+            else outcome.message or "invariant violated"
         )
 
     def ok_calls(self, *fs: str, since: Nanos = 0, until: Nanos | None = None) -> list[Call]:
-        """The clients' ok operations of these kinds (of all where none is named), begun from
-        `since` until `until`."""
+        """Return the ok client calls that were invoked in [`since`, `until`).
+
+        `fs` selects the operations' functions, such as "read". The default is all functions.
+        """
         return [
             call
             for call in self.history.calls
@@ -79,14 +77,14 @@ class ExperimentRun(Struct, frozen=True):
 
 
 class ExperimentRunner:
-    """Runs the plans of one claim. Its plots go to `plot_dir`, its live runs to `results_dir`."""
+    """Runs the plans of one claim. Plots go to `plot_dir`, and live runs to `results_dir`."""
 
     def __init__(self, plot_dir: Path, results_dir: Path) -> None:
         self.plot_dir = plot_dir
         self.results_dir = results_dir
 
     def load_plan(self, name: str, *overrides: str) -> Plan:
-        """A bundled plan by its name below plans/, changed as by --set."""
+        """Load a plan by name, and apply overrides in the syntax of `--set`."""
         return load_plan(find_plan_file(name), overrides)
 
     def simulate(
@@ -98,9 +96,16 @@ class ExperimentRunner:
         check: bool = True,
         target_node: NodeId = "",
     ) -> ExperimentRun:
-        """Run it in the simulator. With `check` false no checker is asked: for runs whose only
-        use is their figures; a broken invariant is told all the same. With `target_node` clients ask this
-        node, where the workload does not say another."""
+        """Run a plan in the simulator.
+
+        Args:
+            plan: A plan, or its name.
+            *overrides: Overrides in the syntax of `--set`. They apply only to a named plan.
+            seed: The run's seed.
+            trace: Whether to record all messages.
+            check: Whether to run the checkers. Invariant violations are always reported.
+            target_node: If not empty, the node for operations that do not name one.
+        """
         loaded = self.load_plan(plan, *overrides) if isinstance(plan, str) else plan
         loaded = replace(loaded, seed=seed, driver=DriverMode.SIM)
         built = build.assemble_test(loaded)
@@ -129,12 +134,12 @@ class ExperimentRunner:
     def simulate_seeds(
         self, name: str, *overrides: str, seeds: Sequence[int]
     ) -> list[ExperimentRun]:
-        """Run a plan once with each seed, and judge each run."""
+        """Simulate and check a plan once for each seed."""
         plan = self.load_plan(name, *overrides)
         return [self.simulate(plan, seed=seed) for seed in seeds]
 
     def run_live(self, name: str, *overrides: str) -> ExperimentRun:
-        """Run it on real processes; the run is kept, with its report."""
+        """Run a plan with real processes, and save the run and its report."""
         plan = replace(self.load_plan(name, "driver=live", *overrides), name=name.replace("/", "-"))
         started = datetime.now().astimezone()
         result = run_plan(plan, RunOptions(results_dir=self.results_dir, started=started))
@@ -155,21 +160,28 @@ def _make_invariants_outcome(driver_result: DriverResult) -> CheckOutcome:
     return CheckOutcome(verdict, Verdict.VALID, str(driver_result.violation or "") or None, data)
 
 
-# How a figure was obtained
-EXACT_COUNT = "exact count"  # of messages, requests, answers: no clock is in it
-SIMULATION = "simulation"  # of the real nodes; the times that were put in are in the plan
-SERVICE_TIMES = "simulation with service times"  # a stated cost for each kind of message at a node
-LIVE = "live"  # real processes on this machine
+# Measurement methods.
+EXACT_COUNT = "exact count"  # Counts of messages or operations, independent of timing.
+SIMULATION = "simulation"  # With the latencies that the plan sets.
+SERVICE_TIMES = "simulation with service times"  # Each message type has a processing time.
+LIVE = "live"  # Real processes on this machine.
 METHODS = (EXACT_COUNT, SIMULATION, SERVICE_TIMES, LIVE)
 
 LECTURE, FIGURE = "lecture", "figure"
 
 
 class ClaimMeasurement(Struct, frozen=True):
-    """What was measured. `paper` and `ours` are texts for the table; `holds` whether ours is what
-    the source says, within what the row says it allows. `note` says what was put in (calibrated),
-    what is counted and what differs. `plots` are names of files in the lab's folder. `data` has the
-    figures themselves, to be kept beside the table."""
+    """The result of measuring a claim.
+
+    Attributes:
+        paper: The source's result, as text for the table.
+        ours: The measured result, as text for the table.
+        how: The measurement method, one of `METHODS`.
+        holds: Whether the results agree within the claim's tolerance.
+        note: An explanation of the calibration, the method and any differences.
+        plots: File names in the runner's `plot_dir`.
+        data: The raw measurements, which are saved as JSON.
+    """
 
     paper: str
     ours: str
@@ -181,9 +193,17 @@ class ClaimMeasurement(Struct, frozen=True):
 
 
 class PaperClaim(Struct, frozen=True):
-    """One row. `source` is the paper and section, `statement` the claim in a sentence; `plans` are the
-    plans that `measure` runs, by their names below plans/. One that is `live` starts real processes
-    and is measured alone."""
+    """A claim from a paper or lecture, and the experiment that tests it.
+
+    Attributes:
+        name: The claim's name on the command line and in tables.
+        kind: `LECTURE` or `FIGURE`.
+        source: The paper or lecture, and its section.
+        statement: The claim in a sentence.
+        plans: The names of the plans that `measure` runs.
+        measure: Runs the experiment.
+        live: Whether the experiment starts real processes, and must therefore run alone.
+    """
 
     name: str
     kind: str
@@ -195,7 +215,10 @@ class PaperClaim(Struct, frozen=True):
 
 
 class ClaimRow(Struct, frozen=True):
-    """A claim with what came of it. `broke` says why nothing was found, "" where something was."""
+    """A claim and its result: one row of the table.
+
+    `found` is None if the experiment raised an error, and `broke` then describes the error.
+    """
 
     name: str
     kind: str
@@ -205,11 +228,11 @@ class ClaimRow(Struct, frozen=True):
     found: ClaimMeasurement | None
     broke: str = ""
     took_s: float = 0.0
-    cpu_s: float = 0.0  # of its process, without the nodes of a live row
+    cpu_s: float = 0.0  # Excludes the node processes of a live experiment.
 
     @property
     def holds(self) -> bool:
-        """Whether it was measured, and came out as the source has it."""
+        """Whether the claim was measured and agrees with its source."""
         return self.found is not None and self.found.holds
 
 
@@ -219,7 +242,6 @@ def make_claim_row(
     error: str = "",
     duration_s: float = 0.0,
 ) -> ClaimRow:
-    """The row of a claim."""
     return ClaimRow(
         claim.name,
         claim.kind,
@@ -233,14 +255,13 @@ def make_claim_row(
 
 
 def find_stale_reads(run: ExperimentRun) -> list[Call]:
-    """The ok reads that were answered from a state older than a write of the same key that had been
-    acknowledged before the read was begun.
+    """Return the ok reads that missed a write to their key acknowledged before they began.
 
-    Older is by `position`: of a write its place in the order, of a read that of the state it was
-    read from. Both are a key's version, a log's index or a zxid, as the system has it.
+    This compares `position`: a write's place in the commit order, and the state that a read
+    observed. Depending on the system, it is a key version, a log index or a zxid.
     """
-    last_acked: dict[Any, Any] = {}  # by key: the last acknowledged write's position
-    pending: dict[Any, Any] = {}  # by process: what `newest` was when its read was invoked
+    last_acked: dict[Any, Any] = {}  # By key: the position of the last acknowledged write.
+    pending: dict[Any, Any] = {}  # By process: its invocation, and `last_acked` at that time.
     stale_reads: list[Call] = []
     for op in run.history.ops:
         if not isinstance(op.process, int):
@@ -259,23 +280,22 @@ def find_stale_reads(run: ExperimentRun) -> list[Call]:
 def all_have_verdict(
     runs: Sequence[ExperimentRun], checker: str, verdict: str = Verdict.VALID
 ) -> bool:
-    """Whether this checker has this verdict on each, and no invariant was broken."""
+    """Return whether `checker` gave `verdict` in every run, and no invariant was violated."""
     return all(run.verdict(checker) == verdict and not run.invariant_violation for run in runs)
 
 
 def count_ok_ops(runs: Iterable[ExperimentRun], *fs: str) -> int:
-    """The number of ok operations of these kinds in all runs."""
+    """Count the ok operations in all runs, optionally only those with a function in `fs`."""
     return sum(len(run.ok_calls(*fs)) for run in runs)
 
 
 def sum_metric(runs: Iterable[ExperimentRun], checker: str, metric: str) -> int:
-    """The sum of one of a checker's figures over all runs."""
+    """Sum one entry of a checker's result data over all runs."""
     return sum(int(run.checks[checker].data[metric]) for run in runs)
 
 
 def count_reads_by_node(run: ExperimentRun) -> Counter[str]:
-    """How many reads each node of a chain answered, in a run that was traced, whichever node was
-    asked."""
+    """Count the reads in a traced chain run by the node that sent the reply."""
     reads = set()
     counts: Counter[str] = Counter()
     for event in run.trace.events:
@@ -294,7 +314,10 @@ def count_reads_by_node(run: ExperimentRun) -> Counter[str]:
 def find_detecting_seed(
     runner: ExperimentRunner, plan: str, bug_override: str, checker: str, max_seeds: int = 40
 ) -> int:
-    """The first seed with which this checker accuses a planted bug; 0 if none of `max_seeds` does."""
+    """Return the first seed for which `checker` detects a seeded bug, or 0 if none does.
+
+    Seeds 1 to `max_seeds` are tried. `bug_override` enables the bug, as in "system.bug=NAME".
+    """
     buggy_plan = runner.load_plan(plan, bug_override)
     seeds = range(1, max_seeds + 1)
     return next(
@@ -308,13 +331,15 @@ def find_detecting_seed(
 
 
 def join_numbers(numbers: Iterable[object]) -> str:
-    """The numbers as text, separated by commas."""
+    """Format numbers as a comma-separated list."""
     return ", ".join(map(str, numbers))
 
 
 class MeasurementWindow(Struct, frozen=True):
-    """From `since` to `until`, ns since the run's start: long enough after it for every queue to
-    be as long as it will be."""
+    """The interval [`since`, `until`), in nanoseconds from the start of the run.
+
+    For steady-state measurements, it should begin after queue lengths have stabilized.
+    """
 
     since: Nanos
     until: Nanos
@@ -325,11 +350,11 @@ class MeasurementWindow(Struct, frozen=True):
         return (self.until - self.since) / SECOND
 
 
-OpFunctions = str | Sequence[str]  # one f, or several; "" is all
+OpFunctions = str | Sequence[str]  # One operation function or several; "" selects all.
 
 
 def select_ok_calls(run: ExperimentRun, f: OpFunctions, window: MeasurementWindow) -> list[Call]:
-    """The operations f whose ok came in this window."""
+    """Return the calls of function `f` that completed ok within `window`."""
     fs = (f,) if isinstance(f, str) else f
     return [
         call
@@ -342,14 +367,14 @@ def select_ok_calls(run: ExperimentRun, f: OpFunctions, window: MeasurementWindo
 
 
 def ops_per_second(run: ExperimentRun, f: OpFunctions, window: MeasurementWindow) -> float:
-    """The number of ok operations a second in a window."""
+    """Return the rate of ok completions of function `f` within `window`."""
     return len(select_ok_calls(run, f, window)) / window.seconds
 
 
 def compute_rate_series(
     run: ExperimentRun, f: OpFunctions, bin_width: Nanos, until: Nanos
 ) -> list[tuple[float, float]]:
-    """(seconds, operations f a second) for each `bin_width` ns, at its middle."""
+    """Return throughput over time as (bin midpoint in seconds, ok operations per second)."""
     counts = [0] * (until // bin_width)
     for call in select_ok_calls(run, f, MeasurementWindow(0, until // bin_width * bin_width)):
         assert call.completion is not None
@@ -358,14 +383,14 @@ def compute_rate_series(
 
 
 def longest_gap_ms(run: ExperimentRun, f: OpFunctions, window: MeasurementWindow) -> float:
-    """The longest time in ms of this window in which no f was answered ok."""
+    """Return the longest interval within `window` without an ok completion of function `f`."""
     times = [call.completion.time for call in select_ok_calls(run, f, window)]  # type: ignore[union-attr]
     boundaries = [window.since, *sorted(times), window.until]
     return max(b - a for a, b in pairwise(boundaries)) / MS
 
 
 def median_latency_ms(calls: list[Call]) -> float:
-    """The median latency in ms; nan where there is none."""
+    """Return the median latency of the completed calls, or NaN if there are none."""
     latencies: list[Any] = [
         call.completion.time - call.invoke.time for call in calls if call.completion is not None
     ]

@@ -1,4 +1,4 @@
-"""What the lectures claim of all: linearizability; and of one slow replica in each."""
+"""Lecture claims that compare all systems: linearizability, and the effect of a slow replica."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.contracts.checker import Verdict
 
 SEEDS = range(1, 11)
-SLOW_FROM, SLOW_UNTIL = 5 * SECOND, 15 * SECOND  # as the plans have it
+SLOW_FROM, SLOW_UNTIL = 5 * SECOND, 15 * SECOND  # As in the plans.
 DELAY_MS = 50.0
 SLOW_REPLICA_PLANS = {
     "chain": "slow-replica-chain",
@@ -40,16 +40,16 @@ def _measure_linearizability(runner: ExperimentRunner) -> ClaimMeasurement:
     invalid = sum(run.verdict("linearizable") == Verdict.INVALID for run in stale_runs)
     valid = sum(run.verdict("linearizable") == "valid" for run in runs)
     return ClaimMeasurement(
-        paper="one order of all operations, matching real time, where every read sees the latest "
-        "write before it",
-        ours=f"CRAQ and Raft under partitions: such an order was found in {valid} of {len(runs)} "
-        f"runs ({count_ok_ops(runs):,} operations); ZooKeeper's plain reads behind a partition: there is "
-        f"none in {invalid} of {len(stale_runs)}",
+        paper="there is a total order of operations, consistent with real time, in which "
+        "every read sees the latest preceding write",
+        ours=f"CRAQ and Raft under partitions: linearizable in {valid} of {len(runs)} runs "
+        f"({count_ok_ops(runs):,} operations); ZooKeeper's plain reads under a "
+        f"partition: not linearizable in {invalid} of {len(stale_runs)}",
         how=SIMULATION,
         holds=all_have_verdict(runs, "linearizable")
         and all_have_verdict(stale_runs, "linearizable", Verdict.INVALID),
-        note="What is claimed is a definition; shown is that two systems meet it and one, which "
-        "does not promise it, does not. The first anomaly: "
+        note="The claim is a definition. The experiment shows that two systems satisfy it, "
+        "and that a system without this guarantee does not. The first anomaly: "
         f"{stale_runs[0].checks['linearizable'].message}.",
     )
 
@@ -64,26 +64,30 @@ def _measure_slow_replica(runner: ExperimentRunner) -> ClaimMeasurement:
     increase_ms = {name: during - before for name, (before, during) in medians.items()}
     chains, quorum_systems = ("chain", "CRAQ"), ("Raft", "ZooKeeper-like")
     return ClaimMeasurement(
-        paper="one slow replica slows every write of a chain; a majority system waits only for the "
-        "fastest majority",
-        ours="median write before and while one of three is slow by 50 ms a message: "
+        paper="one slow replica delays every write of a chain; a quorum system waits only "
+        "for the fastest majority",
+        ours="median write latency, before → while one of three replicas has 50 ms of extra "
+        "message delay: "
         + "; ".join(f"{name} {a:.1f} → {b:.1f} ms" for name, (a, b) in medians.items()),
         how=SIMULATION,
         holds=all(increase_ms[name] > DELAY_MS for name in chains)
         and all(increase_ms[name] < 1.0 for name in quorum_systems),
-        note="The replica in the middle of the chain, or a follower: every message between it and "
-        "other nodes takes 50 ms longer. A write of the chain comes and goes by it, 100 ms. Of the "
-        "majorities' writes those are counted that clients asked of the other two; one that is "
-        "asked of the slow follower goes to the leader through it. The row "
-        "slow-node has a node whose work takes ten times as long instead.",
+        note="The slow replica is the middle of the chain, or a follower. Every message "
+        "between it and another node takes 50 ms longer. A chain write enters and "
+        "leaves that replica, which adds 100 ms. For the quorum systems, only writes "
+        "sent to the other two nodes are counted, because the slow follower forwards "
+        "its clients' writes over a slow link. The claim slow-node slows a node's "
+        "processing instead of its links.",
         plots=("slow-replica.png",),
         data={name: {"before_ms": a, "during_ms": b} for name, (a, b) in medians.items()},
     )
 
 
 def _collect_write_latencies(run: ExperimentRun) -> list[tuple[Nanos, float]]:
-    """The start and latency (ms) of each write that was sent to a node other than the slow
-    replica."""
+    """Return (invocation time, latency in ms) for each ok write.
+
+    For quorum systems, writes that the slow follower handled are excluded.
+    """
     return [
         (call.invoke.time, (call.completion.time - call.invoke.time) / MS)
         for call in run.ok_calls("write")
@@ -102,7 +106,7 @@ def _plot_slow_replica(runner: ExperimentRunner, runs: dict[str, ExperimentRun])
     names = list(runs)
     with plot.open_panels(runner.plot_dir / "slow-replica.png", 2, width=800, height=330) as panels:
         for axes, systems, title in zip(
-            panels, (names[:2], names[2:]), ("In a chain", "In a majority"), strict=True
+            panels, (names[:2], names[2:]), ("Chains", "Quorum systems"), strict=True
         ):
             axes.axvspan(SLOW_FROM / SECOND, SLOW_UNTIL / SECOND, color="#D1E8A0", alpha=0.4, lw=0)
             for name in systems:
@@ -115,8 +119,8 @@ def _plot_slow_replica(runner: ExperimentRunner, runs: dict[str, ExperimentRun])
                 color = COLORS[names.index(name)]
                 axes.plot(*zip(*points, strict=True), marker, color=color, ms=3, label=name)
             axes.set(yscale="log", xlim=(1, 20), ylim=(0.5, 500))
-            axes.set_xlabel("time, s (shaded: a replica is slow)")
-            axes.set_ylabel("a write takes, ms")
+            axes.set_xlabel("time (s); shaded while one replica is slow")
+            axes.set_ylabel("write latency (ms)")
             plot.use_plain_tick_labels(axes.yaxis)
             plot.set_title(axes, title)
             plot.add_legend(axes, "upper right")
@@ -126,8 +130,8 @@ LINEARIZABILITY_CLAIMS = (
     PaperClaim(
         "linearizable",
         LECTURE,
-        "lectures 1",
-        "One order of all operations, matching real time.",
+        "lecture claim 1",
+        "All operations have a total order that is consistent with real time.",
         ("craq-partition", "raft-partition", "zookeeper-stale-reads"),
         _measure_linearizability,
     ),
@@ -136,8 +140,8 @@ SLOW_REPLICA_CLAIMS = (
     PaperClaim(
         "slow-replica",
         LECTURE,
-        "lectures 13",
-        "One slow replica slows every chain write; a majority system does not wait for it.",
+        "lecture claim 13",
+        "One slow replica delays every chain write, but a quorum system does not wait for it.",
         tuple(SLOW_REPLICA_PLANS.values()),
         _measure_slow_replica,
     ),

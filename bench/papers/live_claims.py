@@ -1,6 +1,7 @@
-"""Live rows: real processes lose nodes under load.
+"""Live experiments, in which real processes fail or slow down under load.
 
-All share this machine's cores, so what counts is who waits and who goes on, and for about how long.
+All processes share one machine's CPUs, so the results show only which operations stall, and roughly
+for how long.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ from bench.papers.experiment import (
 from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 
-BIN_WIDTH: Nanos = 200 * MS  # of the plots
-MAX_STALL: Nanos = 2 * SECOND  # a stall is to be shorter; detection and lease take 0.8 s
+BIN_WIDTH: Nanos = 200 * MS  # For plots.
+MAX_STALL: Nanos = 2 * SECOND  # Failure detection and lease expiry take 0.8 s.
 
 
 def _measure_chain_recovery(runner: ExperimentRunner) -> ClaimMeasurement:
@@ -39,9 +40,10 @@ def _measure_chain_recovery(runner: ExperimentRunner) -> ClaimMeasurement:
         for f in ("read", "write")
     )
     return ClaimMeasurement(
-        paper="reads go on, writes stall for the detection time and return",
+        paper="reads continue; writes stall until the failure is detected, then resume",
         ours="; ".join(
-            f"{label}: writes stall {_format_seconds(writes[label])} s, reads {_format_seconds(reads[label])} s"
+            f"{label}: writes stall {_format_seconds(writes[label])} s, "
+            f"reads {_format_seconds(reads[label])} s"
             for label in kills
             if label in writes
         ),
@@ -52,11 +54,12 @@ def _measure_chain_recovery(runner: ExperimentRunner) -> ClaimMeasurement:
             run.verdict(name) == "valid"
             for name in ("linearizable", "node-crashes", "faults-applied")
         ),
-        note="The longest time without an ok answer around each kill (the machine's own pauses are "
-        "in it). A node is taken for lost after 0.5 s, and the next chain begins when its lease "
-        "(0.6 s and what clocks may differ) is over. Reads of the other nodes go on, but those "
-        "of keys with an update under way when the tail is lost; the offered 300 operations a "
-        "second are reads while the writers wait. The history is linearizable.",
+        note="A stall is the longest time without an ok response around each kill, including "
+        "any pauses of the machine. The manager suspects a node after 0.5 s, and "
+        "reconfigures the chain when the node's lease has expired (0.6 s plus a margin "
+        "for clock drift). Other nodes keep serving reads, except for keys with a "
+        "pending update when the tail fails. While the writers wait, the offered load "
+        "of 300 operations per second consists of reads. The history is linearizable.",
         plots=("live-kill.png",),
         data=stalls,
     )
@@ -83,8 +86,10 @@ def _measure_slow_replica(runner: ExperimentRunner) -> ClaimMeasurement:
         for name, run in runs.items()
     }
     return ClaimMeasurement(
-        paper="one slow node slows every write of a chain; a majority's does not wait for it",
-        ours="median write before and while one of three is slow by 50 ms a message: "
+        paper="one slow replica delays every write of a chain; a quorum system does not wait "
+        "for it",
+        ours="median write latency, before → while one of three replicas has 50 ms of extra "
+        "message delay: "
         + "; ".join(f"{name} {a:.1f} → {b:.1f} ms" for name, (a, b) in latencies_ms.items()),
         how=LIVE,
         holds=latencies_ms["chain"][1] > latencies_ms["chain"][0] + 80
@@ -93,9 +98,9 @@ def _measure_slow_replica(runner: ExperimentRunner) -> ClaimMeasurement:
             run.verdict("node-crashes") == run.verdict("faults-applied") == "valid"
             for run in runs.values()
         ),
-        note="The plans of the row slow-replica, shortened, on real processes: the links of one "
-        "replica pass proxies that hold every message back for 50 ms. Of Raft's writes those "
-        "count that were asked of the other two.",
+        note="This runs shortened plans of the claim slow-replica with real processes. "
+        "Proxies delay every message on one replica's links by 50 ms. For Raft, only "
+        "writes sent to the other two nodes are counted.",
         data={name: {"before_ms": a, "during_ms": b} for name, (a, b) in latencies_ms.items()},
     )
 
@@ -136,11 +141,11 @@ def _measure_zookeeper_failover(runner: ExperimentRunner) -> ClaimMeasurement:
         for role, fault in faults.items()
     }
     return ClaimMeasurement(
-        paper="a lost follower costs about its share of the reads; after the leader's loss an "
-        "election under 200 ms, then throughput returns",
+        paper="a follower failure costs about its share of the reads; after a leader "
+        "failure, an election takes under 200 ms and throughput recovers",
         ours="; ".join(
             f"{role} killed: {dips[role]:.0%} of the throughput in the first half second, then "
-            f"{fractions[role]:.0%} until it is back; longest time without a write "
+            f"{fractions[role]:.0%} until it restarts; longest write stall "
             f"{_format_seconds(stalls[role])} s"
             for role in ("follower", "leader")
             if role in faults
@@ -153,11 +158,12 @@ def _measure_zookeeper_failover(runner: ExperimentRunner) -> ClaimMeasurement:
         and all(
             run.verdict(name) == "valid" for name in ("zookeeper", "node-crashes", "faults-applied")
         ),
-        note=f"Five servers, ten clients, three writes in ten; {baseline:,.0f} operations a second "
-        "before anything is lost, which is what this machine and the clients on it can do: so "
-        "nothing is said here of a server's own share, which our clients make up for at the "
-        "servers that are left. What a leader's loss takes has the time in it until it "
-        "is missed (an election timeout, 0.3 to 0.6 s), which the paper's 200 ms have not.",
+        note=f"Five servers, ten clients and 30 % writes. The baseline of {baseline:,.0f} "
+        "operations per second is limited by this machine and its clients. The "
+        "experiment therefore does not measure a server's share of the throughput, "
+        "because the clients move their load to the remaining servers. The stall after "
+        "a leader failure includes failure detection (an election timeout of 0.3 to 0.6 "
+        "s), which the paper's 200 ms does not.",
         plots=("live-zookeeper.png",),
         data={
             "before": baseline,
@@ -173,8 +179,10 @@ def _total_ops_per_second(run: ExperimentRun, since: Nanos, until: Nanos) -> flo
 
 
 def _find_longest_stall(run: ExperimentRun, fs: Sequence[str], since: Nanos) -> Nanos:
-    """The longest time between two ok answers, among the gaps that begin within a second after
-    `since`."""
+    """Return the longest gap between ok completions that starts within 1 s after `since`.
+
+    Gaps that start up to `BIN_WIDTH` before `since` also count.
+    """
     times = sorted(call.completion.time for call in run.ok_calls(*fs) if call.completion)
     return max(
         (b - a for a, b in pairwise(times) if since - BIN_WIDTH <= a <= since + SECOND), default=0
@@ -201,15 +209,15 @@ def _plot_throughput(
                     fault.start / SECOND, fault.end / SECOND, color="#E9A4A0", alpha=0.35, lw=0
                 )
                 axes.annotate(
-                    f"{fault.target} is gone",
+                    f"{fault.target} is down",
                     (fault.start / SECOND, peak * 1.16),
                     xytext=(3, 0),
                     textcoords="offset points",
                     fontsize=8.5,
                 )
         axes.set(xlim=(0, end / SECOND), ylim=(0, peak * 1.4))
-        axes.set_xlabel("time, s")
-        axes.set_ylabel(f"ok answers a second (every {BIN_WIDTH // MS} ms)")
+        axes.set_xlabel("time (s)")
+        axes.set_ylabel(f"ok operations per second ({BIN_WIDTH // MS} ms bins)")
         plot.set_title(axes, f"{run.plan.nodes} live nodes, {run.plan.concurrency} clients")
         plot.add_legend(axes, "upper right")
 
@@ -223,7 +231,8 @@ CLAIMS = (
         "live-recovery",
         FIGURE,
         "Chain Replication 5.3; CRAQ figures 10-12",
-        "Head, middle and tail are killed under load: reads go on, writes stall and return.",
+        "The head, middle and tail are killed under load: reads continue, and writes stall and "
+        "then resume.",
         ("live-kill",),
         _measure_chain_recovery,
         live=True,
@@ -231,8 +240,8 @@ CLAIMS = (
     PaperClaim(
         "live-slow-replica",
         FIGURE,
-        "lectures 13; Raft vs chain",
-        "One slow replica of a chain and of a majority, with real processes.",
+        "lecture claim 13; Raft vs chain",
+        "One slow replica in a chain and in a quorum system, with real processes.",
         tuple(SLOW_REPLICA_PLANS.values()),
         _measure_slow_replica,
         live=True,

@@ -1,4 +1,4 @@
-"""The lock recipes counted: requests and watch events until each of n clients has had the lock."""
+"""The herd effect: requests and watch events until each of n clients has held a lock."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from bench.papers.experiment import (
 from weaklink.checker.zookeeper_recipes.herd_effect import expected_message_count
 
 CLIENT_COUNTS = (10, 30, 100, 300, 1000)
-# clients for whom one server must do: what they send and hear is the same
+# From this many clients, simulate one server to save time. Client message counts are the same.
 SINGLE_SERVER_THRESHOLD = 1000
 PLANS = {"simple": "lock-simple", "scalable": "lock-scalable"}
 PAPER_COUNTS = {"simple": {100: 15_050, 1000: 1_500_500}, "scalable": {100: 597, 1000: 5_997}}
@@ -24,8 +24,10 @@ FORMULAS = {"simple": "1.5 n² + 0.5 n", "scalable": "6 n − 3"}
 
 
 def count_lock_messages(runner: ExperimentRunner, kind: str, clients: int) -> dict[str, Any]:
-    """The figures of the checker `expected_message_count`, which counts the messages that clients sent and
-    received."""
+    """Simulate a lock recipe, and return the verdict and data of the `messages` check.
+
+    `kind` is "simple" or "scalable". The check counts the clients' requests and watch events.
+    """
     run = runner.simulate(
         PLANS[kind],
         f"concurrency={clients}",
@@ -58,9 +60,10 @@ def _measure_lock_messages(runner: ExperimentRunner) -> ClaimMeasurement:
         ),
         how=EXACT_COUNT,
         holds=matches_formula and matches_paper and all(c["verdict"] == "valid" for c in counts),
-        note="Requests and watch events, no replies, of the recipes as they are, on three "
-        "simulated servers (n = 1,000: on one, which changes nothing of what is counted); every n "
-        "of the plot equals its formula exactly (docs/benchmarks/herd-effect.md has each term).",
+        note="The counts include requests and watch events, but not replies. The unmodified "
+        "recipes run on three simulated servers, or on one for n = 1,000, which does "
+        "not affect the counts. Every plotted point equals its formula exactly; "
+        "docs/benchmarks/herd-effect.md explains each term.",
         plots=("lock-counts.png",),
         data=counts,
     )
@@ -91,9 +94,9 @@ def _plot_lock_messages(runner: ExperimentRunner, measured: dict[tuple[str, int]
         axes.set_xticks(CLIENT_COUNTS, [f"{n:,}" for n in CLIENT_COUNTS])
         plot.use_plain_tick_labels(axes.yaxis)
         axes.minorticks_off()
-        axes.set_xlabel("clients that want the lock at the same time")
+        axes.set_xlabel("clients contending for the lock")
         axes.set_ylabel("requests and watch events")
-        plot.set_title(axes, "Messages until every client has had the lock")
+        plot.set_title(axes, "Messages until every client has held the lock")
         plot.add_legend(axes, "upper left")
 
 
@@ -102,7 +105,8 @@ CLAIMS = (
         name="lock-counts",
         kind=FIGURE,
         source="ZooKeeper 2.4 (the recipes); lectures",
-        statement="n clients at once cost a simple lock O(n²) messages, a sequential one O(n).",
+        statement="With n contending clients, a simple lock needs O(n²) messages, and a "
+        "sequential lock O(n).",
         plans=tuple(PLANS.values()),
         measure=_measure_lock_messages,
     ),

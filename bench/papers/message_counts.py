@@ -1,4 +1,4 @@
-"""What an operation costs in messages: of one client that asks one thing at a time, counted."""
+"""Count the messages per operation in runs with one sequential client."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from bench.papers.message_trace import MessageEvent
 from weaklink.harness.base.durations import MS, SECOND, Nanos
 from weaklink.harness.history.node_state import NodeId
 
-MIN_IDLE_GAP: Nanos = 30 * MS  # between two operations: what belongs to the first is over by then
-# the cluster has settled; the plans run for 30 s
+MIN_IDLE_GAP: Nanos = 30 * MS  # After this idle time, an operation's messages have all arrived.
+# The plans run for 30 s; the cluster is stable by 12 s.
 WINDOW_START, WINDOW_END = (12 * SECOND, 28 * SECOND)
 
 
@@ -23,8 +23,11 @@ CountsByNodeAndKind = dict[tuple[NodeId, str], Fraction]
 
 
 class MessagesPerOp(Struct, frozen=True):
-    """Messages an operation, over `operations` of them. `sent` and `received` are by node and kind of
-    message; what is sent without an operation (heartbeats, leases) is left out."""
+    """Mean message counts per operation, over `operations` operations.
+
+    `sent` and `received` are keyed by (node, message type). They exclude background traffic, such
+    as heartbeats and lease renewals.
+    """
 
     system: str
     nodes: int
@@ -33,24 +36,24 @@ class MessagesPerOp(Struct, frozen=True):
     received: CountsByNodeAndKind
 
     def sent_by(self, node: NodeId, *kinds: str) -> Fraction:
-        """The messages that a node sends for an operation, of these kinds or of all."""
+        """Return the messages that `node` sends per operation, optionally only of `kinds`."""
         return _sum_for_node(self.sent, node, kinds)
 
     def max_sent(self, *kinds: str) -> Fraction:
-        """The most messages that any node sends for an operation, of these kinds or of all."""
+        """Return the maximum of `sent_by` over all server nodes."""
         return max(self.sent_by(node, *kinds) for node in self._list_nodes())
 
     def handled_by(self, node: NodeId) -> Fraction:
-        """The messages that a node sends and receives for an operation."""
+        """Return the messages that `node` sends and receives per operation."""
         return _sum_for_node(self.sent, node, ()) + _sum_for_node(self.received, node, ())
 
     @property
     def total(self) -> Fraction:
-        """All messages of an operation, including the client's own."""
+        """The number of messages per operation, including the client's."""
         return sum(self.sent.values(), Fraction(0))
 
     def find_busiest_node(self) -> tuple[NodeId, Fraction]:
-        """The node that sends and takes most for an operation."""
+        """Return the node that handles the most messages per operation, and that number."""
         return max(
             ((node, self.handled_by(node)) for node in self._list_nodes()), key=lambda pair: pair[1]
         )
@@ -70,14 +73,14 @@ def _sum_for_node(counts: CountsByNodeAndKind, node: NodeId, kinds: tuple[str, .
     )
 
 
-# What goes round whether anybody asks for anything or not: liveness, leases, sessions.
+# Messages that are sent regardless of client operations.
 BACKGROUND_KINDS = frozenset(
     {"PeerHeartbeat", "LeaseRequest", "LeaseGrant", "SessionPing", "SessionPong", "TouchSessions"}
 )
 
 
 def count_messages(runner: ExperimentRunner, plan: str, *overrides: str) -> MessagesPerOp:
-    """The messages that an operation takes, in a plan with one client and one kind of operation."""
+    """Simulate a plan with one client and one operation type, and count messages per operation."""
     run = runner.simulate(plan, *overrides, trace=True, check=False)
     assert not run.invariant_violation, run.invariant_violation
     assert run.plan.concurrency == 1
@@ -101,7 +104,7 @@ def count_messages(runner: ExperimentRunner, plan: str, *overrides: str) -> Mess
 
 
 def _find_idle_bounds(run: ExperimentRun) -> tuple[Nanos, Nanos]:
-    """From and until when nothing was under way, some time after BEGIN and before END."""
+    """Return the first and last times in the window at which no operation is in progress."""
     calls = run.ok_calls()
     idle_times = [
         after.invoke.time
@@ -115,9 +118,8 @@ def _find_idle_bounds(run: ExperimentRun) -> tuple[Nanos, Nanos]:
 
 
 def _exclude_background(events: Sequence[MessageEvent]) -> Iterator[MessageEvent]:
-    """The messages that nodes and clients exchange for operations, without what a node sends by
-    itself, such as heartbeats and the answers to them."""
-    background: set[int] = set()  # ids of messages, which the trace keeps alive
+    """Yield the events that client operations cause, omitting heartbeats and their replies."""
+    background: set[int] = set()  # Message IDs are stable, because the trace keeps them alive.
     unanswered: dict[tuple[NodeId, NodeId], deque[bool]] = defaultdict(deque)
     for event in events:
         if event.kind in BACKGROUND_KINDS or {event.source[:1], event.target[:1]} - {"n", "c"}:

@@ -1,5 +1,7 @@
-"""The claims' plots: one look for all; what a paper has is hollow or dashed, what is ours is filled
-and drawn through."""
+"""Shared style for the plots of claims.
+
+Values from papers are hollow or dashed. Measured values are filled or solid.
+"""
 
 from __future__ import annotations
 
@@ -16,15 +18,15 @@ if TYPE_CHECKING:
 
 BLUE, RED, GREEN, PURPLE, ORANGE = "#0B63CE", "#D1495B", "#2A8C4A", "#7A4FBF", "#D9822B"
 GRAY = "#6B7580"
-FAULT_BAND = "#F6DEDC"  # the time in which something was broken
-WIDTH, HEIGHT = 620.0, 400.0  # of one panel, in points
+FAULT_BAND = "#F6DEDC"  # Shades the intervals in which a fault is active.
+WIDTH, HEIGHT = 620.0, 400.0  # In points.
 
 
 @contextmanager
 def open_panels(
     path: Path, count: int = 1, *, width: float = WIDTH, height: float = HEIGHT
 ) -> Iterator[list[Axes]]:
-    """Axes beside one another, to be filled in; then they are saved as PNG."""
+    """Yield a row of `count` axes, and save the figure to `path` as a PNG on exit."""
     with use_plot_style():
         fig = create_figure(width, height)
         axes = [fig.add_subplot(1, count, i + 1) for i in range(count)]
@@ -38,17 +40,17 @@ def open_panels(
 
 
 def set_title(axes: Axes, text: str) -> None:
-    """Write above the plot what it shows."""
+    """Set a bold, left-aligned title."""
     axes.set_title(text, loc="left", weight="bold", color=TEXT_COLOR, fontsize=10)
 
 
 def add_legend(axes: Axes, location: Any = "best") -> None:
-    """Draw the legend, without a frame."""
+    """Add a frameless legend."""
     axes.legend(loc=location, frameon=False, labelcolor=MUTED_COLOR, fontsize=8.5)
 
 
 def use_plain_tick_labels(axis: Any) -> None:
-    """Write the numbers of a logarithmic axis out: 1,000 and not a power of ten."""
+    """Label a logarithmic axis with plain numbers, such as 1,000, instead of powers of ten."""
     from matplotlib.ticker import FuncFormatter, NullFormatter
 
     axis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:,.10g}"))

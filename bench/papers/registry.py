@@ -1,4 +1,4 @@
-"""All claims in the order of the table: the lectures' thirteen, then the papers' figures."""
+"""All claims in table order: the thirteen from the lectures, then the papers' figures."""
 
 from __future__ import annotations
 
@@ -28,13 +28,18 @@ CLAIMS: tuple[PaperClaim, ...] = (
     *zookeeper_figures.CLAIMS,
     *live_claims.CLAIMS,
 )
-# The longest first, so that two processes end at about the same time.
+# These start first, so that the workers finish at about the same time.
 SLOWEST_CLAIMS = ("zookeeper-figure-5", "lock-counts", "craq-figure-10-12")
 
 
 def select_claims(names: tuple[str, ...], *, live: bool) -> list[PaperClaim]:
-    """The claims of these names, or all without names; then live ones only where `live` is set.
-    Raises UserError for an unknown name."""
+    """Return the named claims, or all claims if `names` is empty.
+
+    `live` applies only if `names` is empty, and selects whether to include live claims.
+
+    Raises:
+        UserError: If a name is unknown.
+    """
     by_name = {claim.name: claim for claim in CLAIMS}
     for name in names:
         if name not in by_name:
@@ -43,6 +48,6 @@ def select_claims(names: tuple[str, ...], *, live: bool) -> list[PaperClaim]:
 
 
 def sort_for_execution(claims: list[PaperClaim]) -> list[PaperClaim]:
-    """The longest first; live ones last, since they are measured alone."""
+    """Order the slowest claims first, and live claims last because they must run alone."""
     rank = {name: i for i, name in enumerate(SLOWEST_CLAIMS)}
     return sorted(claims, key=lambda claim: (claim.live, rank.get(claim.name, len(rank))))

@@ -1,4 +1,4 @@
-"""What the lectures claim of ZooKeeper: reads, order, sync, and what is built of znodes."""
+"""Lecture claims about ZooKeeper: reads, client order, sync, and recipes."""
 
 from __future__ import annotations
 
@@ -44,21 +44,23 @@ def _measure_local_reads(runner: ExperimentRunner) -> ClaimMeasurement:
     valid_runs = sum(all_have_verdict([run], "zookeeper") for run in guarantee_runs)
     leader_sent = [counts.max_sent("AppendEntries", "CommitNotice") for counts in writes]
     return ClaimMeasurement(
-        paper="writes go through the leader; a read asks nobody else, and may be old; more servers "
-        "add read throughput, not write throughput",
-        ours=f"with 3, 5, 7 servers a read takes {join_numbers(counts.total for counts in reads)} messages, its "
-        f"request and its answer; a write takes {join_numbers(counts.total for counts in writes)}, of which the "
-        f"leader sends {join_numbers(leader_sent)}; {stale_reads:,} of {total_reads:,} reads were old while one server was cut "
-        f"off; writes linearizable in {valid_runs} of {len(guarantee_runs)} runs under faults",
+        paper="writes go through the leader; reads are local and may be stale; more servers "
+        "add read throughput, but not write throughput",
+        ours="with 3, 5 and 7 servers, a read takes "
+        f"{join_numbers(counts.total for counts in reads)} messages (request and reply); "
+        f"a write takes {join_numbers(counts.total for counts in writes)}, of which the "
+        f"leader sends {join_numbers(leader_sent)}; {stale_reads:,} of {total_reads:,} "
+        "reads were stale with one server partitioned; writes were linearizable in "
+        f"{valid_runs} of {len(guarantee_runs)} runs with faults",
         how=EXACT_COUNT,
         holds=all(counts.total == 2 for counts in reads)
         and all(m == 2 * (n - 1) for n, m in zip(ENSEMBLE_SIZES, leader_sent, strict=True))
         and stale_reads > 0
         and all_have_verdict(guarantee_runs, "zookeeper"),
-        note="Messages an operation of one client at a follower, counted; the leader's share of a "
-        "write grows with the servers, so each server that is added can answer as many reads as "
-        "any other, and makes each write dearer. What is old: answered from a zxid before that of "
-        "a write of the same key that had been acknowledged before the read began.",
+        note="Messages are counted per operation for one client of a follower. Each "
+        "additional server adds read capacity, but increases the leader's work per "
+        "write. A read is stale if its zxid precedes that of a write to the same key "
+        "that was acknowledged before the read began.",
     )
 
 
@@ -74,16 +76,16 @@ def _measure_client_order(runner: ExperimentRunner) -> ClaimMeasurement:
     }
     in_order = all_have_verdict(runs, "zookeeper")
     return ClaimMeasurement(
-        paper="a client's operations in the order it asked; its reads never go back, on whatever "
-        "server; it reads its own writes",
-        ours=f"{operations:,} operations, up to 6 of a session under way at once, {moves} moves of "
-        f"sessions between servers: {'none' if in_order else 'SOME'} out of order",
+        paper="a client's operations execute in FIFO order; its reads are monotonic across "
+        "servers; it reads its own writes",
+        ours=f"{operations:,} operations, up to 6 pipelined per session, and {moves} session "
+        f"moves between servers: {'none' if in_order else 'SOME'} out of order",
         how=SIMULATION,
         holds=in_order and moves > 0 and all(detecting_seeds.values()),
-        note=f"{len(runs)} runs under kills, partitions and slow links, judged by the checker "
-        "`zookeeper`. That it would see the contrary: with the mistake planted "
+        note=f"{len(runs)} runs with kills, partitions and slow links, verified by the "
+        "`zookeeper` checker. Seeded bugs confirm that the checker detects violations: "
         + " and ".join(
-            f"`{bug}` is caught with seed {seed}" for bug, seed in detecting_seeds.items()
+            f"`{bug}` is detected with seed {seed}" for bug, seed in detecting_seeds.items()
         )
         + ".",
     )
@@ -105,20 +107,21 @@ def _measure_sync_reads(runner: ExperimentRunner) -> ClaimMeasurement:
         for mode in ("read_mode=plain", "read_mode=sync")
     ]
     return ClaimMeasurement(
-        paper="sync and then a read gives a fresh value, for a round through the leader",
-        ours=f"plain reads: {stale_reads[0]:,} of {total_reads[0]:,} old; after sync: {stale_reads[1]} of {total_reads[1]:,}, "
-        f"and {stale_reads[2]} of {total_reads[2]:,} under partitions of every shape; messages a read at a "
-        f"follower of three: {messages[0]} plain, {messages[1]} with sync",
+        paper="a read after a sync is fresh, at the cost of a round trip to the leader",
+        ours=f"plain reads: {stale_reads[0]:,} of {total_reads[0]:,} stale; after sync: "
+        f"{stale_reads[1]} of {total_reads[1]:,}, and {stale_reads[2]} of "
+        f"{total_reads[2]:,} under all partition types; messages per read at a follower, "
+        f"with three servers: {messages[0]} plain, {messages[1]} with sync",
         how=EXACT_COUNT,
         holds=stale_reads[0] > 0
         and stale_reads[1] == stale_reads[2] == 0
         and all_have_verdict(plain, "linearizable", Verdict.INVALID)
         and all_have_verdict([*synced, *fault_runs], "linearizable")
         and messages[1] > messages[0],
-        note="The same plan and the same fault with and without sync: one of three servers is cut "
-        "off for ten seconds, and a third of the clients read there. With sync that server cannot "
-        "answer meanwhile. The price is that of sync and read: to the leader, its round to "
-        "the followers and their answers, and back.",
+        note="The same plan runs with and without sync. One of three servers is partitioned "
+        "for ten seconds, and a third of the clients read from it. With sync, that "
+        "server cannot serve reads during the partition. The message count includes the "
+        "sync, the read, the request to the leader, and the leader's quorum round.",
     )
 
 
@@ -133,16 +136,18 @@ def _measure_ready_file(runner: ExperimentRunner) -> ClaimMeasurement:
     unwatched = runner.simulate_seeds("recipes/config-without-watch", seeds=FEW_SEEDS)
     mixed_with_watch, mixed = _count_mixed_reads(watched), _count_mixed_reads(unwatched)
     return ClaimMeasurement(
-        paper="whoever sees Ready reads the whole configuration; who watches it hears of its "
-        "deletion before any part of the next",
-        ours=f"with the watch {mixed_with_watch} of {sum_metric(watched, 'config', 'reads'):,} reads were a mix of two "
-        f"configurations; without it {mixed} of {sum_metric(unwatched, 'config', 'reads'):,}",
+        paper="a client that sees the ready znode reads a complete configuration; a client "
+        "that watches it is notified of its deletion before seeing any part of the "
+        "next one",
+        ours=f"with the watch, {mixed_with_watch} of "
+        f"{sum_metric(watched, 'config', 'reads'):,} reads mixed two configurations; "
+        f"without it, {mixed} of {sum_metric(unwatched, 'config', 'reads'):,}",
         how=SIMULATION,
         holds=all_have_verdict(watched, "config")
         and all_have_verdict(unwatched, "config", Verdict.INVALID)
         and mixed > 0,
-        note="Five parts, changed again and again by one writer with all requests outstanding at "
-        "once, while servers are cut off, killed and paused.",
+        note="One writer repeatedly updates a configuration of five parts with pipelined "
+        "requests, while servers are partitioned, killed and paused.",
     )
 
 
@@ -155,19 +160,19 @@ def _measure_counter(runner: ExperimentRunner) -> ClaimMeasurement:
     bug_override = "workload.bug=counter-no-version"
     detecting_seed = find_detecting_seed(runner, "recipes/counter", bug_override, "counter", 10)
     return ClaimMeasurement(
-        paper="getData, then setData(version), again after a version error: nothing is lost",
-        ours=f"{acknowledged:,} acknowledged increments and {unknown} without an answer: the "
-        f"counters stand at {value:,}; 30 clients at once: "
-        f"{herd.checks['retries'].data['refused']} tries refused, "
-        f"counted to {herd.checks['counter'].data['total']}",
+        paper="getData and setData(version), retried after a version conflict, lose no increments",
+        ours=f"{acknowledged:,} acknowledged and {unknown} indeterminate increments: the "
+        f"counters total {value:,}; with 30 concurrent clients: "
+        f"{herd.checks['retries'].data['refused']} attempts rejected, final value "
+        f"{herd.checks['counter'].data['total']}",
         how=EXACT_COUNT,
         holds=all_have_verdict([*runs, herd], "counter")
         and acknowledged <= value <= acknowledged + unknown
         and herd.checks["counter"].data["total"] == 30
         and detecting_seed > 0,
-        note=f"{len(runs)} runs under kills, partitions and pauses. Each acknowledged increment "
-        "made a value of its own. With the version left out (a planted mistake) the checker says "
-        f"lost increments with seed {detecting_seed}.",
+        note=f"{len(runs)} runs with kills, partitions and pauses. Each acknowledged "
+        "increment produced a distinct value. With a seeded bug that omits the version, "
+        f"the checker reports lost increments with seed {detecting_seed}.",
     )
 
 
@@ -179,19 +184,22 @@ def _measure_herd_effect(runner: ExperimentRunner) -> ClaimMeasurement:
     repair_runs = runner.simulate_seeds("recipes/lock-repair", seeds=SEEDS)
     torn_count = sum_metric(torn_runs, "atomicity", "torn")
     return ClaimMeasurement(
-        paper="many that retry a counter, or watch one lock: O(n²) messages; a queue of "
-        "sequential znodes: O(n). A lock ends with its holder's session and leaves half-done work",
+        paper="clients that retry a counter or watch one lock need O(n²) messages, and a "
+        "queue of sequential znodes O(n); a lock is released when its holder's session "
+        "ends, which can leave partial updates",
         ours=f"n = 30: simple lock {simple:,} (1.5 n² + 0.5 n), counter {counter} (n² + n), "
-        f"sequential lock {sequential} (6 n − 3); half-done work seen by the next holder {torn_count} times; "
-        f"where holders repair it: {sum_metric(repair_runs, 'atomicity', 'torn')} times, "
+        f"sequential lock {sequential} (6 n − 3); the next holder saw a partial update "
+        f"{torn_count} times; when holders repair them: "
+        f"{sum_metric(repair_runs, 'atomicity', 'torn')} times, with "
         f"{sum_metric(repair_runs, 'atomicity', 'repaired')} repairs",
         how=EXACT_COUNT,
         holds=(simple, counter, sequential) == (1365, 930, 177)
         and torn_count > 0
         and all_have_verdict(torn_runs, "atomicity", Verdict.INVALID)
         and all_have_verdict(repair_runs, "atomicity"),
-        note="The row lock-counts has larger n, docs/benchmarks/herd-effect.md each term. Holders die half-way "
-        "through three writes in one of seven turns.",
+        note="The claim lock-counts covers larger n, and docs/benchmarks/herd-effect.md "
+        "explains each term. In one of seven critical sections, the holder crashes partway "
+        "through its three writes.",
     )
 
 
@@ -199,49 +207,50 @@ CLAIMS = (
     PaperClaim(
         "zookeeper-reads",
         LECTURE,
-        "lectures 2; ZooKeeper 4.4, 5.1",
-        "All writes go through the leader and are linearizable; any replica answers reads from its "
-        "own state.",
+        "lecture claim 2; ZooKeeper 4.4, 5.1",
+        "All writes go through the leader and are linearizable. Any replica serves reads from "
+        "its local state.",
         ("messages-zookeeper", "zookeeper-stale-reads", "zookeeper-guarantee"),
         _measure_local_reads,
     ),
     PaperClaim(
         "client-order",
         LECTURE,
-        "lectures 3; ZooKeeper 2.3",
-        "FIFO client order, also when a client changes server.",
+        "lecture claim 3; ZooKeeper 2.3",
+        "A client's operations execute in FIFO order, even when it changes servers.",
         ("zookeeper-pipeline", "zookeeper-moves"),
         _measure_client_order,
     ),
     PaperClaim(
         "sync",
         LECTURE,
-        "lectures 4; ZooKeeper 2.3, 4.4",
-        "sync then read is fresh, at the price of a leader round.",
+        "lecture claim 4; ZooKeeper 2.3, 4.4",
+        "A read after a sync is fresh, at the cost of a round trip to the leader.",
         ("zookeeper-stale-reads", "zookeeper-sync-reads", "messages-zookeeper"),
         _measure_sync_reads,
     ),
     PaperClaim(
         "ready-file",
         LECTURE,
-        "lectures 5; ZooKeeper 2.3",
-        "The Ready file: a whole configuration or none.",
+        "lecture claim 5; ZooKeeper 2.3",
+        "With a ready znode, a client reads a complete configuration or none.",
         ("recipes/config", "recipes/config-without-watch"),
         _measure_ready_file,
     ),
     PaperClaim(
         "mini-transaction",
         LECTURE,
-        "lectures 6",
-        "A counter incremented by getData and setData(version) loses nothing.",
+        "lecture claim 6",
+        "A counter that uses getData and setData(version) loses no increments.",
         ("recipes/counter", "recipes/counter-herd"),
         _measure_counter,
     ),
     PaperClaim(
         "herd",
         LECTURE,
-        "lectures 7; ZooKeeper 2.4",
-        "The herd effect, the lock without it, and that a lock gives no atomicity.",
+        "lecture claim 7; ZooKeeper 2.4",
+        "A simple lock causes a herd effect, and a sequential lock avoids it. Neither makes "
+        "updates atomic.",
         (
             "recipes/herd-simple",
             "recipes/herd-scalable",

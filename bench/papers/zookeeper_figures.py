@@ -1,4 +1,4 @@
-"""The figures of ZooKeeper (USENIX ATC 2010): throughput, and lost servers."""
+"""Reproductions of ZooKeeper (USENIX ATC 2010): throughput and server failures."""
 
 from __future__ import annotations
 
@@ -21,23 +21,23 @@ from bench.papers.experiment import (
 )
 from weaklink.harness.base.durations import MS, SECOND
 
-# --- table 1 and figure 5: operations a second by the share of reads
+# --- table 1 and figure 5: throughput by read ratio
 
 THROUGHPUT_PLAN = "zookeeper-throughput"
 ENSEMBLE_SIZES = (3, 5, 7, 9, 13)
 READ_RATIOS = (0.0, 0.3, 0.6, 0.8, 0.9, 0.95, 1.0)
 THROUGHPUT_WINDOW = MeasurementWindow(120 * MS, 220 * MS)
-PAPER_READS = {3: 87_000, 5: 165_000, 7: 257_000, 9: 296_000, 13: 460_000}  # table 1: 100 % reads
-PAPER_WRITES = {3: 21_000, 5: 18_000, 7: 14_000, 9: 12_000, 13: 8_000}  # and none
+PAPER_READS = {3: 87_000, 5: 165_000, 7: 257_000, 9: 296_000, 13: 460_000}  # Table 1, 100 % reads.
+PAPER_WRITES = {3: 21_000, 5: 18_000, 7: 14_000, 9: 12_000, 13: 8_000}  # 0 % reads.
 ENDPOINT_TOLERANCE = 0.2
 FITTED_SIZES, FITTED_READ_RATIOS = (3, 5), (0.0, 0.5, 0.6, 0.7, 1.0)
-SEND_COST_NS = 7_800  # ns for an entry to a follower, as in the plan
+SEND_COST_NS = 7_800  # Per entry and follower, as in the plan.
 PAPER_CROSSOVER, CROSSOVER_TOLERANCE = 0.6, 0.1
 LOG_AXIS_TICKS = (10, 30, 100, 300, 1000)
 COLORS = dict(
     zip(ENSEMBLE_SIZES, (plot.RED, plot.ORANGE, plot.GREEN, plot.BLUE, plot.PURPLE), strict=True)
 )
-ThroughputCurve = dict[float, float]  # operations a second by the share of reads
+ThroughputCurve = dict[float, float]  # Operations per second by read ratio.
 
 
 def _measure_curve(
@@ -55,8 +55,11 @@ def _measure_curve(
 
 
 def _fit_service_times(n: int) -> tuple[str, ...]:
-    """Overrides of the plan's costs by those that this ensemble's two end points alone give: a read
-    takes a server n / READS, a write the leader 1 / WRITES, in which it sends n - 1 entries."""
+    """Return overrides that fit the service times to the paper's results for `n` servers.
+
+    A read takes a server `n / PAPER_READS[n]` seconds. A write takes the leader `1 /
+    PAPER_WRITES[n]` seconds, which includes sending `n - 1` entries.
+    """
     read_ns = n * SECOND // PAPER_READS[n]
     write_ns = SECOND // PAPER_WRITES[n] - (n - 1) * SEND_COST_NS
     return (
@@ -78,11 +81,13 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
     fitted_crossover = find_crossover(*fitted.values())
     _plot_throughput(runner, curves, fitted)
     return ClaimMeasurement(
-        paper=f"100 % reads: {_format_thousands(PAPER_READS)} a second; 0 %: {_format_thousands(PAPER_WRITES)} (3/5/7/9/13 servers); the "
-        "curves cross near 60 % reads",
-        ours=f"100 % reads: {_format_thousands(reads)}; 0 %: {_format_thousands(writes)}; 3 and 5 servers cross at "
-        f"{_format_percentage(fitted_crossover)} with the costs of their own ends; with one line of costs for all, each "
-        f"ensemble and the next at {', '.join(map(_format_percentage, crossovers))}",
+        paper=f"100 % reads: {_format_thousands(PAPER_READS)} per second; 0 %: "
+        f"{_format_thousands(PAPER_WRITES)} (3/5/7/9/13 servers); the curves cross near "
+        "60 % reads",
+        ours=f"100 % reads: {_format_thousands(reads)}; 0 %: {_format_thousands(writes)}; "
+        "with service times fitted per ensemble, 3 and 5 servers cross at "
+        f"{_format_percentage(fitted_crossover)}; with one linear fit, consecutive "
+        f"ensemble sizes cross at {', '.join(map(_format_percentage, crossovers))}",
         how=SERVICE_TIMES,
         holds=_is_within_tolerance(reads, PAPER_READS)
         and _is_within_tolerance(writes, PAPER_WRITES)
@@ -90,15 +95,17 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
         and all(crossover is not None for crossover in crossovers)
         and fitted_crossover is not None
         and abs(fitted_crossover - PAPER_CROSSOVER) <= CROSSOVER_TOLERANCE,
-        note="What is to hold is the shape: each larger ensemble reads more and writes less than "
-        "the one before, so that their curves cross once; the ends are within 20 % of table 1; and "
-        "3 and 5 servers, the first that do, cross within 10 points of 60 % (that these are the "
-        "ones that are meant is our reading). The costs are fitted to the ends (a read "
-        "30 us, a write 18.9 + 7.8 N us at the leader), so that the ends are near is no finding. "
-        "Where two curves cross hangs on small differences of the ends: the line says 42 us for a "
-        "write to 3 servers where their 21,000 are 48, and its curves of 3 and 5 cross much later. "
-        "So these two are also run with the costs that their own four ends give, and what is "
-        "between the ends is the protocol's. Larger ensembles cross later, in either case.",
+        note="Three conditions must hold. Each larger ensemble has higher read and lower "
+        "write throughput, so consecutive curves cross once. The endpoints are within "
+        "20 % of table 1. The curves for 3 and 5 servers cross within 10 percentage "
+        "points of 60 %; we assume that the paper means this first crossing. The "
+        "service times are fitted to the endpoints (30 us per read, and 18.9 + 7.8 N us "
+        "per write at the leader), so matching those is not evidence. Crossings are "
+        "sensitive to the endpoints: the linear fit gives 42 us per write for 3 "
+        "servers, where the paper's 21,000 per second imply 48 us, and this moves the "
+        "first crossing much later. These two sizes are therefore also run with service "
+        "times fitted to their own endpoints, and the protocol determines the curves in "
+        "between. Larger ensembles cross later with either fit.",
         plots=("zookeeper-figure-5.png",),
         data={
             "line": {str(n): {str(s): v for s, v in c.items()} for n, c in curves.items()},
@@ -108,8 +115,10 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
 
 
 def find_crossover(small: ThroughputCurve, large: ThroughputCurve) -> float | None:
-    """The share of reads from which the larger ensemble does more; None where it never does, or
-    falls back again."""
+    """Return the read ratio above which the larger ensemble has higher throughput.
+
+    Returns None unless the larger ensemble overtakes the smaller exactly once and stays ahead.
+    """
     ratios = list(small)
     log_ratios = [log(large[ratio] / small[ratio]) for ratio in ratios]
     sign_changes = [i for i in range(1, len(ratios)) if log_ratios[i - 1] < 0 <= log_ratios[i]]
@@ -146,27 +155,27 @@ def _plot_throughput(
                 endpoints = [PAPER_WRITES[n] / 1000, PAPER_READS[n] / 1000]
                 axes.plot([0, 100], endpoints, "o", mfc="none", ms=9, color=COLORS[n])
             axes.plot([], [], "o", mfc="none", ms=9, color=plot.GRAY, label="the paper's table 1")
-            axes.set_xlabel("share of reads in %")
-            axes.set_ylabel("thousand operations a second")
+            axes.set_xlabel("percentage of reads")
+            axes.set_ylabel("thousands of operations per second")
             plot.add_legend(axes, "upper left")
         for n, curve in fitted.items():
             fitted_percents = [100 * ratio for ratio in curve]
             thousands = [rate / 1000 for rate in curve.values()]
             panels[1].plot(fitted_percents, thousands, ":", lw=1.6, color=COLORS[n])
-        panels[1].plot([], [], ":", color=plot.GRAY, label="costs of their own ends")
+        panels[1].plot([], [], ":", color=plot.GRAY, label="fitted per ensemble")
         plot.add_legend(panels[1], "upper left")
         plot.set_title(panels[0], "Throughput of saturated servers")
-        plot.set_title(panels[1], "The same on a logarithmic scale")
+        plot.set_title(panels[1], "Throughput on a log scale")
         panels[1].set(yscale="log", ylim=(6, 1500))
         panels[1].set_yticks(LOG_AXIS_TICKS, [str(tick) for tick in LOG_AXIS_TICKS])
         panels[1].minorticks_off()
 
 
-# --- figure 8: throughput while a follower and then the leader are lost
+# --- figure 8: throughput while a follower and then the leader fail
 
 FAILURE_PLAN = "zookeeper-failure"
 SERVERS = 5
-# seconds: when each is lost, for how long, and the end
+# As in the plan.
 FOLLOWER_KILL_S, LEADER_KILL_S, DOWNTIME_S, END_S = (1, 3, 1, 5)
 BEFORE_FAILURE = MeasurementWindow(500 * MS, FOLLOWER_KILL_S * SECOND)
 FOLLOWER_DOWN = MeasurementWindow(
@@ -176,7 +185,7 @@ DURING_ELECTION = MeasurementWindow(LEADER_KILL_S * SECOND, LEADER_KILL_S * SECO
 AFTER_ELECTION = MeasurementWindow(
     LEADER_KILL_S * SECOND + 300 * MS, (LEADER_KILL_S + DOWNTIME_S) * SECOND
 )
-LOSS_TOLERANCE = 0.05  # of all operations
+LOSS_TOLERANCE = 0.05  # As a fraction of total throughput.
 MAX_ELECTION_MS = 200
 
 
@@ -188,19 +197,20 @@ def _measure_failover(runner: ExperimentRunner) -> ClaimMeasurement:
     stall_ms = longest_gap_ms(run, "write", DURING_ELECTION)
     _plot_failover(runner, run)
     return ClaimMeasurement(
-        paper="a lost follower costs about its share of the reads; a new leader is elected in less "
-        "than 200 ms",
-        ours=f"a lost follower costs {loss:.1%} of the throughput (its share of the reads was "
-        f"{expected_loss:.1%}); after the leader's loss no write for {stall_ms:.0f} ms, and then "
-        f"{_total_ops_per_second(run, AFTER_ELECTION) / baseline:.0%} of the throughput",
+        paper="a follower failure costs about its share of the reads; a new leader is "
+        "elected in less than 200 ms",
+        ours=f"a follower failure costs {loss:.1%} of the throughput (its reads were "
+        f"{expected_loss:.1%}); after the leader fails, writes stall for {stall_ms:.0f} "
+        "ms, and throughput recovers to "
+        f"{_total_ops_per_second(run, AFTER_ELECTION) / baseline:.0%}",
         how=SERVICE_TIMES,
         holds=abs(loss - expected_loss) <= LOSS_TOLERANCE and stall_ms < MAX_ELECTION_MS,
-        note="Put in are the time after which a follower takes its leader for lost (80 to 160 ms "
-        "at random), and costs that are four times those of figure 5, which changes no share. "
-        "Clients look for another server, and stay there when theirs is back, so what the second "
-        "loss costs comes on top of the first. The dip after each return is the leader's work for "
-        "a server that lacks a second of the log. The paper has 30 % writes; with those our "
-        "leader is busier than the servers with their reads, so here they are 10 %.",
+        note="The inputs are a random election timeout of 80 to 160 ms, and service times "
+        "four times those of figure 5, which does not affect the ratios. Clients move "
+        "to another server and stay there, so the loss from the second failure adds to "
+        "the first. The dip after each restart occurs while the leader sends one second "
+        "of log to the restarted server. The paper uses 30 % writes. That would make "
+        "our leader the bottleneck instead of the reads, so this experiment uses 10 %.",
         plots=("zookeeper-figure-8.png",),
         data={"lost": loss, "share": expected_loss, "silence_ms": stall_ms},
     )
@@ -224,12 +234,12 @@ def _plot_failover(runner: ExperimentRunner, run: ExperimentRun) -> None:
             ls="--",
             lw=1,
         )
-        axes.plot([], [], "--", color=plot.GRAY, lw=1, label="less a fifth (the paper)")
+        axes.plot([], [], "--", color=plot.GRAY, lw=1, label="reduced by 1/5 (paper)")
         top = axes.get_ylim()[1] * 1.35
         for start, role in ((FOLLOWER_KILL_S, "a follower"), (LEADER_KILL_S, "the leader")):
             axes.axvspan(start, start + DOWNTIME_S, color=plot.FAULT_BAND, lw=0)
             axes.text(start + 0.05, top * 0.95, f"{role} is down", fontsize=8, color=plot.GRAY)
-        axes.set(xlim=(0, END_S), ylim=(0, top), xlabel="seconds", ylabel="operations a second")
+        axes.set(xlim=(0, END_S), ylim=(0, top), xlabel="seconds", ylabel="operations per second")
         plot.set_title(axes, "Five saturated servers")
         plot.add_legend(axes, (0.49, 0.72))
 
@@ -239,8 +249,8 @@ CLAIMS = (
         name="zookeeper-figure-5",
         kind=FIGURE,
         source="ZooKeeper, table 1 and figure 5",
-        statement="Adding servers adds reads and takes writes, so with few reads the small ensembles do "
-        "more, and with many the large ones.",
+        statement="More servers increase read throughput and reduce write throughput, so "
+        "small ensembles are faster with few reads, and large ones with many.",
         plans=(THROUGHPUT_PLAN,),
         measure=_measure_throughput,
     ),
@@ -248,7 +258,8 @@ CLAIMS = (
         name="zookeeper-figure-8",
         kind=FIGURE,
         source="ZooKeeper, figure 8",
-        statement="A lost follower costs its share of the reads, and a lost leader a short pause.",
+        statement="A follower failure costs its share of the reads, and a leader failure "
+        "causes a short pause.",
         plans=(FAILURE_PLAN,),
         measure=_measure_failover,
     ),

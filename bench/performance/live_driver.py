@@ -1,9 +1,9 @@
-"""How many recorded operations a second the live driver does, fsync on.
+"""Measure the live driver's throughput of recorded operations, with fsync enabled.
 
-    python -m bench.performance.live [--system craq] [--reads 0.9] [--seconds 5] [--concurrency 20]
+    python -m bench.performance.live_driver [--system craq] [--reads 0.9] [--seconds 5]
 
-`echo` is a system that does next to nothing: what is left is the driver's own cost. Its writes are
-one record at one node; CRAQ's are one record at each of three.
+The default system, `echo`, does almost no work, so it measures the driver's overhead. An echo write
+persists one record on one node. A CRAQ write persists one on each of three nodes.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ ECHO_SYSTEM = "weaklink.harness.testing.echo_system:system"
 
 
 class ClosedLoopLoad:
-    """Every thread invokes again as soon as its operation is over; each op is written down."""
+    """An interpreter whose threads invoke operations back to back, and record each one."""
 
     def __init__(self, path: Path, *, echo: bool, read_ratio: float, seconds: float, threads: int):
         self.file = path.open("ab", buffering=0)
@@ -89,7 +89,7 @@ class ClosedLoopLoad:
 
 
 def format_quantiles(load: ClosedLoopLoad, f: str) -> str:
-    """Latency of the ok operations of one f, p50 and p99."""
+    """Format the p50 and p99 latency of the ok operations with function `f`."""
     latencies = sorted(latency for op_f, latency in load.latencies if op_f == f)
     if not latencies:
         return "none"
@@ -121,7 +121,7 @@ def main() -> None:
         load.file.close()
     completed = sum(load.completions_by_type.values())
     print(f"{args.system}, {args.reads:.0%} reads, {args.concurrency} clients:")
-    print(f"  {completed / args.seconds:,.0f} operations a second, {load.completions_by_type}")
+    print(f"  {completed / args.seconds:,.0f} operations per second, {load.completions_by_type}")
     for f in load.functions:
         print(f"  {f}: {format_quantiles(load, f)}")
     print(f"  {dict(result.metrics)}")

@@ -1,14 +1,14 @@
-"""How small failures become, and in how much processor time.
+"""Measure how far the shrinker reduces failures, and how much CPU time it needs.
 
-    python -m bench.performance.shrinking [BUG ...] [--max-time 50s] [--runs 400] [--results-dir results]
+    python -m bench.performance.shrinking [BUG ...] [--max-time 50s] [--runs 400]
 
-For each rare bug (bench/bugs/*_rare.py), or those that are named, this takes the first drawn run
-that fails, and shrinks it as `weaklink shrink` does. The hunt is that of `python -m bench.bugs --fuzz`
-and shares its files. The plan that it finds is kept in results/shrinking/, and is used as long as
-it fails. The budget counts processor time. The seconds that are printed also include the last run
-of the smallest plan, with its pictures.
+For each named bug, or each rare bug in bench/bugs/*_rare.py, this finds the first generated plan
+that fails, and shrinks it as `weaklink shrink` does. The search shares its trial logs with `python
+-m bench.bugs --fuzz`. The failing plan is cached in results/shrinking/, and is reused while it
+still fails. `--max-time` limits CPU time. The reported time also includes the final run of the
+shrunk plan, with its plots.
 
-Each smallest plan is then run without the bug. The exit code is 1 if that run is accused.
+Each shrunk plan then runs without the bug. The exit code is 1 if such a control run fails.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ ROW_FORMAT = "{:<28}{:>8}{:>8}{:>8}{:>8}{:>9}  {}"
 
 
 class ShrinkMeasurement(NamedTuple):
-    """The faults and operations of a run before and after, and the seconds that it took."""
+    """The size of a run before and after shrinking, and the CPU time of shrinking."""
 
     faults_before: float
     ops_before: float
@@ -53,7 +53,10 @@ class ShrinkMeasurement(NamedTuple):
 def find_failing_plans(
     only: list[str], max_runs: int, results: Path
 ) -> Iterator[tuple[str, Plan | None]]:
-    """Each rare bug, with the first drawn plan that shows it within so many runs."""
+    """Yield each bug's name and its first failing generated plan, or None after `max_runs`.
+
+    `only` selects bugs by name. If it is empty, all rare bugs are selected.
+    """
     code_hash = search.hash_sources(cli.ROOT)
     for system in SEEDED_BUG_MODULES:
         plan_names = cli._list_plan_names(system)
@@ -86,7 +89,7 @@ def find_failing_plans(
 
 
 def count_faults_and_ops(plan: Plan, run_dir: Path | None) -> tuple[int, int]:
-    """The faults and operations of a run."""
+    """Return the numbers of applied faults and client operations in a saved run."""
     assert run_dir is not None
     history = load_run(run_dir).history
     return len(extract_applied_faults(plan, history)), len(history.calls)
@@ -95,8 +98,11 @@ def count_faults_and_ops(plan: Plan, run_dir: Path | None) -> tuple[int, int]:
 def measure_shrinking(
     plan: Plan, budget: str, results: Path
 ) -> tuple[ShrinkMeasurement, str, Plan]:
-    """Shrink a plan's run. Returns the figures, what came of the smallest plan without the bug, and
-    that plan."""
+    """Run a failing plan and shrink it within `budget`, a duration such as "50s".
+
+    Returns:
+        The measurement, the status of the shrunk plan's run without the bug, and the shrunk plan.
+    """
     original = run_plan(plan, RunOptions(results_dir=results, retention=Retention.FAILURES))
     assert original.directory is not None
     start = time.process_time()
@@ -117,16 +123,17 @@ def measure_shrinking(
 
 
 def main() -> int:
-    """Print a line for each bug, and the medians."""
+    """Print one row per bug and the medians. Return 1 if a control run failed."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("bugs", nargs="*", metavar="BUG")
     parser.add_argument(
-        "--max-time", dest="budget", default="50s", help="of the processor, for each failure"
+        "--max-time", dest="budget", default="50s", help="CPU time limit for shrinking each failure"
     )
-    parser.add_argument("--runs", type=int, default=400, help="to find each failure, at most")
+    parser.add_argument("--runs", type=int, default=400, help="maximum runs to find each failure")
     parser.add_argument("--results-dir", dest="results", type=Path, default=Path("results"))
     args = parser.parse_args()
-    shrink.time = SimpleNamespace(monotonic=time.process_time)  # a busy machine shrinks as far
+    # Use CPU time, so that results do not depend on the machine's load.
+    shrink.time = SimpleNamespace(monotonic=time.process_time)
     shrink.imap_unordered = lambda fn, plans, *_: [(0, plan, fn(plan)) for plan in plans]
     print(ROW_FORMAT.format("", "before", "", "after", "", "", "without").rstrip())
     print(
@@ -149,7 +156,9 @@ def main() -> int:
     if not rows:
         sys.exit("no failure to shrink")
     medians = (f"{median(column):g}" for column in zip(*rows, strict=True))
-    print(ROW_FORMAT.format(f"median of {len(rows)}", *medians, f"{false_positives} accused"))
+    print(
+        ROW_FORMAT.format(f"median of {len(rows)}", *medians, f"{false_positives} false positives")
+    )
     return 1 if false_positives else 0
 
 

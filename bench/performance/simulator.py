@@ -1,4 +1,4 @@
-"""How fast the simulator is, on one core: messages of two cores, operations of whole systems."""
+"""Measure the simulator's message rate and operation rate on one CPU core."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ from weaklink.harness.history.op import OK, Op, invoke
 from weaklink.harness.runner import components
 from weaklink.harness.testing.echo_system import EchoNumber
 
-MESSAGES_IN_FLIGHT = 10  # in play at the same time
+MESSAGES_IN_FLIGHT = 10
 
 
 class PingPongNode:
-    """Answers every message by one."""
+    """A node that replies to every message."""
 
     def __init__(self, peer: str) -> None:
         self.peer = peer
@@ -51,7 +51,7 @@ class PingPongNode:
 
 
 class PingPongSystem(StateMachineSystem):
-    """Two players; they have no clients and promise nothing."""
+    """Two ping-pong nodes, without clients or invariants."""
 
     name = "ping-pong"
     supports: frozenset[str] = frozenset()
@@ -67,11 +67,11 @@ class PingPongSystem(StateMachineSystem):
         return self
 
     def check(self, state_machines: Any) -> None:
-        """Nothing is promised."""
+        """Accept any state."""
 
 
 class IdleInterpreter:
-    """Steps that only wait."""
+    """An interpreter that invokes nothing, and stops after `duration` nanoseconds."""
 
     def __init__(self, duration: int) -> None:
         self.duration = duration
@@ -90,7 +90,7 @@ class IdleInterpreter:
 
 
 def measure_message_rate(seconds: int = 20) -> dict[str, Any]:
-    """Messages a second of processor time, over `seconds` of simulated time."""
+    """Measure messages per CPU second over `seconds` of simulated time."""
     system: Any = PingPongSystem(2)
     config = DriverConfig(SystemSpec("ping-pong", 2), system, components.build_noop_nemesis(), 1, 1)
     start = time.process_time()
@@ -101,9 +101,12 @@ def measure_message_rate(seconds: int = 20) -> dict[str, Any]:
 
 
 def measure_op_rate(system_name: str, seconds: int = 5) -> dict[str, Any]:
-    """Client operations a second of processor time, all in: generator, interpreter, history in
-    memory, simulator, invariants and the system itself. Ten threads that are never idle, half
-    reads and half writes of twenty keys, three nodes, no faults."""
+    """Measure client operations per CPU second over `seconds` of simulated time.
+
+    The time includes the generator, interpreter, in-memory history, simulator, invariants and
+    system. Ten closed-loop clients read and write twenty keys equally often, on three nodes without
+    faults.
+    """
     rng, values = random_stream(1, "load"), count(1)
 
     def read(ctx: gen.Context) -> Op:
@@ -134,7 +137,7 @@ def measure_op_rate(system_name: str, seconds: int = 5) -> dict[str, Any]:
 
 
 def main() -> None:
-    """Prints a JSON line each; names of systems may be given."""
+    """Print one JSON line per benchmark. Command-line arguments select the systems."""
     best = max((measure_message_rate() for _ in range(3)), key=lambda run: run["messages_per_s"])
     print(json.dumps(best))
     for name in sys.argv[1:] or ["craq", "zookeeper"]:

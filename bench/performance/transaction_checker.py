@@ -1,7 +1,8 @@
-"""How fast the checker `transactions` is: histories of a correct database and of weak ones, and one
-from a file, beside msgspec, which only decodes it.
+"""Benchmark the `transactions` checker on serializable and weakly isolated histories.
 
-python -m bench.performance.transactions [transactions ...]
+One history is also checked from a file, and compared with the time that msgspec needs to decode it.
+
+    python -m bench.performance.transaction_checker [TRANSACTIONS ...]
 """
 
 from __future__ import annotations
@@ -54,8 +55,10 @@ CASES = (
 
 
 def measure_from_file(txn_count: int) -> None:
-    """Print how long a valid history takes from its file, and msgspec for its lines; the second
-    time, when the kernels are loaded."""
+    """Print the time to load and check a valid history, relative to only decoding it.
+
+    The second of two runs is reported, so that the kernels are already loaded.
+    """
     history = transactional_database.generate_history(
         transactional_database.SerializableStore,
         1,
@@ -63,25 +66,26 @@ def measure_from_file(txn_count: int) -> None:
         TxnClientProfile(processes=20, keys=1000, loss_probability=0),
     )
     path = Path(tempfile.mkdtemp()) / "history.jsonl"
-    # keys k7.0 as whole numbers, as Jepsen has them
+    # Convert keys such as "k7.0" to integers, as in Jepsen's histories.
     lines = b"".join(map(encode_jsonl_line, history.ops))
     path.write_bytes(re.sub(rb'"k(\d+)\.(\d+)"', rb"1\g<1>000\g<2>", lines))
     for _ in range(2):
         start = time.perf_counter()
-        with gc_paused():  # or Python would look for garbage all the time
+        with gc_paused():  # Garbage collection would dominate the decoding time.
             msgspec.json.Decoder(Op).decode_lines(path.read_bytes())
             decode_end = time.perf_counter()
         verdict = TransactionChecker().check(load(path), UnlimitedBudget()).verdict
         elapsed_s = time.perf_counter() - decode_end
     slowdown = elapsed_s / (decode_end - start)
     print(
-        f"{txn_count} transactions from a file: {elapsed_s:.2f} s, {verdict}, {slowdown:.1f} times msgspec's"
+        f"{txn_count} transactions from a file: {elapsed_s:.2f} s, {verdict}, {slowdown:.1f} "
+        "times the decoding time"
     )
     shutil.rmtree(path.parent)
 
 
 def main(txn_counts: list[int]) -> None:
-    """Print a line a case."""
+    """Print one line per case and history size."""
     for count in txn_counts:
         measure_from_file(count)
         for name, store_class, profile in CASES:

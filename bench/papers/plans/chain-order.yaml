@@ -1,6 +1,6 @@
-title: Each write passes the chain in order, and is answered by the tail
+title: Each write passes through the chain in order, and the tail replies
 description: >
-  Plain chain replication without faults, ten clients at once; `nodes` is set by the claims.
+  Plain chain replication with ten concurrent clients and no faults. The experiment sets `nodes`.
 system: {name: craq, apportioned: false}
 workload: {name: register, keys: 5}
 time_limit: 10s

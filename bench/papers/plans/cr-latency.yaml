@@ -1,15 +1,15 @@
-title: An update of a chain of three takes 94 ms, a query 7 ms
+title: In a chain of three, an update takes 94 ms and a query 7 ms
 description: >
-  Chain Replication, section 5.1: a query takes a server 5 ms, an update 50 ms at the head, what it
-  forwards 20 ms at each of the others, a message 1 ms. One client, one operation at a time. The
-  longer chains of the paper are `nodes` 2 and 10.
+  Chain Replication, section 5.1. A query takes a server 5 ms. An update takes 50 ms at the head and
+  20 ms at each other server. A message takes 1 ms. One client runs one operation at a time. The
+  paper also uses chains of 2 and 10 nodes.
 system:
   name: craq
   apportioned: false
   managers: 1
   ensemble: 0
   timeout: 4s
-  heartbeat: 60s          # nobody asks whether anybody lives while this lasts
+  heartbeat: 60s          # longer than the run, so that heartbeats do not affect the results
   lease: 600s
   failure_timeout: 300s
 workload: {name: register, keys: 1}
@@ -17,7 +17,7 @@ time_limit: 60s
 concurrency: 1
 rate: 4
 service_times:
-  request/read: 5ms       # Chain Replication 5.1, as are the others
+  request/read: 5ms       # all times are from Chain Replication, section 5.1
   request/write: 50ms
   update: 20ms
 driver_options: {latency: 1ms, jitter: 0, fsync: 0}

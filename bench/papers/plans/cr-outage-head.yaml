@@ -1,7 +1,8 @@
-title: A chain's clients when it has lost its head, in message delays
+title: Client outage after a chain's head fails, in message delays
 description: >
-  Chain Replication, section 4: what follows once the master has decided, where every message takes
-  one delay (1 ms) and nothing else takes time. All clients write, so that updates are under way.
+  Chain Replication, section 4: recovery after the master detects a failure. Each message takes one
+  delay (1 ms), and processing takes no time. All clients write, so updates are pending when the
+  node fails.
 system: {name: craq, apportioned: false, managers: 1, ensemble: 0}
 workload: {name: register, keys: 20, read_ratio: 0.2}
 nemesis:

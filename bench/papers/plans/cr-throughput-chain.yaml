@@ -1,21 +1,21 @@
-title: "Throughput of a chain against the share of updates: Chain Replication, figure 4"
+title: Chain throughput by update ratio (Chain Replication, figure 4)
 description: >
-  25 clients, each with one request at a time, as fast as they are answered. `nodes` is the paper's
-  t; `workload.read_ratio` is set by the claims.
+  25 closed-loop clients, each with one request at a time. `nodes` is the paper's t. The experiment
+  sets `workload.read_ratio`.
 system:
   name: craq
   apportioned: false
   managers: 1
   ensemble: 0
   timeout: 60s
-  heartbeat: 60s          # nobody asks whether anybody lives while this lasts
+  heartbeat: 60s          # longer than the run, so that heartbeats do not affect the results
   lease: 600s
   failure_timeout: 300s
 workload: {name: register, keys: 200, read_ratio: 0.5}
 time_limit: 24s
 concurrency: 25
 service_times:
-  request/read: 5ms       # Chain Replication 5.1, as are the others
+  request/read: 5ms       # all times are from Chain Replication, section 5.1
   request/write: 50ms
   update: 20ms
 driver_options: {latency: 1ms, jitter: 0, fsync: 0}

@@ -1,7 +1,7 @@
-title: Live, a read is faster than a write, and a read beside writes lies between them (CRAQ, figure 9)
+title: Live latency of clean reads, dirty reads and writes (CRAQ, figure 9)
 description: >
-  Some clients read one object, and some write it without a pause, so that the head holds a dirty version
-  nearly all the time. All processes share this machine, so the order is what counts.
+  Some clients read one object while others write it continuously, so the head almost always has a
+  dirty version. All processes share one machine, so only the order of the latencies is meaningful.
 driver: live
 system: {name: craq, managers: 1, ensemble: 0}
 workload: {name: load, keys: 1, writers: 3}

@@ -1,6 +1,7 @@
-title: Reads are answered by every replica of CRAQ, and by the tail of a plain chain
+title: Every CRAQ replica serves reads, but only the tail of a plain chain does
 description: >
-  Reads are asked of every node in turn, a tenth of the operations are writes; no faults.
+  Reads are sent to the nodes in round-robin order. A tenth of the operations are writes. There are
+  no faults.
 system: {name: craq, apportioned: true}
 workload: {name: register, keys: 20, read_ratio: 0.9, round_robin_reads: true}
 time_limit: 20s

@@ -1,9 +1,9 @@
-title: CRAQ loses its head, its middle and its tail under load, live
+title: CRAQ's head, middle and tail fail under load, with real processes
 description: >
-  Real processes. The head, the middle and the tail are killed one after the other, in random order, and come back. Reads go on at
-  the nodes that are left; writes wait until the node is taken for lost and its lease is over.
+  The head, middle and tail are killed and restarted one at a time, in random order. The remaining
+  nodes keep serving reads. Writes stall until the failure is detected and the node's lease expires.
 system: craq
-workload: {name: load, keys: 200, writers: 4}    # others only read, so that no read waits behind a write
+workload: {name: load, keys: 200, writers: 4}    # the other clients only read, so no read queues behind a write
 nemesis:
   - {fault: kill, targets: [head, middle, tail], at: 2s, duration: 2s, every: 5s}
 driver: live

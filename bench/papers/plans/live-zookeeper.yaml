@@ -1,7 +1,7 @@
-title: Throughput of five ZooKeeper-like servers while some fail, live
+title: Throughput of five ZooKeeper-like servers during failures, with real processes
 description: >
-  ZooKeeper, figure 8: three in ten operations are writes; a follower is killed and comes back, and
-  so is the leader. Clients ask as fast as they are answered, two at each server.
+  ZooKeeper, figure 8, with 30 % writes. A follower and the leader are killed and restarted in turn.
+  Each server has two closed-loop clients.
 system: {name: zookeeper, keep_log: true}
 nodes: 5
 workload: {name: tree, read_ratio: 0.7, multis: 0, closes: 0, watches: 0, syncs: 0.03, random_node_ratio: 0}

@@ -1,7 +1,7 @@
-title: A scalable lock for n clients at once needs 6 n - 3 messages
+title: A scalable lock with n contending clients needs 6 n - 3 messages
 description: >
-  As lock-simple, with ephemeral sequential znodes: each client watches the one before it, and a
-  release wakes one.
+  Like lock-simple, but with ephemeral sequential znodes. Each client watches its predecessor, so a
+  release wakes one client.
 system: {name: zookeeper, timeout: 60s, session_timeout: 600s}
 workload: {name: herd, kind: scalable, hold_time: 300ms, retry_timeout: 1h, session: 600s}
 time_limit: 2h

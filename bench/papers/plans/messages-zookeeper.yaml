@@ -1,7 +1,7 @@
-title: How many messages an operation of the ZooKeeper-like service needs
+title: Messages per operation in the ZooKeeper-like service
 description: >
-  One client that asks one thing at a time, and no faults: what is sent for an operation is over
-  before the next one. `nodes` and `workload.read_ratio` (0 or 1) are set by the claims.
+  One client runs one operation at a time without faults, so the messages of different operations do
+  not overlap. The experiment sets `nodes` and `workload.read_ratio` (0 or 1).
 system: zookeeper
 workload: {name: register, keys: 1, read_ratio: 0}
 nodes: 3

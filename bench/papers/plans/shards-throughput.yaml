@@ -1,14 +1,14 @@
-title: More chains, more writes
+title: Write throughput scales with the number of chains
 description: >
-  An update costs each node that takes it 5 ms; clients write as fast as they are answered. `nodes`
-  and `system.chains` are set by the claims: 1, 2 and 4 chains of three. The time is chosen.
+  Closed-loop clients write, and each update takes an arbitrary 5 ms at each node. The experiment
+  sets `nodes` and `system.chains` for 1, 2 and 4 chains of three nodes.
 system:
   name: craq
   chains: 1
   managers: 1
   ensemble: 0
   timeout: 60s
-  heartbeat: 60s          # nobody asks whether anybody lives while this lasts
+  heartbeat: 60s          # longer than the run, so that heartbeats do not affect the results
   lease: 600s
   failure_timeout: 300s
 nodes: 3

@@ -1,6 +1,6 @@
-title: Each key is answered for by the chain that the manager assigned it to
+title: Each key is served by the chain that the manager assigned it to
 description: >
-  Two chains of three, ten clients, no faults.
+  Two chains of three nodes, with ten clients and no faults.
 system: {name: craq, chains: 2}
 nodes: 6
 workload: {name: register, keys: 64}

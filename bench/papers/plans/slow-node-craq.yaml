@@ -1,7 +1,7 @@
-title: One node of CRAQ works ten times slower
+title: One node is ten times slower in CRAQ
 description: >
-  One client writes, one write at a time. What a node is sent by its predecessor or leader costs it
-  1 ms, and n2, the middle, so many times as much as the claims say. The times are chosen.
+  One client writes sequentially. Each replication message takes an arbitrary 1 ms to process. The
+  experiment sets the slowdown factor of the middle node, n2.
 system: {name: craq, managers: 1, ensemble: 0}
 workload: {name: register, keys: 20, read_ratio: 0}
 time_limit: 20s

@@ -1,6 +1,7 @@
 title: One slow replica of Raft
 description: >
-  The links between one replica and the others are slow for ten seconds; the clients' own are not.
+  The links between one replica and the other nodes are slow for ten seconds. Client links are not
+  affected.
 system: raft
 workload: {name: register, keys: 20, read_ratio: 0.3}
 nemesis:

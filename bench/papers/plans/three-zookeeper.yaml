@@ -1,9 +1,9 @@
 title: One workload on the ZooKeeper-like service with sync reads
 description: >
-  The same reads and writes on CRAQ, on Raft's key-value store and on the ZooKeeper-like service with
-  sync reads, all linearizable. Handling a message costs a node 0.5 ms, whatever it is (but for
-  heartbeats and leases): the time is chosen, the number of messages is the protocol's.
-  `workload.read_ratio` and `concurrency` are set by the claims.
+  The same linearizable workload runs on CRAQ, the Raft key-value store, and the ZooKeeper-like
+  service with sync reads. Every message except heartbeats and leases takes an arbitrary 0.5 ms to
+  process, so throughput reflects each protocol's message count. The experiment sets
+  `workload.read_ratio` and `concurrency`.
 system: zookeeper
 workload: {name: register, keys: 20, read_ratio: 0.9, read_mode: sync}
 time_limit: 5s

@@ -1,7 +1,8 @@
-title: Followers and the leader are lost under load, and throughput comes back (ZooKeeper, figure 8)
+title: Throughput recovers after a follower and the leader fail (ZooKeeper, figure 8)
 description: >
-  Five saturated servers. A follower is lost and comes back, then the leader. The paper has 30 % writes,
-  with which our leader, and not the reads, would be what is saturated; so here they are 10 %.
+  Five servers are saturated. A follower and then the leader are killed and restarted. The paper
+  uses 30 % writes. That would make our leader the bottleneck instead of the reads, so this plan
+  uses 10 %.
 system: {name: zookeeper, timeout: 4s, session_timeout: 3s, election_timeout: 80ms, heartbeat: 15ms, snapshot_every: 0}
 workload: {name: load, keys: 20, read_ratio: 0.9}
 nemesis:
@@ -10,7 +11,7 @@ nodes: 5
 concurrency: 20n
 time_limit: 5s
 recovery_time: 0s
-service_times:                      # four times those of zookeeper-throughput.yaml, so that there is four times less to simulate
+service_times:                      # four times those of zookeeper-throughput.yaml, to shorten the simulation
   sessionrequest/getdata: 120us
   sessionrequest/setdata: 106.8us
   forwardedwrite/setdata: 106.8us

@@ -1,2 +1,1 @@
-"""What bench/performance/checker.py is made of: rows beside Porcupine's, how one is measured, the
-table."""
+"""The cases, measurement and output of the checker benchmark."""

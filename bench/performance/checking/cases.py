@@ -1,4 +1,4 @@
-"""The rows of the table: which histories, what their verdicts are, and what is asked of each."""
+"""The cases of the checker benchmark: histories, expected verdicts and performance targets."""
 
 from __future__ import annotations
 
@@ -20,11 +20,12 @@ from tests.support.generators.registers import (
 )
 from weaklink.harness.contracts.checker import Verdict
 
-DEFAULT_LIMIT_MS = 60_000.0  # ms that any row may take
-ETCD_MODEL = "etcd"  # the model of the row that is a report of etcd's robustness tests
-JSON_STYLES = ("json.dumps", "sorted keys", "more keys", "no times")  # of files that others write
+DEFAULT_LIMIT_MS = 60_000.0
+ETCD_MODEL = "etcd"  # Marks the case that checks a report from etcd's robustness tests.
+JSON_STYLES = ("json.dumps", "sorted keys", "more keys", "no times")  # As other tools write.
 SIZE_LABELS = {1_000: "1k", 10_000: "10k", 100_000: "100k"}
-TARGET_SPEEDUP, MIN_PORCUPINE_MS = 20, 20.0  # than Porcupine, where it took over so many ms
+# The speedup target applies only where Porcupine took longer than MIN_PORCUPINE_MS.
+TARGET_SPEEDUP, MIN_PORCUPINE_MS = 20, 20.0
 
 RECORDED_DIR = Path(__file__).resolve().parents[3].parent / "shared" / "histories"
 
@@ -33,8 +34,13 @@ _MS_PER_UNIT = {"ms": 1.0, "s": 1000.0}
 
 
 class PorcupineTiming(Struct, frozen=True):
-    """A figure as it is written down. `ms` is the least that it says, None where it names no time;
-    `is_lower_bound` where there was no verdict after that, or for want of memory."""
+    """A recorded timing of Porcupine.
+
+    Attributes:
+        text: The timing as written in the source table.
+        ms: The smallest time in `text`, or None if it has none.
+        is_lower_bound: Whether Porcupine timed out or ran out of memory without a verdict.
+    """
 
     text: str
     ms: float | None = None
@@ -42,10 +48,22 @@ class PorcupineTiming(Struct, frozen=True):
 
 
 class CheckerBenchmarkCase(Struct, frozen=True):
-    """One history, or several that count as one: from files that are there (`paths`), or made of a
-    `shape`, in one of the FORMS or as we write it. `max_check_ms` is how many ms its check may take,
-    `max_total_ms` with reading the file; None where nothing is asked. `in_new_process`: in a process of its
-    own, from the file to the verdict."""
+    """A history to check, with its expected verdict and performance targets.
+
+    Attributes:
+        name: The label in the table.
+        model: The name of the model to check against.
+        verdict: The expected verdict.
+        paths: The files of a recorded history.
+        shape: The parameters of a generated history.
+        json_style: One of `JSON_STYLES`, or "" for Weaklink's own format.
+        porcupine: Porcupine's timing on a comparable history.
+        max_check_ms: The target time for the check, or None for no target.
+        max_total_ms: The target time including reading the file, or None for no target.
+        max_mb: The target for peak memory, or None for no target.
+        in_new_process: Whether to time a new Python process from file to verdict.
+        is_quick: Whether `--quick` includes the case.
+    """
 
     name: str
     model: str
@@ -62,7 +80,7 @@ class CheckerBenchmarkCase(Struct, frozen=True):
 
 
 def iter_cases() -> Iterator[CheckerBenchmarkCase]:
-    """All rows, in the order of the table."""
+    """Yield all benchmark cases in table order."""
     yield from _iter_etcd_cases()
     yield from _iter_other_recorded_cases()
     timings = load_porcupine_timings()
@@ -77,7 +95,7 @@ def iter_cases() -> Iterator[CheckerBenchmarkCase]:
         case = _make_generated_case({}, Shape(ops, 10))
         yield replace(case, name=f"{case.name}, {json_style}", json_style=json_style, is_quick=True)
     yield from _iter_million_op_cases()
-    name = "1,000,000 ops, a report of etcd with three watches of all keys, from the folder"
+    name = "1,000,000 ops, etcd report with three watches on all keys, from the directory"
     yield CheckerBenchmarkCase(
         name,
         ETCD_MODEL,
@@ -90,7 +108,7 @@ def iter_cases() -> Iterator[CheckerBenchmarkCase]:
 
 
 def _iter_etcd_cases() -> Iterator[CheckerBenchmarkCase]:
-    """Each log; `main` adds them up."""
+    """Yield one case per recorded etcd log. The table shows their total and the slowest."""
     for record in load_recorded_verdicts():
         if record["file"].startswith("etcd/"):
             yield _make_recorded_case(record, 2.0)
@@ -124,7 +142,7 @@ def _iter_generated_cases(
     clients: int,
     ops: int,
 ) -> Iterator[CheckerBenchmarkCase]:
-    """Every history of one mix, one number of clients and one of operations."""
+    """Yield all variations of a history with the given operation mix, clients and size."""
     for observed in (False, True) if cas and values is None else (False,):
         for unknown in (0.0, 0.005):
             if unknown and (ops > 10_000 or (ops == 10_000 and clients > 10)):
@@ -137,8 +155,11 @@ def _iter_generated_cases(
 def _iter_anomaly_kinds(
     cas: bool, unknown: float, observed: bool
 ) -> Iterator[tuple[str | None, bool]]:
-    """No bad window; one stale read while others go on, and where no answer is lost also while all
-    is quiet; the other kinds while others go on."""
+    """Yield the (anomaly, quiet) combinations to generate for a history.
+
+    An anomaly of None means a valid history. `quiet` places the anomaly where no other operation is
+    concurrent with it.
+    """
     yield None, False
     yield STALE_READ, False
     if not unknown and not observed:
@@ -150,8 +171,7 @@ def _iter_anomaly_kinds(
 def _make_generated_case(
     timings: dict[tuple[str, int], PorcupineTiming], shape: Shape, has_limits: bool = True
 ) -> CheckerBenchmarkCase:
-    """The row of a shape, with what is asked of it (nothing beyond deciding it where not
-    `has_limits`)."""
+    """Build the case for a generated history, with targets only if `has_limits` is true."""
     size = SIZE_LABELS.get(shape.ops, str(shape.ops))
     unknown_suffix = ", 0.5 % unknown" if shape.unknown else ""
     porcupine = None
@@ -160,7 +180,8 @@ def _make_generated_case(
             (f"{size} {'bad' if shape.bad else 'ok'}{unknown_suffix}", shape.clients)
         )
     return CheckerBenchmarkCase(
-        name=f"{format_op_mix(shape)}, {shape.clients} clients, {size} {format_anomaly(shape)}{unknown_suffix}",
+        name=f"{format_op_mix(shape)}, {shape.clients} clients, "
+        f"{size} {format_anomaly(shape)}{unknown_suffix}",
         model="cas-register" if shape.cas else "register",
         verdict=Verdict.INVALID if shape.bad else Verdict.VALID,
         shape=shape,
@@ -175,19 +196,19 @@ def _make_generated_case(
 
 
 def format_op_mix(shape: Shape) -> str:
-    """What is done, and to which values."""
+    """Describe a history's operations and values, such as "cas 0..4"."""
     values = "unique" if shape.values is None else f"0..{shape.values - 1}"
     suffix = " observed" if shape.observed else ""
     return f"{'cas' if shape.cas else 'register'} {values}{suffix}"
 
 
 def format_anomaly(shape: Shape) -> str:
-    """Whether it is ok, or what is wrong."""
+    """Describe a history's anomaly, such as "stale busy", or return "ok" if it has none."""
     return f"{shape.bad} {'quiet' if shape.quiet else 'busy'}" if shape.bad else "ok"
 
 
 def _compute_limit_ms(shape: Shape, porcupine: PorcupineTiming | None) -> float:
-    """ms that issue 5 gives a generated history."""
+    """Return the target check time for a generated history, as specified in issue 5."""
     limits = [DEFAULT_LIMIT_MS]
     if porcupine and porcupine.ms and porcupine.ms > MIN_PORCUPINE_MS:
         limits.append(porcupine.ms / TARGET_SPEEDUP)
@@ -210,7 +231,7 @@ _REPEATED_VALUE_LIMITS_MS = {
 
 
 def _iter_million_op_cases() -> Iterator[CheckerBenchmarkCase]:
-    """A million operations, of one register and of a thousand, from the file to the verdict."""
+    """Yield the cases with a million operations on one register or on a thousand."""
     for name, shape in (
         ("one register, unique", Shape(1_000_000, 10)),
         ("one register, unique, stale busy", Shape(1_000_000, 10, bad=STALE_READ)),
@@ -232,11 +253,11 @@ def _iter_million_op_cases() -> Iterator[CheckerBenchmarkCase]:
         )
 
 
-# What Porcupine took, as ../shared/histories has it.
+# Porcupine's timings, from ../shared/histories.
 
 
 def load_recorded_verdicts() -> list[dict[str, str]]:
-    """The rows of VERDICTS.tsv; none where there is no such file."""
+    """Load the rows of VERDICTS.tsv, or return an empty list if the file does not exist."""
     table = RECORDED_DIR / "VERDICTS.tsv"
     if not table.is_file():
         return []
@@ -245,7 +266,7 @@ def load_recorded_verdicts() -> list[dict[str, str]]:
 
 
 def load_porcupine_timings() -> dict[tuple[str, int], PorcupineTiming]:
-    """The figures of generated histories in README.md, by row ("10k ok") and clients."""
+    """Load Porcupine's timings from README.md, keyed by (row label like "10k ok", clients)."""
     path = RECORDED_DIR / "README.md"
     lines = path.read_text().splitlines() if path.is_file() else []
     timings: dict[tuple[str, int], PorcupineTiming] = {}
@@ -262,10 +283,12 @@ def load_porcupine_timings() -> dict[tuple[str, int], PorcupineTiming]:
 
 
 def parse_timing(text: str) -> PorcupineTiming:
-    """A cell of the table.
+    """Parse a cell of Porcupine's timing table.
 
-    >>> parse_timing("0.3-1.2 s"), parse_timing("no verdict in 60 s, 2 GB").is_lower_bound, parse_timing("not tried").ms
-    (PorcupineTiming(text='0.3-1.2 s', ms=300.0, is_lower_bound=False), True, None)
+    >>> parse_timing("0.3-1.2 s")
+    PorcupineTiming(text='0.3-1.2 s', ms=300.0, is_lower_bound=False)
+    >>> parse_timing("no verdict in 60 s, 2 GB").is_lower_bound, parse_timing("not tried").ms
+    (True, None)
     """
     match = _TIME_PATTERN.search(text)
     is_lower_bound = text.startswith(("no verdict", "out of memory"))

@@ -1,5 +1,4 @@
-"""Measuring one row, in a process of its own that is ended where it takes too long; and what it
-takes to start."""
+"""Measure checker benchmark cases in child processes with a timeout, and startup times."""
 
 from __future__ import annotations
 
@@ -31,21 +30,33 @@ from weaklink.harness.history.history import History, dump_jsonl
 from weaklink.harness.history.op import Op
 from weaklink.harness.store.history_loader import load
 
-CHECK_TIMEOUT_S = 60  # of a check; its process may take four times that
+CHECK_TIMEOUT_S = 60  # The child process is killed after four times this.
 MEMORY_LIMIT = 1 << 30
-RUN_BUDGET_MS = 1000.0  # of runs, after which no other is made
-# which are enough, but where they are so short that Python and processor still adapt:
+# Repeat a check up to TARGET_RUNS times within RUN_BUDGET_MS. Very short checks repeat further, up
+# to MAX_RUNS times or MIN_TOTAL_MS, so that the interpreter and the CPU can warm up.
+RUN_BUDGET_MS = 1000.0
 TARGET_RUNS = 9
-MIN_TOTAL_MS, MAX_RUNS = 50.0, 200  # then there are others, until they have taken so long
+MIN_TOTAL_MS, MAX_RUNS = 50.0, 200
 
 T = TypeVar("T")
 
 
 class CheckerMeasurement(Struct, frozen=True):
-    """What a row took: `check_ms` the check from the parsed history to the verdict and `read_ms` reading
-    the file (medians of `runs`), `peak_mb` the most memory until the verdict; then the seconds of
-    explaining it after the verdict and of drawing that, the most memory, and the core's
-    operations."""
+    """The measured cost of one benchmark case.
+
+    Attributes:
+        verdict: The checker's verdict, or "none" if the process failed.
+        message: The checker's message, or the reason for the failure.
+        algorithm: The algorithms that were used, separated by commas.
+        check_ms: The median CPU time from the parsed history to the verdict.
+        read_ms: The median CPU time to read the file.
+        runs: The number of runs behind the medians.
+        peak_mb: The peak memory up to the verdict.
+        explain_s: The additional time to find a counterexample, if that was measured.
+        plot_s: The time to plot the counterexample, if that was measured.
+        explain_mb: The peak memory including the counterexample and its plot.
+        counterexample_ops: The number of operations in the counterexample.
+    """
 
     verdict: str
     message: str | None = None
@@ -62,15 +73,17 @@ class CheckerMeasurement(Struct, frozen=True):
 
 @cache
 def load_kernels() -> None:
-    """Have the kernels of registers loaded, or compiled where they never were. That is no part of
-    any row, and the processes of the rows have them from here. They use machine code throughout."""
+    """Force JIT compilation, and load the register kernels before any case is measured.
+
+    Forked children inherit the compiled kernels, so measurements exclude compilation.
+    """
     jit.COMPILE_MODE = "always"
     for shape in WARMUP_SHAPES:
         check(generate_register_history(shape).to_history(), MODELS["cas-register"]())
 
 
 def measure_case(case: CheckerBenchmarkCase, explain: bool = True) -> CheckerMeasurement:
-    """Make the history where it must be made, and measure the row."""
+    """Measure one case in a child process, generating its history first if necessary."""
     with tempfile.TemporaryDirectory() as tmp:
         directory = Path(tmp)
         if case.model == ETCD_MODEL:
@@ -85,14 +98,16 @@ def measure_case(case: CheckerBenchmarkCase, explain: bool = True) -> CheckerMea
             lambda: _measure_in_child(path, case.model, output_path, explain), 4 * CHECK_TIMEOUT_S
         )
         if not output_path.is_file():
-            return CheckerMeasurement("none", f"its process was ended after {elapsed_s:.0f} s")
+            return CheckerMeasurement(
+                "none", f"the process ended without a result after {elapsed_s:.0f} s"
+            )
         return msgspec.json.decode(
             output_path.read_bytes().splitlines()[-1], type=CheckerMeasurement
         )
 
 
 def _generate_history_file(case: CheckerBenchmarkCase, directory: Path) -> Path:
-    """The generated history as a file."""
+    """Write the case's generated history to a file in `directory`, and return its path."""
     shape = case.shape
     assert shape is not None
     path = directory / "history.jsonl"
@@ -104,7 +119,7 @@ def _generate_history_file(case: CheckerBenchmarkCase, directory: Path) -> Path:
 
 
 def _write_foreign_jsonl(json_style: str, ops: Iterable[Op], path: Path) -> None:
-    """The file as Python's own json writes it, with spaces."""
+    """Write a history with the standard `json` module, in one of the `JSON_STYLES`."""
     with path.open("w") as file:
         for op in ops:
             record = msgspec.to_builtins(op)
@@ -116,7 +131,10 @@ def _write_foreign_jsonl(json_style: str, ops: Iterable[Op], path: Path) -> None
 
 
 def _run_in_fork(fn: Callable[[], object], timeout_s: float) -> float:
-    """Do it in a fork of this process, so that its memory is its own; how many seconds it took."""
+    """Call `fn` in a forked child to isolate its memory use, and return the elapsed seconds.
+
+    The child is killed after `timeout_s`.
+    """
     start = time.monotonic()
     pid = os.fork()
     if pid == 0:
@@ -135,7 +153,10 @@ def _run_in_fork(fn: Callable[[], object], timeout_s: float) -> float:
 
 
 def _measure_in_child(path: Path, model: str, output_path: Path, explain: bool) -> None:
-    """In the child: write a line of what the verdict took, and then one with its explanation."""
+    """Measure a check, and write the result to `output_path` as a JSON line.
+
+    With `explain`, an invalid history gets a second line that includes the counterexample's cost.
+    """
     check_times: list[float] = []
     read_times: list[float] = []
     result = CheckResult(Verdict.VALID)
@@ -144,7 +165,7 @@ def _measure_in_child(path: Path, model: str, output_path: Path, explain: bool) 
         result, check_ms = _call_timed(lambda h=history: _check(h, model, explain=False))  # type: ignore[misc]
         check_times.append(check_ms)
         read_times.append(read_ms)
-    if len(check_times) > 1:  # the first run loads what the others find in place
+    if len(check_times) > 1:  # Discard the warm-up run.
         del check_times[0], read_times[0]
     measurement = CheckerMeasurement(
         result.verdict,
@@ -164,7 +185,7 @@ def _measure_in_child(path: Path, model: str, output_path: Path, explain: bool) 
 
 
 def _needs_more_runs(check_times: list[float]) -> bool:
-    """At least two runs where the first is not long, more where they are short."""
+    """Return whether to repeat a check, given the times in ms of its runs so far."""
     if len(check_times) < 2:
         return not check_times or check_times[0] < 10_000
     total_ms = sum(check_times[1:])
@@ -175,8 +196,7 @@ def _needs_more_runs(check_times: list[float]) -> bool:
 
 
 def _call_timed(fn: Callable[[], T]) -> tuple[T, float]:
-    """What it returns, and how many ms of processor time it takes: what others do on the machine
-    does not count."""
+    """Call `fn`, and return its result and its CPU time in milliseconds."""
     start = time.process_time()
     result = fn()
     return result, (time.process_time() - start) * 1000
@@ -195,7 +215,7 @@ def _check(history: History, model: str, *, explain: bool) -> CheckResult:
 def _measure_explanation(
     measurement: CheckerMeasurement, history: History, model: str, directory: Path
 ) -> CheckerMeasurement:
-    """Add what explaining takes: a check with explanation, less one without."""
+    """Return `measurement` with the cost of finding and plotting a counterexample added."""
     from weaklink.harness.analysis.fault_intervals import find_fault_intervals
     from weaklink.harness.report.plots.anomaly import plot_anomaly
 
@@ -253,7 +273,7 @@ print(json.dumps([
 
 
 def _measure_in_new_process(path: Path, model: str) -> CheckerMeasurement:
-    """From the file to the verdict, in a new Python; `read_ms` is all of it."""
+    """Measure a check in a new Python process. `read_ms` holds the time from file to verdict."""
     argv = [
         sys.executable,
         "-c",
@@ -268,12 +288,12 @@ def _measure_in_new_process(path: Path, model: str) -> CheckerMeasurement:
     return CheckerMeasurement(verdict, message, ", ".join(algorithms), 0.0, ms, 1, mb)
 
 
-# What it takes to start, in seconds: importing the checker, and the first checks of a process.
-# These compile only what pays; to compile all kernels of registers is their worst case.
+# Startup times: importing the checker, and the first checks in a process. Those checks compile only
+# the kernels that reach the JIT threshold. The worst case is compiling all register kernels.
 
 IMPORT_RUNS = 5
 
-WARMUP_SHAPES = (  # histories that between them need every kernel of a register
+WARMUP_SHAPES = (  # Together, these use every register kernel.
     Shape(10_000, 20),
     Shape(10_000, 20, cas=True),
     Shape(10_000, 50, values=5),
@@ -292,7 +312,7 @@ print(time.perf_counter() - begun)
 
 
 class StartupTime(Struct, frozen=True):
-    """A figure, and what it may be."""
+    """A measured startup time and its target."""
 
     name: str
     seconds: float
@@ -300,7 +320,7 @@ class StartupTime(Struct, frozen=True):
 
 
 def measure_startup() -> Iterator[StartupTime]:
-    """The figures: medians, but of first uses."""
+    """Yield the import time, and the times of first checks with a cold and a warm JIT cache."""
     yield StartupTime("import weaklink", _time_import(), 0.3)
     with tempfile.TemporaryDirectory() as tmp:
         directory = Path(tmp)
@@ -310,19 +330,19 @@ def measure_startup() -> Iterator[StartupTime]:
             dump_jsonl(generate_register_history(shape).to_ops(), Path(paths[-1]))
         cache_dir = directory / "cache"
         yield StartupTime(
-            "first use: nothing is compiled yet", _time_first_checks(paths, cache_dir), 10.0
+            "first use, with an empty JIT cache", _time_first_checks(paths, cache_dir), 10.0
         )
         yield StartupTime(
-            "all kernels of registers compiled",
+            "compiling all register kernels",
             _time_first_checks(paths, cache_dir, "always"),
             10.0,
         )
         warm_s = median(_time_first_checks(paths, cache_dir) for _ in range(3))
-        yield StartupTime("later use: kernels loaded", warm_s, 1.0)
+        yield StartupTime("later use, with cached kernels", warm_s, 1.0)
 
 
 def _time_import() -> float:
-    """Seconds of `import weaklink` and of what a user imports from it."""
+    """Return the median time in seconds to import Weaklink's checker API."""
     code = (
         "import time; begun = time.perf_counter(); "
         "from weaklink import CasRegisterModel, Model, check; print(time.perf_counter() - begun)"
@@ -331,7 +351,7 @@ def _time_import() -> float:
 
 
 def _time_first_checks(paths: list[str], cache_dir: Path, compile_mode: str = "") -> float:
-    """Seconds that the first checks of a process take."""
+    """Return the seconds that a new process takes to check the histories in `paths`."""
     return float(
         _run_python(
             "-c",
@@ -344,8 +364,10 @@ def _time_first_checks(paths: list[str], cache_dir: Path, compile_mode: str = ""
 
 
 def _run_python(*args: str, **extra_env: str) -> str:
-    """What a Python prints, which keeps the bytecode of modules as it does where nobody forbids
-    it (else it would make that of NumPy and Numba once more, which takes a second)."""
+    """Run Python with `args`, and return its standard output.
+
+    Bytecode caching is enabled, because recompiling NumPy and Numba would add a second.
+    """
     environment = {**os.environ, **extra_env}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
     process = subprocess.run(

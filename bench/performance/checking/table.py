@@ -1,4 +1,4 @@
-"""The table: a line a row in the terminal, and Markdown."""
+"""Format the checker benchmark's results for the terminal and as Markdown."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from msgspec import Struct
 from bench.performance.checking.cases import DEFAULT_LIMIT_MS, CheckerBenchmarkCase, PorcupineTiming
 from bench.performance.checking.measure import CheckerMeasurement, StartupTime
 
-MAX_EXPLAIN_S = 5.0  # that a core and a picture may take after the verdict
+MAX_EXPLAIN_S = 5.0  # The target for finding and plotting a counterexample.
 COLUMNS = (
     "history", "verdict", "check", "file", "memory", "algorithm",
-    "Porcupine", "times faster", "core + picture", "asked", "",
+    "Porcupine", "speedup", "counterexample", "target", "",
 )  # fmt: skip
 GENERATED_SECTION = "Generated histories"
 GRID_TITLES = {"ok": "Valid histories", "stale busy": "Histories with one stale read"}
@@ -23,21 +23,24 @@ CLIENT_COUNTS = ("5", "10", "20", "50", "200")
 
 
 class BenchmarkTableLine(Struct, frozen=True):
-    """A row of the table as words, and what it missed."""
+    """A formatted table row, and the targets that its case missed."""
 
     cells: tuple[str, ...]
     missed_targets: tuple[str, ...]
 
 
 def make_line(case: CheckerBenchmarkCase, measurement: CheckerMeasurement) -> BenchmarkTableLine:
-    """A measured row in words."""
+    """Format a case and its measurement as a table row."""
     missed = tuple(_find_missed_targets(case, measurement))
     verdict = measurement.verdict
     if verdict != case.verdict:
         verdict += f": {measurement.message}"
     explanation = "-"
     if measurement.explain_s is not None and measurement.plot_s is not None:
-        explanation = f"{measurement.counterexample_ops} ops, {measurement.explain_s:.2f} + {measurement.plot_s:.2f} s"
+        explanation = (
+            f"{measurement.counterexample_ops} ops, "
+            f"{measurement.explain_s:.2f} + {measurement.plot_s:.2f} s"
+        )
     limits = ", ".join(
         [_format_ms(case.max_check_ms)]
         * (case.max_check_ms is not None and case.max_check_ms < DEFAULT_LIMIT_MS)
@@ -65,10 +68,10 @@ def make_line(case: CheckerBenchmarkCase, measurement: CheckerMeasurement) -> Be
 def _find_missed_targets(
     case: CheckerBenchmarkCase, measurement: CheckerMeasurement
 ) -> Iterator[str]:
-    """What is asked of a row and was not reached."""
+    """Yield a description of each target that the measurement missed."""
     if measurement.verdict != case.verdict:
         if measurement.verdict in ("valid", "invalid"):
-            yield f"WRONG, it is {case.verdict}"
+            yield f"WRONG verdict, expected {case.verdict}"
         elif case.max_check_ms is not None or case.max_total_ms is not None:
             yield "verdict"
         return
@@ -91,7 +94,7 @@ def _find_missed_targets(
 
 
 def format_speedup(porcupine: PorcupineTiming | None, ms: float) -> str:
-    """How many times faster than the least that Porcupine took."""
+    """Format the speedup of a check that took `ms` over Porcupine's fastest time."""
     if porcupine is None or porcupine.ms is None or ms <= 0:
         return "-"
     ratio = porcupine.ms / ms
@@ -105,7 +108,7 @@ def format_speedup(porcupine: PorcupineTiming | None, ms: float) -> str:
 def summarize_etcd_logs(
     measurements: Sequence[tuple[CheckerBenchmarkCase, CheckerMeasurement]],
 ) -> list[BenchmarkTableLine]:
-    """The etcd logs as two lines: all of them, and the worst."""
+    """Summarize the etcd logs in two rows: their total, and the slowest log."""
     logs = [
         (case, measurement) for case, measurement in measurements if case.name.startswith("etcd/")
     ]
@@ -117,10 +120,11 @@ def summarize_etcd_logs(
     porcupine_ms = sum(case.porcupine.ms or 0.0 for case, _ in logs if case.porcupine)
     worst = max(logs, key=lambda pair: pair[1].check_ms)
     total = CheckerBenchmarkCase(
-        f"{len(logs)} etcd logs in all", "cas-register", "all right",
-        porcupine=PorcupineTiming(f"{porcupine_ms:.0f} ms", porcupine_ms), max_check_ms=15.0, max_total_ms=60.0,
+        f"{len(logs)} etcd logs in total", "cas-register", "all correct",
+        porcupine=PorcupineTiming(f"{porcupine_ms:.0f} ms", porcupine_ms),
+        max_check_ms=15.0, max_total_ms=60.0,
     )  # fmt: skip
-    verdict = "all right" if not wrong else f"{wrong} WRONG"
+    verdict = "all correct" if not wrong else f"{wrong} WRONG"
     algorithms = ", ".join(sorted({measurement.algorithm for _, measurement in logs}))
     mb = max(measurement.peak_mb for _, measurement in logs)
     explained = [measurement for _, measurement in logs if measurement.explain_s is not None]
@@ -135,15 +139,15 @@ def summarize_etcd_logs(
 
 
 def format_line(line: BenchmarkTableLine) -> str:
-    """A line of the terminal."""
+    """Format a table row for the terminal."""
     name, *rest = line.cells
     return f"{name:<52} " + " | ".join(cell for cell in rest if cell)
 
 
 def format_startup(startup: StartupTime) -> str:
-    """A line about starting."""
+    """Format a startup time and its target for the terminal."""
     suffix = "" if startup.seconds <= startup.target_s else "   missed"
-    return f"{startup.name:<52} {startup.seconds:.2f} s (asked: {startup.target_s:g} s){suffix}"
+    return f"{startup.name:<52} {startup.seconds:.2f} s (target: {startup.target_s:g} s){suffix}"
 
 
 def format_markdown(
@@ -151,15 +155,15 @@ def format_markdown(
     startup_times: Sequence[StartupTime],
     heading: str,
 ) -> str:
-    """The whole table as a page."""
+    """Format all results as a Markdown page."""
     lines = [line for _, section in sections for line in section]
     missed = [line for line in lines if line.missed_targets]
-    output = [heading, "", f"{len(lines)} rows, {len(missed)} of which missed something:", ""]
+    output = [heading, "", f"{len(lines)} cases, {len(missed)} of which missed a target:", ""]
     output += [
         f"- {line.cells[0]}: {', '.join(line.missed_targets)} ({line.cells[2]})" for line in missed
     ] or ["- none"]
     if startup_times:
-        output += ["", "| starting | took | asked |", "|---|---|---|"]
+        output += ["", "| startup | time | target |", "|---|---|---|"]
         output += [f"| {s.name} | {s.seconds:.2f} s | {s.target_s:g} s |" for s in startup_times]
     for title, section in sections:
         output += ["", f"## {title}"]
@@ -176,9 +180,9 @@ def format_markdown(
 
 
 def _format_grids(lines: Sequence[BenchmarkTableLine]) -> Iterator[str]:
-    """How long checks took, by mix, number of operations and of clients: a table for each kind."""
+    """Yield Markdown tables of check times by operation mix, size and number of clients."""
     for kind, title in GRID_TITLES.items():
-        check_times: dict[str, dict[str, str]] = {}  # by "mix, size" and clients
+        check_times: dict[str, dict[str, str]] = {}  # By "mix, size", then by clients.
         porcupine_times: dict[str, dict[str, str]] = {}
         for line in lines:
             match = re.fullmatch(rf"(.+), (\d+) clients, (\w+) {kind}", line.cells[0])
@@ -199,7 +203,7 @@ def _format_grids(lines: Sequence[BenchmarkTableLine]) -> Iterator[str]:
 def group_by_title(
     lines: Sequence[tuple[str, BenchmarkTableLine]],
 ) -> list[tuple[str, list[BenchmarkTableLine]]]:
-    """Lines under their titles, in order."""
+    """Group consecutive (title, row) pairs into (title, rows) sections."""
     return [(title, [line for _, line in group]) for title, group in groupby(lines, itemgetter(0))]
 
 

@@ -978,8 +978,8 @@ def test_check_of_history_without_ok_operations_is_unknown(tmp_path: Path, capsy
 def test_bugs_are_listed_by_kind(capsys: Output) -> None:
     assert bugs_main(["zookeeper", "--list"]) == 0
     out = capsys.readouterr().out
-    assert "  sync-local " in out.split("bugs that only slow:")[0]
-    assert "  asks-twice " in out.split("harmless differences:")[1]
+    assert "  sync-local " in out.split("liveness bugs:")[0]
+    assert "  asks-twice " in out.split("harmless variants:")[1]
 
 
 @pytest.mark.parametrize(

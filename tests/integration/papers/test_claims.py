@@ -73,7 +73,7 @@ def test_command_measures_claims_in_worker_processes(
 ) -> None:
     assert main(["slow-replica", "cr-latency", "--results-dir", str(tmp_path)]) == 0
     captured = capsys.readouterr()
-    assert "2 of 2 rows hold." in captured.out
+    assert "2 of 2 claims hold." in captured.out
     assert "slow-replica: holds" in captured.err
     assert (tmp_path / "claims" / "rows" / "cr-latency.json").exists()
     assert (tmp_path / "claims" / "slow-replica.png").stat().st_size
@@ -105,4 +105,4 @@ def test_page_marks_claim_that_does_not_hold() -> None:
     measurement = ClaimMeasurement("1", "2", EXACT_COUNT, holds=False)
     text = report.format_markdown([make_claim_row(claim, measurement)], "claims")
     assert "| [some](claims/details.md#some) | a paper | 1 | 2 | exact count |  | **no** |" in text
-    assert "0 of 1 rows hold." in text
+    assert "0 of 1 claims hold." in text

@@ -66,7 +66,7 @@ def test_node_crash_is_a_violation_unless_raised_by_seeded_bug_code(
     assert "Broken.start, line " in trial.cause and ": 'a node broke'" in trial.cause
     exec("def start(self, *_): raise KeyError", namespace := {"__name__": "bench.bugs.toy"})
     monkeypatch.setattr(Broken, "start", namespace["start"])
-    with pytest.raises(AssertionError, match="a mistake in what is planted"):
+    with pytest.raises(AssertionError, match="the seeded bug's own code crashed"):
         search.run_trial(replace(plan, system=system), 1, 0, 0)
 
 

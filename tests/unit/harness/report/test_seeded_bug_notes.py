@@ -30,7 +30,7 @@ def test_undetected_bug_is_named_with_a_search_command() -> None:
     bug_note, undetected_note = seeded_bug_notes(
         make_plan("spare-keeps-log"), make_results(Verdict.VALID)
     )
-    assert bug_note.startswith("seeded bug: spare-keeps-log (a spare takes the log of")
+    assert bug_note.startswith("seeded bug: spare-keeps-log (a spare treats the log of")
     search_command = "python -m bench.bugs craq spare-keeps-log"
     assert undetected_note == f"not detected with seed 3; search for it with: {search_command}"
 

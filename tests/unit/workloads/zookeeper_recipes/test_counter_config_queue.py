@@ -261,7 +261,7 @@ def test_correct_variant_passes(name: str, seeds: Seeds) -> None:
 
 
 def test_variant_of_another_workload_is_rejected() -> None:
-    with pytest.raises(ValueError, match="goes with queue, not 'counter'"):
+    with pytest.raises(ValueError, match="requires the workload queue, not 'counter'"):
         VARIANTS["queue-blind-delete"].apply(make_workload("counter"))
 
 

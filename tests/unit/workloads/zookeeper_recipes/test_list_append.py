@@ -74,7 +74,7 @@ def test_correct_variant_passes(name: str, seeds: Seeds) -> None:
 
 def test_variant_of_another_workload_is_rejected() -> None:
     other = build_workload(counter, nodes=("n1",), rng=Random(1))
-    with pytest.raises(ValueError, match="goes with list-append, not 'counter'"):
+    with pytest.raises(ValueError, match="requires the workload list-append, not 'counter'"):
         VARIANTS["append-part-by-part"].apply(other)
 
 
