@@ -9,7 +9,7 @@ SLOW_BENCHMARKS := bench/performance/shrinking.py
 # Some machines forbid this for every program: then each of hundreds of processes compiles all it imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo test real check bench night claims format clean
+.PHONY: demo test real check docs bench night claims format clean
 
 demo: .venv/ready
 	@$(BIN)/weaklink run plans/demo/demo-zookeeper.yaml plans/demo/demo-craq.yaml --driver live
@@ -26,6 +26,11 @@ check: .venv/ready-dev
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/mypy
 	$(TESTS) -m "not live"
+
+docs: .venv/ready-docs
+	@rm -rf build/site
+	@$(BIN)/sphinx-build --quiet --fail-on-warning --fresh-env --conf-dir docs/site --doctree-dir build/doctrees . build/site
+	@echo "open build/site/index.html"
 
 bench: .venv/ready-dev
 	@for b in $(filter-out $(SLOW_BENCHMARKS),$(wildcard bench/performance/*.py)); do echo "== $$b"; $(BIN)/python -m bench.performance.$$(basename $$b .py) || exit 1; done
@@ -54,5 +59,10 @@ format: .venv/ready-dev
 	@$(BIN)/python -m pip install -q --disable-pip-version-check -e '.[dev]'
 	@touch $@ .venv/ready
 
+.venv/ready-docs: pyproject.toml | .venv/bin/python
+	@echo "installing weaklink and the documentation tools into .venv ..."
+	@$(BIN)/python -m pip install -q --disable-pip-version-check -e '.[docs]'
+	@touch $@
+
 clean:
-	rm -rf .venv .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis
+	rm -rf .venv build .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis

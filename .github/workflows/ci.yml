@@ -9,6 +9,7 @@ jobs:
       - uses: actions/setup-python@v5
         with: {python-version: "3.11"}
       - run: make check
+      - run: make docs
       - run: bash .ci/run
       - if: failure()
         uses: actions/upload-artifact@v4

@@ -31,3 +31,4 @@ MODELS: dict[str, Any] = {
         lock.SemaphoreModel,
     )
 }
+"""The built-in model classes, by the name that `check` and `weaklink check --model` accept."""

@@ -7,9 +7,12 @@ from typing import Any
 
 from weaklink.harness.history import formatting
 
-UPDATE = 0  # May change the state, or is legal only in some states.
-OBSERVER = 1  # Never changes the state.
-BLIND = 2  # Is legal in every state, and always leads to the same state.
+UPDATE = 0
+"""The kind of an operation that may change the state, or is legal only in some states."""
+OBSERVER = 1
+"""The kind of an operation that never changes the state."""
+BLIND = 2
+"""The kind of an operation that is legal in every state, and always leads to the same state."""
 
 PRECONDITION_FAILED = "precondition-failed"  # The value differed from the expected one.
 READ_OPS = frozenset({"read", "get"})
@@ -28,6 +31,7 @@ class _UnknownResult:
 
 
 UNKNOWN = _UnknownResult()
+"""The result that a model receives for an operation that has no response."""
 
 
 class Model:

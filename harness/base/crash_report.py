@@ -40,11 +40,11 @@ _REPORTS = (
 
 
 def find_fatal_error(log: str) -> str:
-    """Return the panic message or exception type of the crash report that ends a log, or "".
+    r"""Return the panic message or exception type of the crash report that ends a log, or "".
 
     A report that other output follows does not count, because the program has survived it.
 
-    >>> find_fatal_error("serving\\npanic: lost\\n\\ngoroutine 7 [running]:\\nmain.f()\\n")
+    >>> find_fatal_error("serving\npanic: lost\n\ngoroutine 7 [running]:\nmain.f()\n")
     'panic: lost'
     """
     log = "\n".join(log[-SEARCHED_BYTES:].splitlines()) + "\n"

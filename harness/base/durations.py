@@ -10,6 +10,7 @@ Nanos = int
 US: Nanos = 1_000
 MS: Nanos = 1_000_000
 SECOND: Nanos = 1_000_000_000
+"""One second, in nanoseconds."""
 HOUR: Nanos = 3600 * SECOND  # The initial value of node clocks if faults can set them back.
 
 _NANOS_PER_UNIT = {"ns": 1, "us": US, "ms": MS, "s": SECOND, "m": 60 * SECOND, "h": 3600 * SECOND}

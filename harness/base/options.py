@@ -220,8 +220,8 @@ def _duration_type(parse: Callable[[Any], Nanos], sign: str = "", **bounds: floa
     return ScalarType("a duration such as 10s", schema, parse, serialize_duration)
 
 
-# Durations are written as "10s" or as a number of seconds, and are held as integer nanoseconds.
 Duration = Annotated[int, _duration_type(partial(_parse_duration, 0), minimum=0)]
+"""The type of an option that is written as "10s" or in seconds, and held as integer nanoseconds."""
 PositiveDuration = Annotated[int, _duration_type(partial(_parse_duration, 1), exclusiveMinimum=0)]
 Period = Annotated[int, _duration_type(partial(_parse_duration, MS), minimum=0.001)]
 SignedDuration = Annotated[int, _duration_type(_parse_signed_duration, r"\s*-?")]  # |x| >= 1 ms

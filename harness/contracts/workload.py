@@ -6,19 +6,17 @@ from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from weaklink.harness.base.options import Options
+from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.state_machine import ClientStateMachine
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
-
-if TYPE_CHECKING:
-    from weaklink.harness.contracts.checker import Checker
 
 SAFETY = "safety"  # Violates a guarantee. A checker or an invariant must detect it.
 LIVENESS = "liveness"  # Only slows or stalls the system. Only the availability check may fail.

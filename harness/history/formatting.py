@@ -315,12 +315,12 @@ def sanitize_line(text: str) -> str:
 
 
 def strip_control_chars(text: str) -> str:
-    """Replace unprintable characters, such as escapes and bidirectional overrides.
+    r"""Replace unprintable characters, such as escapes and bidirectional overrides.
 
     Newlines and tabs are kept.
 
-    >>> strip_control_chars("a\\x1b[31m\\n\\tb\\u202ec\\rd"), sanitize_line("a\\x00b\\nc")
-    ('a�[31m\\n\\tb�c d', 'a�b c')
+    >>> strip_control_chars("a\x1b[31m\n\tb\u202ec\rd"), sanitize_line("a\x00b\nc")
+    ('a�[31m\n\tb�c d', 'a�b c')
     """
     return text if text.isprintable() else "".join(map(_replace_control_char, text))
 

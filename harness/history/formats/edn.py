@@ -327,10 +327,10 @@ def _format_keyword(text: str) -> str:
 
 
 def format_edn(value: Any) -> str:
-    """Format a JSON-compatible value or a set as EDN.
+    r"""Format a JSON-compatible value or a set as EDN.
 
     >>> format_edn({"a": [1, None, True, 'x"y']})
-    '{"a" [1 nil true "x\\\\"y"]}'
+    '{"a" [1 nil true "x\\"y"]}'
     """
     if type(value) is int:  # The most common case.
         return repr(value)

@@ -1,0 +1,105 @@
+"""Generate the reference of the Python API, as directives that Sphinx's autodoc expands."""
+
+from __future__ import annotations
+
+import inspect
+import re
+import sys
+from collections.abc import Iterator
+from enum import Enum
+from importlib import import_module
+from typing import Any
+
+import weaklink
+
+# Section title -> prefixes of the modules that define its names. The first match applies.
+SECTIONS = {
+    "Running plans and simulations": ("harness.api",),
+    "Histories": ("harness.history", "harness.store"),
+    "Models": ("checker.models",),
+    "Checkers": ("checker", "harness.contracts.checker", "harness.contracts.findings"),
+    "Adapters for external systems": ("harness.contracts.external_system",),
+    "Faults": ("harness.contracts.nemesis",),
+    "Systems, clients and workloads": ("harness.contracts", "harness.client"),
+    "Options, durations and errors": ("",),
+}
+_RETURNED_TYPES_NOTE = (
+    "The functions and methods above return these types. `weaklink` does not export them."
+)
+
+
+def format_api_reference() -> str:
+    """Return MyST Markdown with a directive for each exported name and each returned type."""
+    sections: dict[str, list[str]] = {title: [] for title in SECTIONS}
+    for name, module in weaklink._HOME.items():
+        title = next(title for title, prefixes in SECTIONS.items() if module.startswith(prefixes))
+        sections[title].append(_format_directive(f"weaklink.{module}", name))
+    sections["Returned types"] = [_RETURNED_TYPES_NOTE] + [
+        _format_directive(cls.__module__, cls.__name__) for cls in find_returned_types()
+    ]
+    return "\n\n".join(
+        block for title, blocks in sections.items() for block in (f"## {title}", *blocks)
+    )
+
+
+def adapt_docstring(text: str) -> str:
+    """Rewrite the two parts of a Google-style docstring that Sphinx would misread.
+
+    An `Example:` section is code. The indented continuation lines of a `Returns:` or `Yields:`
+    section would become a definition list.
+    """
+
+    def unindent(section: re.Match[str]) -> str:
+        return section[0].replace("\n        ", "\n    ")
+
+    text = re.sub(r"^Example:\n", "Example:\n\n.. code-block:: python\n\n", text, flags=re.M)
+    return re.sub(r"^(Returns|Yields):(\n    .*)+", unindent, text, flags=re.M)
+
+
+def find_returned_types() -> list[type]:
+    """Return the unexported classes that the public API returns, directly or indirectly."""
+    exported = [getattr(weaklink, name) for name in weaklink.__all__]
+    pending, found = list(exported), []
+    while pending:
+        for function in find_public_functions(pending.pop()).values():
+            for cls in _find_classes_in_return_type(function):
+                if cls not in exported and cls not in found:
+                    found.append(cls)
+                    pending.append(cls)
+    return sorted(found, key=lambda cls: cls.__name__)
+
+
+def find_public_functions(value: Any) -> dict[str, Any]:
+    """Return a function itself, or the public methods and properties that a class defines."""
+    if not inspect.isclass(value):
+        return {value.__name__: value} if inspect.isfunction(value) else {}
+    functions = {}
+    for name, member in vars(value).items():
+        for wrapped in ("fget", "func", "__func__"):  # property, cached_property, classmethod
+            member = getattr(member, wrapped, member)
+        if inspect.isfunction(member) and not name.startswith("_"):
+            functions[name] = member
+    return functions
+
+
+def _find_classes_in_return_type(function: Any) -> Iterator[type]:
+    # `typing.get_type_hints` would fail on names that are imported only for type checking.
+    namespace = vars(sys.modules[function.__module__])
+    for name in re.findall(r"\b[A-Z]\w+", str(function.__annotations__.get("return"))):
+        value = namespace.get(name)
+        if inspect.isclass(value) and value.__module__.startswith("weaklink."):
+            yield value
+
+
+def _format_directive(module: str, name: str) -> str:
+    value = getattr(import_module(module), name)
+    if inspect.isclass(value):
+        kind, options = "class", ["members"]
+        options += ["show-inheritance"] if value.__bases__ != (object,) else []
+        options += ["undoc-members"] if issubclass(value, Enum) else []
+    elif inspect.isfunction(value):
+        kind, options = "function", []
+    else:
+        kind, options = "data", [] if isinstance(value, int) else ["no-value"]
+    lines = [f".. auto{kind}:: {module}.{name}", *(f"   :{option}:" for option in options)]
+    return "\n".join(["```{eval-rst}", *lines, "```"])

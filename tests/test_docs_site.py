@@ -1,0 +1,133 @@
+"""The generated parts of the documentation site are complete. `make docs` checks that it builds."""
+
+from __future__ import annotations
+
+import inspect
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+from typer.main import get_command
+
+import weaklink
+from docs.site import api_reference, cli_reference, pages, plan_reference
+from docs.site.markdown import format_table
+from tests.support.paths import ROOT
+from weaklink import nemesis, systems, workloads
+from weaklink.harness.base.options import Duration, compile_shape
+from weaklink.harness.cli.main import app
+from weaklink.harness.plan.json_schema import SchemaBuilder
+from weaklink.harness.runner.plan_schema import plan_json_schema
+
+
+def split_sections(markdown: str, level: int) -> dict[str, str]:
+    """Return the text below each heading of this level, by title."""
+    parts = re.split(rf"^{'#' * level} (.*)$", markdown, flags=re.MULTILINE)
+    return dict(zip(parts[1::2], parts[2::2], strict=True))
+
+
+def test_api_reference_has_every_export_and_returned_type() -> None:
+    names = re.findall(r"\.\. auto\w+:: .*\.(\w+)", api_reference.format_api_reference())
+    assert {*weaklink.__all__, "RunResult", "Simulation", "SimulatedProgram"} <= set(names)
+    assert len(names) == len(set(names))
+
+
+def test_public_api_has_docstrings() -> None:
+    """A method that overrides a documented method needs no docstring."""
+    exported = [getattr(weaklink, name) for name in weaklink.__all__]
+    missing = []
+    for value in [*exported, *api_reference.find_returned_types()]:
+        if inspect.isclass(value):
+            missing += [
+                f"{value.__name__}.{name}"
+                for name in api_reference.find_public_functions(value)
+                if not inspect.getdoc(getattr(value, name))
+            ]
+        if (inspect.isclass(value) or inspect.isfunction(value)) and not value.__doc__:
+            missing.append(value.__name__)
+    assert not missing
+
+
+def test_docstring_examples_become_code_and_results_are_unindented() -> None:
+    text = "Example:\n    f()\n\nReturns:\n    a\n        b\n\nRaises:\n    E: c\n        d"
+    assert api_reference.adapt_docstring(text) == (
+        "Example:\n\n.. code-block:: python\n\n    f()\n\n"
+        "Returns:\n    a\n    b\n\nRaises:\n    E: c\n        d"
+    )
+
+
+def test_cli_reference_has_every_command_option_and_example() -> None:
+    sections = split_sections(cli_reference.format_cli_reference(), 3)
+    pending: list[tuple[str, Any]] = [("weaklink", get_command(app))]
+    while pending:
+        path, command = pending.pop()
+        if hasattr(command, "commands"):
+            pending += [(f"{path} {name}", child) for name, child in command.commands.items()]
+            continue
+        options = [p for p in command.params if p.param_type_name == "option" and not p.hidden]
+        for text in [*command.examples, *(flag for option in options for flag in option.opts)]:
+            assert text in sections[path]
+
+
+def test_cli_reference_has_the_global_options_of_the_installed_command() -> None:
+    section = split_sections(cli_reference.format_cli_reference(), 2)["Global options"]
+    assert "--verbose" in section
+    assert "--install-completion" not in section
+
+
+def test_plan_reference_has_every_component() -> None:
+    sections = split_sections(plan_reference.format_plan_reference(), 2)
+    tables = [workloads.REGISTRY, *workloads.WORKLOADS_BY_SYSTEM.values()]
+    expected = {
+        "Systems": {*systems.REGISTRY, *systems.EXTERNAL_SYSTEMS},
+        "Workloads": {name for table in tables for name in table},
+        "Faults": set(nemesis.REGISTRY),
+    }
+    for title, names in expected.items():
+        headings = " ".join(split_sections(sections[title], 3))
+        assert set(re.findall("`(.*?)`", headings)) == names
+
+
+def test_plan_reference_has_a_table_for_every_option_struct() -> None:
+    tables = re.findall(r"(?:^\|.*\n?)+", plan_reference.format_plan_reference(), re.MULTILINE)
+    documented = [re.findall(r"^\| `(.*?)`", table, re.MULTILINE) for table in tables]
+    schema = plan_json_schema()
+    structs = [item for item in (schema, *schema["definitions"].values()) if "properties" in item]
+    assert sorted(documented) == sorted(list(struct["properties"]) for struct in structs)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "description"),
+    [
+        (int, "integer"),
+        (int | str | None, "integer or string"),
+        (Duration, "duration"),
+        (list[bool], "list of boolean"),
+        (dict[str, float | str], "mapping of (number or string)"),
+    ],
+)
+def test_types_are_described_without_variables_and_null(annotation: Any, description: str) -> None:
+    schema = SchemaBuilder().build(compile_shape(annotation))
+    assert plan_reference.format_type(schema) == description
+
+
+def test_table_cells_are_escaped() -> None:
+    assert format_table(["a"], [["`x|<y>`\n<z>"]]).endswith(r"| `x\|<y>` &lt;z> |")
+
+
+def test_navigation_has_all_pages_in_the_order_of_the_home_page(tmp_path: Path) -> None:
+    (tmp_path / "docs/how-to").mkdir(parents=True)
+    for name in "abc":
+        (tmp_path / f"docs/how-to/{name}.md").touch()
+    navigation = pages.format_navigation(tmp_path, "[C](how-to/c.md#top), [gone](how-to/d.md)")
+    assert re.findall(r"/docs/how-to/(\w)", navigation) == ["c", "a", "b"]
+
+
+@pytest.mark.parametrize("name", pages.GENERATED_PAGES)
+def test_generated_page_keeps_its_introduction(name: str) -> None:
+    text = (ROOT / f"{name}.md").read_text()
+    introduction, placeholder = text.split(pages.GENERATED_MARKER)
+    expanded = pages.expand_page(ROOT, name, text)
+    assert expanded.startswith(introduction)
+    assert placeholder not in expanded
