@@ -10,6 +10,8 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 sys.path.insert(0, str(ROOT))
 
+from docs.site.pages import EXCLUDED_PAGES  # noqa: E402
+
 project = "Weaklink"
 release = installed_version("weaklink")
 extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon", "docs.site.extension"]
@@ -18,6 +20,7 @@ root_doc = "docs/README"
 include_patterns = ["*.md", "docs/**.md"]
 # Without this, Sphinx would walk .venv and results.
 exclude_patterns = [path.name for path in ROOT.iterdir() if path.is_dir() and path.name != "docs"]
+exclude_patterns += EXCLUDED_PAGES
 
 myst_heading_anchors = 6  # The same anchors as on GitHub.
 smartquotes = False  # It would turn the hyphens of a --flag into a dash.

@@ -5,6 +5,7 @@ The pages contain no Sphinx syntax, so that they also read well on GitHub.
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,8 @@ def setup(app: Sphinx) -> dict[str, Any]:
     """Register the event handlers."""
     app.connect("source-read", _expand_source)
     app.connect("autodoc-process-docstring", _adapt_docstring, priority=400)  # Before Napoleon.
+    app.connect("autodoc-process-docstring", _shorten_attribute_types, priority=600)
+    app.connect("autodoc-process-signature", _elide_default_factories)
     app.connect("doctree-read", _unlink_targets_outside_site)
     return {"parallel_read_safe": True}
 
@@ -32,6 +35,27 @@ def _adapt_docstring(
     app: Sphinx, kind: str, name: str, value: Any, options: Any, lines: list[str]
 ) -> None:
     lines[:] = adapt_docstring("\n".join(lines)).split("\n")
+
+
+def _shorten_attribute_types(
+    app: Sphinx, kind: str, name: str, value: Any, options: Any, lines: list[str]
+) -> None:
+    for index, line in enumerate(lines):
+        if line.startswith(":vartype "):
+            lines[index] = re.sub(r"~?\b(\w+\.)+", "", line)
+
+
+def _elide_default_factories(
+    app: Sphinx,
+    kind: str,
+    name: str,
+    value: Any,
+    options: Any,
+    signature: str | None,
+    return_type: str | None,
+) -> tuple[str | None, str | None]:
+    """Replace msgspec's `<factory>`, because Sphinx can format only valid Python."""
+    return signature and signature.replace("<factory>", "..."), return_type
 
 
 def _unlink_targets_outside_site(app: Sphinx, doctree: nodes.document) -> None:

@@ -20,6 +20,7 @@ SECTIONS = {
     "Benchmarks": "docs/benchmarks/**/*.md",
     "Project": "*.md",
 }
+EXCLUDED_PAGES = ["CHANGELOG.md"]  # Its entries link to pages that no longer exist.
 GENERATED_PAGES = {
     "docs/reference/api": format_api_reference,
     "docs/reference/cli": format_cli_reference,
@@ -48,12 +49,13 @@ def format_navigation(root: Path, home_text: str) -> str:
 
     Pages appear in the order in which the home page links to them. The rest follow by name.
     """
+    root = root.resolve()
     links = re.findall(r"\]\(([^)#]+\.md)", home_text)
     linked = [(root / "docs" / link).resolve() for link in links]
     blocks = []
     for title, pattern in SECTIONS.items():
-        pages = sorted(root.resolve().glob(pattern))
+        pages = sorted(page for page in root.glob(pattern) if page.name not in EXCLUDED_PAGES)
         pages.sort(key=lambda page: linked.index(page) if page in linked else len(linked))
-        entries = [f"/{page.relative_to(root.resolve()).with_suffix('')}" for page in pages]
+        entries = [f"/{page.relative_to(root).with_suffix('')}" for page in pages]
         blocks += ["```{toctree}", f":caption: {title}", ":hidden:", "", *entries, "```", ""]
     return "\n".join(blocks)
