@@ -185,6 +185,9 @@ class ScalarType:
         self.parse = parse
         self.dump = dump
 
+    def __repr__(self) -> str:
+        return f"ScalarType({self.expected!r})"
+
 
 class OptionMarker(Enum):
     """Annotations that change how a list or a mapping is written."""
