@@ -1,4 +1,4 @@
-title: A store in Go keeps its own assertions while it is killed
+title: The assertions of a Go store hold while it is killed
 system:
   command: [./journal, -listen, "{address}:{client}", -data, "{data}", "-bug=${BUG:-false}"]
   client:
@@ -15,4 +15,4 @@ time_limit: 4s
 recovery_time: 500ms
 rate: 50
 concurrency: 3
-thresholds: {min_ok_ops_during_faults: 0}    # its only node is down
+thresholds: {min_ok_ops_during_faults: 0}    # The only node is down during faults.

@@ -1,12 +1,13 @@
-"""A small replicated store over HTTP. It knows nothing of Weaklink.
+"""A small replicated key-value store with an HTTP API. It does not depend on Weaklink.
 
     python3 kvd.py --id n1 --listen 127.0.0.1:8001 --peers n2=127.0.0.1:8002 --data DIR [--bug BUG]
 
-The node with the first name is the primary. The others pass requests on to it. Bugs:
+The node whose name sorts first is the primary. The other nodes forward requests to it.
+`--bug` enables a seeded bug:
 
-    stale     every node answers reads from its own copy
-    unsynced  the primary acknowledges writes before they are on its disk
-    split     a node that cannot reach the primary takes its place
+    stale     every node serves reads from its local replica
+    unsynced  the primary acknowledges writes before they are on disk
+    split     a node that cannot reach the primary acts as a primary (split brain)
 """
 
 from __future__ import annotations
@@ -31,37 +32,37 @@ log = Path(options.data, "log")
 lock = threading.Lock()
 store: dict[str, object] = {}
 if log.exists():
-    whole, end, _ = log.read_text().rpartition("\n")  # nobody was told of a line that is cut short
-    os.truncate(log, len(whole + end))
-    for line in whole.splitlines():
+    complete, end, _ = log.read_text().rpartition("\n")  # Drop a torn last line.
+    os.truncate(log, len(complete + end))
+    for line in complete.splitlines():
         key, value = json.loads(line)
         store[key] = value
 
 
-def write_down(key: str, value: object) -> None:
+def append_to_log(key: str, value: object) -> None:
     with log.open("a") as file:
         file.write(json.dumps([key, value]) + "\n")
         file.flush()
         os.fsync(file.fileno())
 
 
-def ask(node: str, method: str, path: str, body: bytes | None) -> tuple[int, bytes]:
-    """Pass a request on to another node."""
+def send_request(node: str, method: str, path: str, body: bytes | None) -> tuple[int, bytes]:
+    """Send a request to another node, and return the status and body of the response."""
     request = urllib.request.Request(f"http://{peers[node]}{path}", body, method=method)
     try:
-        with urllib.request.urlopen(request, timeout=0.5) as answer:
-            return answer.status, answer.read()
+        with urllib.request.urlopen(request, timeout=0.5) as response:
+            return response.status, response.read()
     except urllib.error.HTTPError as error:
         return error.code, error.read()
     except ConnectionRefusedError:
         return 503, b"the primary is down"
-    except OSError as error:  # who knows whether it was done
+    except OSError as error:  # The outcome is unknown, unless the connection was refused.
         is_refused = isinstance(getattr(error, "reason", None), ConnectionRefusedError)
-        return (503, b"the primary is down") if is_refused else (504, b"no answer")
+        return (503, b"the primary is down") if is_refused else (504, b"no response")
 
 
 class Handler(BaseHTTPRequestHandler):
-    """Requests for /kv/KEY, of clients and of other nodes."""
+    """Handles requests for /kv/KEY from clients and from other nodes."""
 
     protocol_version = "HTTP/1.1"
 
@@ -76,7 +77,7 @@ class Handler(BaseHTTPRequestHandler):
                 value = store.get(self.path)
             self.reply(404 if value is None else 200, json.dumps({"value": value}).encode())
         else:
-            self.pass_on(None)
+            self.forward_to_primary(None)
 
     def do_PUT(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"]))
@@ -84,21 +85,21 @@ class Handler(BaseHTTPRequestHandler):
             store[self.path] = json.loads(body)["value"]
             return self.reply(200, b"{}")
         if options.id != primary:
-            return self.pass_on(body)
-        told = json.loads(body)
+            return self.forward_to_primary(body)
+        update = json.loads(body)
         with lock:
-            if "old" in told and store.get(self.path) != told["old"]:
+            if "old" in update and store.get(self.path) != update["old"]:
                 return self.reply(409, b"{}")
-            store[self.path] = told["value"]
+            store[self.path] = update["value"]
             if options.bug == "unsynced":
-                threading.Timer(0.5, write_down, (self.path, told["value"])).start()
+                threading.Timer(0.5, append_to_log, (self.path, update["value"])).start()
             else:
-                write_down(self.path, told["value"])
+                append_to_log(self.path, update["value"])
         if options.bug == "stale":
-            threading.Thread(target=self.copy, args=(body,)).start()
+            threading.Thread(target=self.replicate, args=(body,)).start()
         self.reply(200, b"{}")
 
-    def copy(self, body: bytes) -> None:
+    def replicate(self, body: bytes) -> None:
         for address in peers.values():
             request = urllib.request.Request(f"http://{address}{self.path}", body, method="PUT")
             request.add_header("X-Copy", "1")
@@ -107,15 +108,15 @@ class Handler(BaseHTTPRequestHandler):
             except OSError:
                 pass
 
-    def pass_on(self, body: bytes | None) -> None:
-        status, answer = ask(primary, self.command, self.path, body)
+    def forward_to_primary(self, body: bytes | None) -> None:
+        status, response = send_request(primary, self.command, self.path, body)
         if options.bug == "split" and status in (503, 504):
             with lock:
                 if self.command == "PUT":
                     store[self.path] = json.loads(body or b"{}")["value"]
                 value = store.get(self.path)
-            status, answer = 200, json.dumps({"value": value}).encode()
-        self.reply(status, answer)
+            status, response = 200, json.dumps({"value": value}).encode()
+        self.reply(status, response)
 
     def reply(self, status: int, body: bytes) -> None:
         self.send_response(status)

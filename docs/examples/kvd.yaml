@@ -1,4 +1,4 @@
-title: A small store answers correctly while its primary is killed and cut off
+title: A small store is linearizable while its primary is killed and partitioned
 system:
   command: [python3, docs/examples/kvd.py, --id, "{node}", --listen, "{address}:{client}",
     --peers, "{peers}", --data, "{data}", "--bug=${BUG:-}"]
@@ -18,4 +18,4 @@ nemesis:
 time_limit: 8s
 rate: 40
 concurrency: 6
-thresholds: {min_ok_ops_during_faults: 0}    # without its primary this store answers nobody
+thresholds: {min_ok_ops_during_faults: 0}    # The store is unavailable without its primary.

@@ -1,11 +1,12 @@
-"""A shop on a PostgreSQL and a Redis, in four programs. It knows nothing of Weaklink.
+"""An online shop that uses PostgreSQL and Redis. It does not depend on Weaklink.
 
-    python3 shop.py tables        make the tables
-    python3 shop.py serve PORT    take orders: POST /orders {"id": 7, "item": 3}, GET /orders/7
-    python3 shop.py work NAME     charge orders, and send mails
-    python3 shop.py audit         fail where the books are not in order
+    python3 shop.py tables        create the tables
+    python3 shop.py serve PORT    serve the API: POST /orders {"id": 7, "item": 3}, GET /orders/7
+    python3 shop.py work NAME     run a worker, which charges orders and sends emails
+    python3 shop.py audit         exit with an error if the stock does not match the orders
 
-DATABASE_URL and REDIS_URL say where both are. BUG names mistakes to make, such as lost,twice.
+DATABASE_URL and REDIS_URL are the addresses of the servers. BUG is a comma-separated list of
+seeded bugs to enable, such as lost,twice.
 """
 
 from __future__ import annotations
@@ -31,20 +32,20 @@ insert into items select i, 20 from generate_series(1, 5) i;
 insert into accounts values ('customers', 100000), ('shop', 0);
 """
 PAY = "update accounts set balance = balance + $1 where name = $2"
-seen: dict[int, int] = {}
+local_orders: dict[int, int] = {}
 
 
 class Shop:
-    """What all programs do with the database and the queue."""
+    """The shop's operations on the database and the job queue."""
 
     def __init__(self, database: asyncpg.Pool, queue: redis.asyncio.Redis) -> None:
         self.database, self.queue = database, queue
 
-    async def order(self, order: int, item: int) -> None:
-        """Take an item from the stock, write an invoice, and leave the rest to a worker."""
+    async def place_order(self, order: int, item: int) -> None:
+        """Reduce the stock, assign an invoice number, and enqueue a job for a worker."""
         async with self.database.acquire() as connection, connection.transaction():
             await connection.execute("lock table orders in exclusive mode")
-            if "gap" in BUGS:  # a number that is drawn stays drawn, whatever comes of the order
+            if "gap" in BUGS:  # A rollback does not undo nextval().
                 invoice = await connection.fetchval("select nextval('invoices')")
             else:
                 invoice = await connection.fetchval("select count(*) + 1 from orders")
@@ -54,7 +55,7 @@ class Shop:
             if "unbooked" not in BUGS or order % 9:
                 await connection.execute("update items set stock = stock - 1 where id = $1", item)
             await connection.execute("insert into orders values ($1, $2, $3)", order, item, invoice)
-        seen[order] = item
+        local_orders[order] = item
         if "miscounted" in BUGS:
             count = int(await self.queue.get("ordered") or 0)
             await asyncio.sleep(0.05)
@@ -62,22 +63,21 @@ class Shop:
         else:
             await self.queue.incr("ordered")
         await self.queue.lpush("jobs", order)
-        if "twice" in BUGS and order % 10 == 0:  # as if the queue had not answered
+        if "twice" in BUGS and order % 10 == 0:  # Imitate a retry after a lost response.
             await self.queue.lpush("jobs", order)
 
-    async def item(self, order: int) -> int | None:
-        """What was ordered."""
+    async def get_ordered_item(self, order: int) -> int | None:
         if "forgetful" in BUGS:
-            return seen.get(order)
+            return local_orders.get(order)
         return await self.database.fetchval("select item from orders where id = $1", order)
 
     async def charge(self, order: int) -> None:
-        """Charge an order and send a mail: once, also if another worker died while it did this."""
+        """Charge an order and send an email exactly once, even if the job is retried."""
         async with self.database.acquire() as connection:
             async with connection.transaction():
                 await connection.execute("lock table charges in exclusive mode")
-                known = "select 1 from charges where order_id = $1"
-                if "twice" in BUGS or not await connection.fetchval(known, order):
+                is_charged = "select 1 from charges where order_id = $1"
+                if "twice" in BUGS or not await connection.fetchval(is_charged, order):
                     await connection.execute("insert into charges values ($1)", order)
                     await connection.execute(PAY, -1, "customers")
                     if "money" not in BUGS or order % 9:
@@ -86,72 +86,72 @@ class Shop:
             if await connection.fetchval(mail, order) or "twice" in BUGS:
                 await self.queue.rpush("mails", order)
 
-    async def work(self, name: str) -> None:
-        """Take jobs. Each is in a list of this worker until it is done, so that none is lost."""
-        mine = f"jobs of {name}"
+    async def run_worker(self, name: str) -> None:
+        """Process jobs forever. A job stays in this worker's pending list until it is complete."""
+        pending_list = f"jobs of {name}"
         while True:
             try:
-                while "lost" not in BUGS and await self.queue.lmove(mine, "jobs"):
-                    pass  # what was left undone
+                while "lost" not in BUGS and await self.queue.lmove(pending_list, "jobs"):
+                    pass  # Requeue the jobs that were interrupted.
                 while True:
-                    await self.work_once(mine)
+                    await self.process_job(pending_list)
             except ERRORS as error:
                 print(repr(error), flush=True)
                 await asyncio.sleep(0.2)
 
-    async def work_once(self, mine: str) -> None:
-        """Do one job."""
+    async def process_job(self, pending_list: str) -> None:
         if "lost" in BUGS:
             order = (await self.queue.brpop("jobs"))[1]
         else:
-            order = await self.queue.blmove("jobs", mine, 0)
+            order = await self.queue.blmove("jobs", pending_list, 0)
         if "lazy" in BUGS and int(order) % 9 == 0:
             await asyncio.sleep(0.1)
-            await self.queue.lmove(mine, "jobs")
+            await self.queue.lmove(pending_list, "jobs")
             return
         await self.charge(int(order))
-        await self.queue.lrem(mine, 1, order)
+        await self.queue.lrem(pending_list, 1, order)
 
-    async def answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Answer one request."""
+    async def handle_request(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
         request = (await reader.readuntil(b"\r\n\r\n")).decode().lower()
         method, path, _ = request.split(maxsplit=2)
         size = int(request.partition("content-length: ")[2].split()[0]) if method == "post" else 0
         body = json.loads(await reader.readexactly(size) or "{}")
-        status, said = 200, {}
+        status, response = 200, {}
         try:
             if method == "post":
-                await self.order(body["id"], body["item"])
+                await self.place_order(body["id"], body["item"])
                 status = 201
             elif path.startswith("/orders/"):
-                said = {"item": await self.item(int(path.rpartition("/")[2]))}
+                response = {"item": await self.get_ordered_item(int(path.rpartition("/")[2]))}
         except LookupError as error:
-            status, said = 409, {"error": str(error)}
+            status, response = 409, {"error": str(error)}
         except ERRORS as error:
-            status, said = 500, {"error": repr(error)}
-        text = json.dumps(said)
+            status, response = 500, {"error": repr(error)}
+        text = json.dumps(response)
         head = f"HTTP/1.1 {status} -\r\nconnection: close\r\ncontent-length: {len(text)}\r\n\r\n"
         writer.write((head + text).encode())
         writer.close()
 
 
-async def main(what: str, argument: str = "") -> None:
-    """Do what the command line says."""
-    url, times = os.environ["DATABASE_URL"], {"timeout": 2, "command_timeout": 3}
-    database = await asyncpg.create_pool(url, min_size=1, max_size=5, **times)
+async def main(command: str, argument: str = "") -> None:
+    """Run the program that `command` names."""
+    url, timeouts = os.environ["DATABASE_URL"], {"timeout": 2, "command_timeout": 3}
+    database = await asyncpg.create_pool(url, min_size=1, max_size=5, **timeouts)
     queue = redis.asyncio.Redis.from_url(os.environ["REDIS_URL"], decode_responses=True)
     shop = Shop(database, queue)
-    if what == "tables":
+    if command == "tables":
         await database.execute(TABLES)
-    elif what == "audit":
+    elif command == "audit":
         sold = await database.fetchval("select 100 - sum(stock) from items")
         ordered = await database.fetchval("select count(*) from orders")
         sys.exit(f"{sold} items were sold, and {ordered} ordered" if sold != ordered else 0)
-    elif what == "serve":
-        server = await asyncio.start_server(shop.answer, "127.0.0.1", int(argument))
+    elif command == "serve":
+        server = await asyncio.start_server(shop.handle_request, "127.0.0.1", int(argument))
         await server.serve_forever()
     else:
-        await shop.work(argument)
+        await shop.run_worker(argument)
 
 
 asyncio.run(main(*sys.argv[1:]))

@@ -1,4 +1,4 @@
-title: A shop keeps its promises while its workers are killed and cut off
+title: A shop satisfies its properties while its workers are killed and partitioned
 system:
   services:
     db: postgres
@@ -27,23 +27,23 @@ workload:
 properties:
   - name: no order is charged twice
     always: {sql: "select order_id from charges group by order_id having count(*) > 1", expect: empty}
-  - name: nothing is sold that is not there
+  - name: stock is never negative
     always: {sql: "select id, stock from items where stock < 0", expect: empty}
-  - name: money neither comes nor goes
+  - name: the total balance is constant
     always: {sql: "select sum(balance) from accounts", expect: 100000}
   - name: invoice numbers have no gap
     always: {sql: "select coalesce(max(invoice), 0) - count(*) from orders", expect: 0}
   - name: each order that was accepted is charged
     eventually: {sql: "select order_id from charges", expect: {contains_each: "{order.id}"}}
-  - name: who has ordered can see the order
+  - name: every accepted order can be read
     eventually: {get: "/orders/{order.id}", value_path: item, expect: "{order.item}"}
-  - name: nobody is told twice
+  - name: no email is sent twice
     always: {redis: [LRANGE, mails, 0, -1], expect: {contains_each: "{order.id}"}, occurs: at_most_once}
   - name: no job is left
     eventually: {redis: [LLEN, jobs], expect: 0}
-  - name: the counter of orders is right
+  - name: the order counter is correct
     eventually: {redis: [GET, ordered], expect: "{order.count}"}
-  - name: the books are in order
+  - name: the stock matches the orders
     eventually: {run: [env, "DATABASE_URL={db}", "REDIS_URL={queue}", python3, docs/examples/shop.py, audit]}
 nemesis:
   - {fault: kill, targets: worker.one, interval: 2s}

@@ -1,4 +1,4 @@
-"""The database `tiny`, all that Weaklink must know of it: `system: "tiny:Tiny"` in a plan."""
+"""An adapter for the `tiny` database. A plan selects it with `system: "tiny:Tiny"`."""
 
 import asyncio
 import sys
@@ -22,37 +22,38 @@ class Tiny(ExternalSystem):
 
 
 class TinyClient:
-    """One connection. Whoever uses it at a time has it alone."""
+    """A connection to one node. Weaklink invokes one operation on it at a time."""
 
-    def __init__(self, place, reader, writer):
-        self.place, self.reader, self.writer = place, reader, writer
+    def __init__(self, node, reader, writer):
+        self.node, self.reader, self.writer = node, reader, writer
 
     @classmethod
-    async def connect(cls, place):
-        streams = await asyncio.open_connection(place.address, place.ports["client"])
-        return cls(place, *streams)
+    async def connect(cls, node):
+        streams = await asyncio.open_connection(node.address, node.ports["client"])
+        return cls(node, *streams)
 
     async def invoke(self, op):
-        if self.writer.is_closing():  # lost in an earlier operation: a new one, or nothing is sent
+        if self.writer.is_closing():  # An earlier operation lost the connection.
             try:
-                fresh = await self.connect(self.place)
-            except OSError as error:
+                reconnected = await self.connect(self.node)
+            except OSError as error:  # Nothing was sent, so the operation definitely failed.
                 return fail(op, ["unavailable", str(error)])
-            self.reader, self.writer = fresh.reader, fresh.writer
+            self.reader, self.writer = reconnected.reader, reconnected.writer
         request = f"get {op.key}" if op.f == "read" else f"set {op.key} {op.value}"
         try:
             self.writer.write(f"{request}\n".encode())
-            answer = await self.reader.readline()
-        except BaseException as error:  # a cancelled one too: its answer must not be the next one's
+            response = await self.reader.readline()
+        except BaseException as error:
+            # Close on cancellation too, or the next operation would read this response.
             self.writer.close()
             if not isinstance(error, OSError):
                 raise
-            answer = b""
-        if not answer:  # sent, and no answer: a write may have been done
+            response = b""
+        if not response:  # The request was sent, so a write may have taken effect.
             self.writer.close()
-            return (fail if op.f == "read" else info)(op, "connection-lost", node=self.place.name)
-        value = int(answer) if answer.strip() else None
-        return ok(op, value if op.f == "read" else op.value, node=self.place.name)
+            return (fail if op.f == "read" else info)(op, "connection-lost", node=self.node.name)
+        value = int(response) if response.strip() else None
+        return ok(op, value if op.f == "read" else op.value, node=self.node.name)
 
     async def close(self):
         self.writer.close()

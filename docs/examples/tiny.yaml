@@ -1,4 +1,4 @@
-title: A database of one's own, killed and started again
+title: A single-node database is linearizable while it is killed and paused
 system: "tiny:Tiny"
 driver: live
 nodes: 1
@@ -10,4 +10,4 @@ time_limit: 3s
 concurrency: 4
 rate: 100
 recovery_time: 500ms
-thresholds: {min_ok_ops_during_faults: 0}     # its only node is down or stands still
+thresholds: {min_ok_ops_during_faults: 0}     # The only node is down or paused during faults.

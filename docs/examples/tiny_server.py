@@ -1,6 +1,8 @@
-"""A key-value server of one node, which stands for a program that somebody else wrote.
+"""A single-node key-value server, which represents a third-party database.
 
-python tiny_server.py ADDRESS PORT FOLDER. A request is a line: get KEY, or set KEY VALUE.
+    python tiny_server.py ADDRESS PORT DIRECTORY
+
+Each request is one line: `get KEY` or `set KEY VALUE`.
 """
 
 import json
@@ -10,15 +12,15 @@ import sys
 import threading
 from pathlib import Path
 
-ADDRESS, PORT, FOLDER = sys.argv[1], int(sys.argv[2]), Path(sys.argv[3])
-FILE = FOLDER / "values.json"
-TURN = threading.Lock()  # one change at a time
+ADDRESS, PORT, DIRECTORY = sys.argv[1], int(sys.argv[2]), Path(sys.argv[3])
+FILE = DIRECTORY / "values.json"
+WRITE_LOCK = threading.Lock()
 VALUES = json.loads(FILE.read_text()) if FILE.exists() else {}
 
 
 def save() -> None:
-    """Put all values into the file, durably, before anybody is told."""
-    new = FOLDER / "values.new"
+    """Write all values to a new file, sync it, and rename it over the data file."""
+    new = DIRECTORY / "values.new"
     with new.open("w") as file:
         json.dump(VALUES, file)
         file.flush()
@@ -27,28 +29,28 @@ def save() -> None:
 
 
 class Handler(socketserver.StreamRequestHandler):
-    """One connection."""
+    """Serves the requests of one connection."""
 
     def handle(self) -> None:
         for line in self.rfile:
             command, key, *value = line.decode().split()
             if command == "set":
-                with TURN:
+                with WRITE_LOCK:
                     VALUES[key] = value[0]
                     save()
             self.wfile.write(f"{VALUES.get(key, '')}\n".encode())
 
 
 class Server(socketserver.TCPServer):
-    """One connection after another would do for one client; threads do for several."""
+    """A TCP server that can bind its port again immediately after a restart."""
 
     allow_reuse_address = True
 
 
-class Threaded(socketserver.ThreadingMixIn, Server):
+class ThreadedServer(socketserver.ThreadingMixIn, Server):
     daemon_threads = True
 
 
 if __name__ == "__main__":
     print(f"tiny: {len(VALUES)} keys, at port {PORT}", flush=True)
-    Threaded((ADDRESS, PORT), Handler).serve_forever()
+    ThreadedServer((ADDRESS, PORT), Handler).serve_forever()

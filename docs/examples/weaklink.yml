@@ -1,17 +1,17 @@
-# Weaklink, every night. Save this as .github/workflows/weaklink.yml, and change the two lines of `env`.
+# Runs Weaklink nightly. Save this file as .github/workflows/weaklink.yml, and edit the two variables in `env`.
 name: Weaklink
 on:
   schedule: [{cron: "17 3 * * *"}]
-  workflow_dispatch:  # a button that runs it now
+  workflow_dispatch:  # allows manual runs
 env:
-  WEAKLINK: git+https://github.com/OWNER/weaklink  # where you cloned Weaklink from
-  HUNT: fuzz plans/store.yaml --max-time 30m      # your plans, and for how long
+  WEAKLINK: git+https://github.com/OWNER/weaklink  # the repository to install Weaklink from
+  WEAKLINK_ARGS: fuzz plans/store.yaml --max-time 30m  # the command to run, with your plans
 permissions:
   contents: write  # for --upload-images
   issues: write    # for --issues
-concurrency: weaklink  # each night builds on the one before
+concurrency: weaklink  # one run at a time, because each uses the previous results
 jobs:
-  night:
+  test:
     runs-on: ubuntu-latest
     timeout-minutes: 120
     steps:
@@ -23,27 +23,27 @@ jobs:
         run: |
           pip install "$WEAKLINK"
           if [ -f requirements.txt ]; then pip install -r requirements.txt; fi
-      - name: Let nodes have networks of their own
+      - name: Allow unprivileged network namespaces
         run: sudo sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
-      - name: Fetch the results of earlier nights
+      - name: Restore previous results
         uses: actions/cache/restore@v4
         with:
           path: results
           key: weaklink-${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: weaklink-
-      - name: Hunt
-        run: weaklink ${{ env.HUNT }}
-      - name: Tell what was found
+      - name: Search for bugs
+        run: weaklink ${{ env.WEAKLINK_ARGS }}
+      - name: Publish the summary
         if: ${{ !cancelled() }}
-        run: weaklink github --upload-images  # add --issues to have them filed
+        run: weaklink github --upload-images  # add --issues to file an issue for each failure
         env: {GITHUB_TOKEN: "${{ github.token }}"}
-      - name: Keep the results for the next night
+      - name: Save the results for the next run
         if: ${{ !cancelled() }}
         uses: actions/cache/save@v4
         with:
           path: results
           key: weaklink-${{ github.run_id }}-${{ github.run_attempt }}
-      - name: Offer the results for download
+      - name: Upload the results
         if: ${{ !cancelled() }}
         uses: actions/upload-artifact@v4
         with:

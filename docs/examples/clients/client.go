@@ -1,4 +1,5 @@
-// A client in Go: a line of JSON for each operation, and one in answer.
+// A client in Go.
+// It reads one JSON operation per line from stdin, and writes one JSON result per line to stdout.
 package main
 
 import (
@@ -27,13 +28,13 @@ func main() {
 		body, _ := json.Marshal(kv)
 		request, _ := http.NewRequest(method, fmt.Sprintf("http://%s/kv/%v", op.Address, op.Key), bytes.NewReader(body))
 		reply, err := http.DefaultClient.Do(request)
-		said := map[string]any{"id": op.ID, "type": "info", "error": fmt.Sprint(err)}
+		result := map[string]any{"id": op.ID, "type": "info", "error": fmt.Sprint(err)}
 		if errors.Is(err, syscall.ECONNREFUSED) { // nothing was sent
-			said["type"] = "fail"
+			result["type"] = "fail"
 		} else if err == nil && (reply.StatusCode < 300 || reply.StatusCode == 404) {
 			json.NewDecoder(reply.Body).Decode(&kv)
-			said = map[string]any{"id": op.ID, "type": "ok", "value": kv["value"]}
+			result = map[string]any{"id": op.ID, "type": "ok", "value": kv["value"]}
 		}
-		out.Encode(said)
+		out.Encode(result)
 	}
 }

@@ -1,7 +1,8 @@
-// A client in JavaScript (Node.js 18 or newer): a line of JSON for each operation, and one in answer.
+// A client in JavaScript (Node.js 18 or newer).
+// It reads one JSON operation per line from stdin, and writes one JSON result per line to stdout.
 const lines = require("readline").createInterface({ input: process.stdin });
 
-async function answer(op) {
+async function invoke(op) {
   const url = `http://${op.address}/kv/${op.key}`;
   const request = op.f === "write" ? { method: "PUT", body: JSON.stringify({ value: op.value }) } : {};
   try {
@@ -20,6 +21,6 @@ async function answer(op) {
 (async () => {
   for await (const line of lines) {
     const op = JSON.parse(line);
-    console.log(JSON.stringify({ id: op.id, ...(await answer(op)) }));
+    console.log(JSON.stringify({ id: op.id, ...(await invoke(op)) }));
   }
 })();

@@ -1,4 +1,7 @@
-"""A client in Python: a line of JSON for each operation, and one in answer."""
+"""A client in Python.
+
+It reads one JSON operation per line from stdin, and writes one JSON result per line to stdout.
+"""
 
 import json
 import sys
@@ -11,15 +14,15 @@ for line in sys.stdin:
     if op["f"] == "write":
         body = json.dumps({"value": op["value"]}).encode()
     request = urllib.request.Request(url, body, method="PUT" if body else "GET")
-    answer = {"id": op["id"], "type": "ok", "value": op["value"]}
+    result = {"id": op["id"], "type": "ok", "value": op["value"]}
     try:
         with urllib.request.urlopen(request, timeout=1) as reply:
             if op["f"] == "read":
-                answer["value"] = json.load(reply)["value"]
+                result["value"] = json.load(reply)["value"]
     except urllib.error.HTTPError as error:
-        if error.code != 404:  # which means: no value yet
-            answer = {"id": op["id"], "type": "info", "error": error.code}
+        if error.code != 404:  # 404 means that the key has no value yet.
+            result = {"id": op["id"], "type": "info", "error": error.code}
     except OSError as error:
         is_refused = isinstance(getattr(error, "reason", error), ConnectionRefusedError)
-        answer = {"id": op["id"], "type": "fail" if is_refused else "info", "error": str(error)}
-    print(json.dumps(answer), flush=True)
+        result = {"id": op["id"], "type": "fail" if is_refused else "info", "error": str(error)}
+    print(json.dumps(result), flush=True)

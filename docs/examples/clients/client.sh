@@ -1,12 +1,13 @@
 #!/bin/sh
-# A client in shell, with curl and jq: a line of JSON for each operation, and one in answer.
+# A client in shell, with curl and jq.
+# It reads one JSON operation per line from stdin, and writes one JSON result per line to stdout.
 while read -r op; do
   url=$(echo "$op" | jq -r '"http://\(.address)/kv/\(.key)"')
   if [ "$(echo "$op" | jq -r .f)" = write ]; then
     body=$(echo "$op" | jq -c '{value}')
-    curl -sf -m 1 -X PUT -d "$body" "$url" > /dev/null && said='type: "ok", value' || said='type: "info"'
+    curl -sf -m 1 -X PUT -d "$body" "$url" > /dev/null && result='type: "ok", value' || result='type: "info"'
   else
-    reply=$(curl -s -m 1 "$url") && said="type: \"ok\", value: ($reply).value" || said='type: "fail"'
+    reply=$(curl -s -m 1 "$url") && result="type: \"ok\", value: ($reply).value" || result='type: "fail"'
   fi
-  echo "$op" | jq -c "{id, $said}"
+  echo "$op" | jq -c "{id, $result}"
 done

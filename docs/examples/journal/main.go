@@ -1,5 +1,5 @@
-// A store of one node that keeps a journal, with assertions of Antithesis' SDK.
-// With -bug it numbers its records from 1 again after a restart, which no client can see.
+// A single-node store with a journal. It uses assertions from the Antithesis SDK.
+// With -bug, record numbers start at 1 again after a restart. Clients cannot observe this bug.
 package main
 
 import (
@@ -27,18 +27,18 @@ var (
 	values  = map[string]string{}
 )
 
-// replay reads the journal, and returns how many bytes of it are whole records.
+// replay applies the journal, and returns the length of its complete records in bytes.
 func replay(data []byte) int64 {
-	whole := bytes.LastIndexByte(data, '\n') + 1
-	assert.Sometimes(whole < len(data), "a torn record is dropped", nil)
-	records := json.NewDecoder(bytes.NewReader(data[:whole]))
+	complete := bytes.LastIndexByte(data, '\n') + 1
+	assert.Sometimes(complete < len(data), "a torn record is dropped", nil)
+	records := json.NewDecoder(bytes.NewReader(data[:complete]))
 	for r := (record{}); records.Decode(&r) == nil; {
 		details := map[string]any{"number": r.Number, "before": last}
 		assert.Always(r.Number > last, "records are numbered in order", details)
 		last, values[r.Key] = r.Number, r.Value
 	}
 	assert.Sometimes(last > 0, "a node starts from its journal", nil)
-	return int64(whole)
+	return int64(complete)
 }
 
 func serve(w http.ResponseWriter, request *http.Request) {
@@ -69,8 +69,8 @@ func check(err error) {
 }
 
 func main() {
-	listen, data := flag.String("listen", "", "address:port"), flag.String("data", ".", "a folder")
-	bug := flag.Bool("bug", false, "forget the last number at a restart")
+	listen, data := flag.String("listen", "", "address:port"), flag.String("data", ".", "data directory")
+	bug := flag.Bool("bug", false, "reset the record number on restart")
 	flag.Parse()
 	var err error
 	journal, err = os.OpenFile(*data+"/journal", os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o644)

@@ -1,32 +1,34 @@
 #!/usr/bin/env python3
-"""Tells neighbours what is new, again and again until they say that they have it. Its mistake: it
-tells only what came from clients, so that nobody hears of it but the next nodes."""
+"""Broadcast by gossip: resend each message to the neighbors until they acknowledge it.
+
+Seeded bug: a node forwards only messages from clients, so a message travels only one hop.
+"""
 
 from node import Node
 
 node = Node()
-messages = []  # a list keeps the order, a set finds
+messages = []  # In order of arrival. `seen` has the same messages, for fast lookups.
 seen = set()
-missing = {}  # by neighbour: what it has not confirmed
+unacked_by_peer = {}  # For each neighbor, the messages that it has not acknowledged.
 
 
-def learn(message, spread=True):
+def add_message(message, forward=True):
     if message not in seen:
         seen.add(message)
         messages.append(message)
-        for unconfirmed in missing.values() if spread else ():
-            unconfirmed[message] = True
+        for unacked in unacked_by_peer.values() if forward else ():
+            unacked[message] = True
 
 
 @node.on("topology")
 def topology(body):
-    missing.update({peer: {} for peer in body["topology"][node.id]})
+    unacked_by_peer.update({peer: {} for peer in body["topology"][node.id]})
     return {}
 
 
 @node.on("broadcast")
 def broadcast(body):
-    learn(body["message"])
+    add_message(body["message"])
     return {}
 
 
@@ -38,21 +40,21 @@ def read(body):
 @node.on("gossip")
 def gossip(body):
     for message in body["messages"]:
-        learn(message, spread=not node.wrong)
-    node.send(body["from"], {"type": "got", "from": node.id, "messages": body["messages"]})
+        add_message(message, forward=not node.buggy)
+    node.send(body["from"], {"type": "gossip_ack", "from": node.id, "messages": body["messages"]})
 
 
-@node.on("got")
-def got(body):
+@node.on("gossip_ack")
+def gossip_ack(body):
     for message in body["messages"]:
-        missing[body["from"]].pop(message, None)
+        unacked_by_peer[body["from"]].pop(message, None)
 
 
 @node.every(0.1)
-def spread():
-    for peer, unconfirmed in missing.items():
-        if unconfirmed:
-            node.send(peer, {"type": "gossip", "from": node.id, "messages": list(unconfirmed)})
+def send_gossip():
+    for peer, unacked in unacked_by_peer.items():
+        if unacked:
+            node.send(peer, {"type": "gossip", "from": node.id, "messages": list(unacked)})
 
 
 node.run()

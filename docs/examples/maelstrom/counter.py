@@ -1,17 +1,21 @@
 #!/usr/bin/env python3
-"""A counter for g-counter and pn-counter: each node keeps what was added at each, and how often,
-and takes over what another knows better. Its mistake: it takes over the worse, too."""
+"""A state-based CRDT counter for the g-counter and pn-counter workloads.
+
+Each node tracks the additions of every node. A merge keeps the more recent entry.
+
+Seeded bug: a merge also accepts older entries.
+"""
 
 from node import Node
 
 node = Node()
-added = {}  # by node: how many amounts were added there, and their sum
+added = {}  # For each node, the number of additions at that node and their sum.
 
 
 @node.on("add")
 def add(body):
-    times, total = added.get(node.id, (0, 0))
-    added[node.id] = (times + 1, total + body["delta"])
+    count, total = added.get(node.id, (0, 0))
+    added[node.id] = (count + 1, total + body["delta"])
     return {}
 
 
@@ -22,13 +26,13 @@ def read(body):
 
 @node.on("merge")
 def merge(body):
-    for name, (times, total) in body["added"].items():
-        if node.wrong or times > added.get(name, (0, 0))[0]:
-            added[name] = (times, total)
+    for name, (count, total) in body["added"].items():
+        if node.buggy or count > added.get(name, (0, 0))[0]:
+            added[name] = (count, total)
 
 
 @node.every(0.1)
-def spread():
+def send_state():
     for peer in node.peers:
         node.send(peer, {"type": "merge", "added": added})
 

@@ -1,4 +1,5 @@
-// Says what it is told. Its mistake: it shouts. Build it with: go build echo.go
+// An echo server. Seeded bug: it converts the text to uppercase.
+// Build it with: go build echo.go
 package main
 
 import (
@@ -15,20 +16,20 @@ type message struct {
 
 func main() {
 	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
-	isWrong := len(os.Args) > 1 && os.Args[1] == "wrong"
+	buggy := len(os.Args) > 1 && os.Args[1] == "wrong"
 	for {
-		var asked message
-		if in.Decode(&asked) != nil {
+		var request message
+		if in.Decode(&request) != nil {
 			return
 		}
-		kind := asked.Body["type"].(string)
-		answer := map[string]any{"type": kind + "_ok", "in_reply_to": asked.Body["msg_id"]}
-		if text, isText := asked.Body["echo"].(string); isText {
-			answer["echo"] = text
-			if isWrong {
-				answer["echo"] = strings.ToUpper(text)
+		kind := request.Body["type"].(string)
+		response := map[string]any{"type": kind + "_ok", "in_reply_to": request.Body["msg_id"]}
+		if text, isText := request.Body["echo"].(string); isText {
+			response["echo"] = text
+			if buggy {
+				response["echo"] = strings.ToUpper(text)
 			}
 		}
-		out.Encode(message{asked.Dest, asked.Src, answer})
+		out.Encode(message{request.Dest, request.Src, response})
 	}
 }

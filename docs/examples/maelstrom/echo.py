@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Says what it is told. Its mistake: it shouts."""
+"""An echo server. Seeded bug: it converts the text to uppercase."""
 
 from node import Node
 
@@ -8,7 +8,7 @@ node = Node()
 
 @node.on("echo")
 def echo(body):
-    return {"echo": body["echo"].upper() if node.wrong else body["echo"]}
+    return {"echo": body["echo"].upper() if node.buggy else body["echo"]}
 
 
 node.run()

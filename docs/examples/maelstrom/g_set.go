@@ -1,5 +1,6 @@
-// A set that grows: nodes send one another all that they have. Its mistake: they do not. Build it
-// with: go build g_set.go
+// A grow-only set: each node periodically sends all its elements to its peers.
+// Seeded bug: nodes never send their elements.
+// Build it with: go build g_set.go
 package main
 
 import (
@@ -38,9 +39,9 @@ func read(messages chan<- message) {
 func main() {
 	messages, ticks := make(chan message), time.Tick(200*time.Millisecond)
 	out := json.NewEncoder(os.Stdout)
-	isWrong := len(os.Args) > 1 && os.Args[1] == "wrong"
+	buggy := len(os.Args) > 1 && os.Args[1] == "wrong"
 	elements := map[int]bool{}
-	var me string
+	var nodeID string
 	var nodes []string
 
 	all := func() []int {
@@ -54,29 +55,29 @@ func main() {
 	go read(messages)
 	for {
 		select {
-		case asked, isOpen := <-messages:
+		case request, isOpen := <-messages:
 			if !isOpen {
 				return
 			}
-			answer := body{Type: asked.Body.Type + "_ok", InReplyTo: asked.Body.MsgID}
-			switch asked.Body.Type {
+			response := body{Type: request.Body.Type + "_ok", InReplyTo: request.Body.MsgID}
+			switch request.Body.Type {
 			case "init":
-				me, nodes = asked.Body.NodeID, asked.Body.NodeIDs
+				nodeID, nodes = request.Body.NodeID, request.Body.NodeIDs
 			case "add":
-				elements[asked.Body.Element] = true
+				elements[request.Body.Element] = true
 			case "read":
-				answer.Value = all()
+				response.Value = all()
 			case "merge":
-				for _, element := range asked.Body.Value {
+				for _, element := range request.Body.Value {
 					elements[element] = true
 				}
 				continue
 			}
-			out.Encode(message{me, asked.Src, answer})
+			out.Encode(message{nodeID, request.Src, response})
 		case <-ticks:
 			for _, peer := range nodes {
-				if peer != me && !isWrong {
-					out.Encode(message{me, peer, body{Type: "merge", Value: all()}})
+				if peer != nodeID && !buggy {
+					out.Encode(message{nodeID, peer, body{Type: "merge", Value: all()}})
 				}
 			}
 		}

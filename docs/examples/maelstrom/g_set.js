@@ -1,20 +1,21 @@
 #!/usr/bin/env node
-// A set that grows: nodes send one another all that they have. Its mistake: they do not.
+// A grow-only set: each node periodically sends all its elements to its peers.
+// Seeded bug: nodes never send their elements.
 
 const lines = require("readline").createInterface({ input: process.stdin });
-const isWrong = process.argv.includes("wrong");
+const buggy = process.argv.includes("wrong");
 const elements = new Set();
-let me = "";
+let nodeId = "";
 let peers = [];
 
 function send(dest, body) {
-  process.stdout.write(JSON.stringify({ src: me, dest, body }) + "\n");
+  process.stdout.write(JSON.stringify({ src: nodeId, dest, body }) + "\n");
 }
 
 const handlers = {
   init(body) {
-    me = body.node_id;
-    peers = body.node_ids.filter((node) => node !== me);
+    nodeId = body.node_id;
+    peers = body.node_ids.filter((node) => node !== nodeId);
     return {};
   },
   add(body) {
@@ -31,11 +32,11 @@ const handlers = {
 
 lines.on("line", (line) => {
   const { src, body } = JSON.parse(line);
-  const answer = handlers[body.type](body);
-  if (answer) send(src, { type: `${body.type}_ok`, in_reply_to: body.msg_id, ...answer });
+  const response = handlers[body.type](body);
+  if (response) send(src, { type: `${body.type}_ok`, in_reply_to: body.msg_id, ...response });
 });
 lines.on("close", () => process.exit());
 
 setInterval(() => {
-  if (!isWrong) peers.forEach((peer) => send(peer, { type: "merge", elements: [...elements] }));
+  if (!buggy) peers.forEach((peer) => send(peer, { type: "merge", elements: [...elements] }));
 }, 200);

@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
-"""A set that grows: nodes send one another all that they have. Its mistake: they do not."""
+"""A grow-only set: each node periodically sends all its elements to its peers.
+
+Seeded bug: nodes never send their elements.
+"""
 
 from node import Node
 
@@ -24,8 +27,8 @@ def merge(body):
 
 
 @node.every(0.2)
-def spread():
-    for peer in () if node.wrong else node.peers:
+def send_state():
+    for peer in () if node.buggy else node.peers:
         node.send(peer, {"type": "merge", "elements": sorted(elements)})
 
 

@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
-"""Registers that are kept by the service lin-kv. Its mistake: it answers reads from a cache."""
+"""Registers that are stored in the lin-kv service.
+
+Seeded bug: a node serves reads from its local cache.
+"""
 
 from node import Node
 
@@ -7,20 +10,20 @@ node = Node()
 cache = {}
 
 
-def pass_on(body):
-    answer = node.ask("lin-kv", {k: v for k, v in body.items() if k != "msg_id"})
-    if answer["type"] == "read_ok":
-        cache[body["key"]] = answer["value"]
-    return {k: v for k, v in answer.items() if k != "in_reply_to"}
+def forward(body):
+    response = node.rpc("lin-kv", {k: v for k, v in body.items() if k != "msg_id"})
+    if response["type"] == "read_ok":
+        cache[body["key"]] = response["value"]
+    return {k: v for k, v in response.items() if k != "in_reply_to"}
 
 
 @node.on("read")
 def read(body):
-    if node.wrong and body["key"] in cache:
+    if node.buggy and body["key"] in cache:
         return {"value": cache[body["key"]]}
-    return pass_on(body)
+    return forward(body)
 
 
-node.on("write")(pass_on)
-node.on("cas")(pass_on)
+node.on("write")(forward)
+node.on("cas")(forward)
 node.run()

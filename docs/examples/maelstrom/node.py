@@ -1,4 +1,4 @@
-"""What the programs beside this file share: a loop over the messages that a node is sent.
+"""A minimal Maelstrom client library, shared by the Python examples in this directory.
 
 from node import Node
 
@@ -19,45 +19,48 @@ import time
 
 
 class Node:
-    """A node of Maelstrom. `id` and `peers` (all others) are known once it runs."""
+    """A Maelstrom node. The `init` message sets `id`, and `peers` (the other nodes)."""
 
     def __init__(self):
-        self.id, self.peers, self.wrong = "", [], "wrong" in sys.argv  # wrong: make the mistake
+        self.id, self.peers = "", []
+        self.buggy = "wrong" in sys.argv  # The argument `wrong` enables the seeded bug.
         self._handlers, self._ticks = {"init": self._init}, []
-        self._last_id, self._rest, self._waiting = 0, b"", []
+        self._last_id, self._buffer, self._waiting = 0, b"", []
 
     def on(self, kind):
-        """Have a function answer messages of this type: it returns the fields of the answer, or
-        None for no answer at all."""
+        """Return a decorator that registers the handler for a message type.
+
+        The handler returns the fields of the response, or None to send no response.
+        """
         return lambda function: self._handlers.setdefault(kind, function)
 
     def every(self, seconds):
-        """Have a function called again and again."""
+        """Return a decorator that registers a function to be called periodically."""
         return lambda function: self._ticks.append([0, seconds, function])
 
     def send(self, dest, body):
-        """Send a message, and wait for nothing."""
+        """Send a message without waiting for a response."""
         print(json.dumps({"src": self.id, "dest": dest, "body": body}), flush=True)
 
-    def ask(self, dest, body):
-        """The answer to a request; other messages wait until it has come."""
+    def rpc(self, dest, body):
+        """Send a request and return its response. Other messages are queued in the meantime."""
         self._last_id += 1
         self.send(dest, {**body, "msg_id": self._last_id})
-        answer = None
-        while answer is None:
-            for message in self._read(None):  # others may come with it
+        response = None
+        while response is None:
+            for message in self._read(None):  # One read can return several messages.
                 if message["body"].get("in_reply_to") == self._last_id:
-                    answer = message["body"]
+                    response = message["body"]
                 else:
                     self._waiting.append(message)
-        return answer
+        return response
 
     def run(self):
-        """Answer messages until there are no more."""
+        """Handle messages until stdin is closed."""
         while True:
             waiting, self._waiting = self._waiting, []
             for message in waiting or self._read(0.02):
-                self._answer(message["src"], message["body"])
+                self._handle(message["src"], message["body"])
             for tick in self._ticks if self.id else ():
                 if time.monotonic() > tick[0] + tick[1]:
                     tick[0] = time.monotonic()
@@ -68,21 +71,21 @@ class Node:
         self.peers = [node for node in body["node_ids"] if node != self.id]
         return {}
 
-    def _answer(self, source, body):
+    def _handle(self, source, body):
         handler = self._handlers.get(body["type"])
         if handler is None:
-            answer = {"type": "error", "code": 10, "text": f"no {body['type']} here"}
+            response = {"type": "error", "code": 10, "text": f"unsupported type: {body['type']}"}
         else:
-            answer = handler(body)
-        if answer is not None and "msg_id" in body:
-            answer = {"type": f"{body['type']}_ok", **answer, "in_reply_to": body["msg_id"]}
-            self.send(source, answer)
+            response = handler(body)
+        if response is not None and "msg_id" in body:
+            response = {"type": f"{body['type']}_ok", **response, "in_reply_to": body["msg_id"]}
+            self.send(source, response)
 
-    def _read(self, limit):
-        if not select.select([0], [], [], limit)[0]:
+    def _read(self, timeout):
+        if not select.select([0], [], [], timeout)[0]:
             return []
         data = os.read(0, 1 << 16)
         if not data:
             sys.exit()
-        *lines, self._rest = (self._rest + data).split(b"\n")
+        *lines, self._buffer = (self._buffer + data).split(b"\n")
         return [json.loads(line) for line in lines]

@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
-"""Gives out ids: the node's name and a number. Its mistake: the number alone."""
+"""Generate unique IDs from the node's name and a counter.
+
+Seeded bug: an ID omits the node's name.
+"""
 
 from itertools import count
 
@@ -12,7 +15,7 @@ numbers = count()
 @node.on("generate")
 def generate(body):
     number = next(numbers)
-    return {"id": number if node.wrong else f"{node.id}-{number}"}
+    return {"id": number if node.buggy else f"{node.id}-{number}"}
 
 
 node.run()

@@ -265,7 +265,7 @@ class FakeActionsRunner:
         self._environment["PATH"] = f"{self._directory}/bin:{os.defpath}"
         del self._environment["GITHUB_TOKEN"]
         self._github.permissions = {k for k, v in workflow["permissions"].items() if v == "write"}
-        for step in workflow["jobs"]["night"]["steps"]:
+        for step in workflow["jobs"]["test"]["steps"]:
             if step.pop("if", "") == "${{ !cancelled() }}" or not any(codes.values()):
                 codes[step.get("name") or step["uses"]] = self._run_step(
                     self._expand_expressions(step)
@@ -337,7 +337,7 @@ def test_example_workflow_tracks_a_failure_over_three_runs(github: FakeGitHub) -
         "git+https://github.com/OWNER/weaklink": f"git+file://{ROOT}",
         "--max-time 30m": "--driver sim --seed 0 --max-time 1ms",  # one run, on any machine
         "--upload-images  #": "--upload-images --issues  #",
-        "env.HUNT }}\n": 'env.HUNT }}\n        env: {TOKEN: "${{ secrets.TOKEN }}"}\n',
+        "env.WEAKLINK_ARGS }}\n": 'env.WEAKLINK_ARGS }}\n        env: {TOKEN: "${{ secrets.TOKEN }}"}\n',
     }.items():
         assert old in workflow
         workflow = workflow.replace(old, new)
@@ -350,7 +350,7 @@ def test_example_workflow_tracks_a_failure_over_three_runs(github: FakeGitHub) -
         return failed, (runner.job_dir / SUMMARY).read_text()
 
     failed, summary = run_nightly_job("stale")
-    assert failed == ["Hunt"] and "### New" in summary and "\n::error title=New" in runner.log
+    assert failed == ["Search for bugs"] and "### New" in summary and "\n::error title=New" in runner.log
     plots = {path.read_bytes() for path in runner.job_dir.glob("artifact/*/*/anomalies/*.png")}
     assert github.fetch_images(summary) and {*github.fetch_images(summary)} <= plots
     issues = len(github.issues)
@@ -361,7 +361,7 @@ def test_example_workflow_tracks_a_failure_over_three_runs(github: FakeGitHub) -
     assert not [path for path in files if b"t0p-s3cret" in path.read_bytes()]
 
     failed, summary = run_nightly_job("stale")
-    assert failed == ["Hunt"] and "### Ongoing" in summary and "### New" not in summary
+    assert failed == ["Search for bugs"] and "### Ongoing" in summary and "### New" not in summary
     assert "::error" not in runner.log and len(github.issues) == issues
 
     failed, summary = run_nightly_job("")

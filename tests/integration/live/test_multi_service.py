@@ -125,15 +125,15 @@ def test_property_queries_bypass_partitions(tmp_path: Path) -> None:
 
 
 VIOLATIONS_BY_BUG = {
-    "twice": {"no order is charged twice", "nobody is told twice"},
-    "money": {"money neither comes nor goes"},
+    "twice": {"no order is charged twice", "no email is sent twice"},
+    "money": {"the total balance is constant"},
     "gap": {"invoice numbers have no gap"},
     "lost": {"each order that was accepted is charged"},
-    "miscounted": {"the counter of orders is right"},
-    "oversold": {"nothing is sold that is not there"},
+    "miscounted": {"the order counter is correct"},
+    "oversold": {"stock is never negative"},
     "lazy": {"no job is left", "each order that was accepted is charged"},
-    "forgetful": {"who has ordered can see the order"},
-    "unbooked": {"the books are in order"},
+    "forgetful": {"every accepted order can be read"},
+    "unbooked": {"the stock matches the orders"},
 }
 
 

@@ -85,7 +85,7 @@ def saved_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def test_replay_breaks_at_given_time_and_gives_the_same_history(saved_run: Path) -> None:
     command = [*WEAKLINK, "replay", str(saved_run), "--debug", "n1", "--at", "1200ms"]
-    lines = ["threads 1", "p options.id, len(store) > 0", "b write_down", "c", "p key", "cl 1", "c"]
+    lines = ["threads 1", "p options.id, len(store) > 0", "b append_to_log", "c", "p key", "cl 1", "c"]
     output = run_in_terminal(command, "(n1) ", lines, ROOT)
     assert "n1 is paused" in output and "-> server.serve_forever()" in output
     assert "('n1', True)" in output and "'/kv/" in output
@@ -162,7 +162,7 @@ def test_how_to_guide_finds_replays_and_fixes_a_failure(
     if (installed := run_shell(install)).returncode:
         pytest.skip(f"PyPI does not give what the service needs: {installed.stderr[-300:]}")
     output = run_shell(run).stdout
-    assert "FAIL  " in output and "  invalid: " in output
+    assert "FAIL  " in output and "acknowledged orders lost" in output
     output = run_in_terminal(debug.split(), "(api1) ", ["p order", "c"], tmp_path, code=1)
     assert "send_receipt (app.py:18)" in output and "Order(id=" in output
     assert "identical to the recording" in output

@@ -156,7 +156,7 @@ SHOP_FAULTS = [
 @pytest.mark.needs("system: postgres", "system: valkey")
 @pytest.mark.parametrize(
     ("bug", "violated"),
-    [("none", []), ("lost,twice", ["no order is charged twice", "nobody is told"])],
+    [("none", []), ("lost,twice", ["no order is charged twice", "no email is sent"])],
 )
 def test_shop_on_postgresql_and_valkey_gives_expected_verdicts(
     bug: str, violated: list[str], tmp_path: Path
