@@ -350,7 +350,11 @@ def test_example_workflow_tracks_a_failure_over_three_runs(github: FakeGitHub) -
         return failed, (runner.job_dir / SUMMARY).read_text()
 
     failed, summary = run_nightly_job("stale")
-    assert failed == ["Search for bugs"] and "### New" in summary and "\n::error title=New" in runner.log
+    assert (
+        failed == ["Search for bugs"]
+        and "### New" in summary
+        and "\n::error title=New" in runner.log
+    )
     plots = {path.read_bytes() for path in runner.job_dir.glob("artifact/*/*/anomalies/*.png")}
     assert github.fetch_images(summary) and {*github.fetch_images(summary)} <= plots
     issues = len(github.issues)

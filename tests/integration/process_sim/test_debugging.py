@@ -85,7 +85,15 @@ def saved_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def test_replay_breaks_at_given_time_and_gives_the_same_history(saved_run: Path) -> None:
     command = [*WEAKLINK, "replay", str(saved_run), "--debug", "n1", "--at", "1200ms"]
-    lines = ["threads 1", "p options.id, len(store) > 0", "b append_to_log", "c", "p key", "cl 1", "c"]
+    lines = [
+        "threads 1",
+        "p options.id, len(store) > 0",
+        "b append_to_log",
+        "c",
+        "p key",
+        "cl 1",
+        "c",
+    ]
     output = run_in_terminal(command, "(n1) ", lines, ROOT)
     assert "n1 is paused" in output and "-> server.serve_forever()" in output
     assert "('n1', True)" in output and "'/kv/" in output
