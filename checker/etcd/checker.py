@@ -58,8 +58,8 @@ class EtcdChecker:
 def check_report(report: EtcdReport, budget: CheckBudget) -> CheckResult:
     """Check an etcd robustness report against etcd's guarantees.
 
-    The result's `data` counts what was checked. `data["violations"]` has the first violation of each
-    guarantee, in the format of `serialize_discrepancy`.
+    The result's `data` counts what was checked. `data["violations"]` has the first violation of
+    each guarantee, in the format of `serialize_discrepancy`.
 
     Raises:
         UserError: If the report is malformed.

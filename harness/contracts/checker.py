@@ -111,12 +111,14 @@ class PartialLinearization(Struct, frozen=True):
     Attributes:
         start: A description of the state before the first step.
         steps: The linearized operations, in order.
-        illegal_next_ops: The operations that cannot follow. The first is the remaining operation that
+        illegal_next_ops: The operations that cannot follow. The first is the remaining operation
+        that
             returns earliest, which must therefore be linearized next. The last entries are the
             earlier positions at which that operation was also rejected.
         omitted_steps: The number of steps before `start` that are omitted.
         assumed: Whether `start` is only one of the states that the object may have been in.
-        covers_full_prefix: Whether this covers all operations up to the violation, instead of only the minimal
+        covers_full_prefix: Whether this covers all operations up to the violation, instead of only
+        the minimal
             counterexample.
     """
 

@@ -66,7 +66,8 @@ class Mutation:
         return nemesis
 
     def install(self, config: DriverConfig) -> DriverConfig:
-        """Insert this mutation outside every client, and around the nemesis. See `SetupHook`."""
+        """Insert this mutation outside every client, and around the nemesis. See
+        `DriverConfigHook`."""
         wrap_client = partial(self._wrap_client, config.wrap_client)
         return replace(config, nemesis=self.wrap_nemesis(config.nemesis), wrap_client=wrap_client)
 

@@ -66,7 +66,8 @@ def _is_detected(variant: SeededVariant, outcomes: Mapping[str, CheckOutcome]) -
 def has_invariant_violation(outcomes: Mapping[str, CheckOutcome]) -> bool:
     """Return whether an invariant was violated.
 
-    A violation stops a simulated run immediately, so the other verdicts cover only the time before it.
+    A violation stops a simulated run immediately, so the other verdicts cover only the time before
+    it.
     """
     outcome = outcomes.get(INVARIANTS_CHECK)
     return outcome is not None and outcome.verdict == Verdict.INVALID

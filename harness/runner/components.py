@@ -58,7 +58,7 @@ if TYPE_CHECKING:
 def import_plugin(reference: str, *, is_trusted: bool = False) -> Any:
     """Import the class or function that "module:name" refers to.
 
-    A plan may be untrusted input, so the object must be marked with `@for_plans`, unless the
+    A plan may be untrusted input, so the object must be marked with `@plugin`, unless the
     reference `is_trusted`.
     """
     try:
@@ -69,7 +69,7 @@ def import_plugin(reference: str, *, is_trusted: bool = False) -> Any:
         module, _, name = reference.partition(":")
         file = getattr(import_module(module), "__file__", None) or module
         problem = (
-            f"{file}: {name} is not marked for use in plans: decorate it with @weaklink.for_plans"
+            f"{file}: {name} is not marked for use in plans: decorate it with @weaklink.plugin"
         )
         raise _plugin_error(reference, problem)
     return factory

@@ -86,9 +86,10 @@ class SavedRunSummary(Struct):
 class FailureStats(Struct, omit_defaults=True):
     """The occurrences of one failure in a campaign or session.
 
-    `runs` is the total, and `configurations` counts runs by configuration (see `describe_configuration`).
-    `first` and `last` are the start times of the first and last run. The other fields describe the
-    best example. Its directory is relative to the results directory, or "" if it was deleted.
+    `runs` is the total, and `configurations` counts runs by configuration (see
+    `describe_configuration`). `first` and `last` are the start times of the first and last run. The
+    other fields describe the best example. Its directory is relative to the results directory, or
+    "" if it was deleted.
     """
 
     runs: RunCount

@@ -78,7 +78,8 @@ class RunResult(Struct, frozen=True):
         started: The start time, in ISO 8601 format.
         directory: The run directory, or None if the run was not saved.
         results: The outcome of each check, by name.
-        exit_code: 0 if all verdicts were as expected, 1 if one was not, 2 if one was unknown, and 255
+        exit_code: 0 if all verdicts were as expected, 1 if one was not, 2 if one was unknown, and
+        255
             after an error.
         duration_s: The wall-clock duration, in seconds.
         ops: The number of client operations.

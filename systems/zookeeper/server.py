@@ -143,8 +143,8 @@ class ClientConnection:
                     self.connection_id,
                     request.seq,
                     request.prev_write_seq,
-                    request.body,
-                )  # type: ignore[arg-type]
+                    request.body,  # type: ignore[arg-type]
+                )
 
     def find_request(self, seq: int) -> QueuedZkRequest | None:
         """Return the queued request with number `seq`, or None if it is not queued."""

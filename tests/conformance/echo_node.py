@@ -1,5 +1,6 @@
-"""A node of the echo system (harness/testing/echo_system.py) as an ordinary program, with the standard
-library alone: `echo_node.py NAME DATA n1=PORT ...`. A message is a packet, a record a line."""
+"""A node of the echo system (harness/testing/echo_system.py) as an ordinary program, with the
+standard library alone: `echo_node.py NAME DATA n1=PORT ...`. A message is a packet, a record a
+line."""
 
 import json
 import os

@@ -151,9 +151,9 @@ DEFAULT_FAULT_KINDS = (
 
 
 class StressInterpreter:
-    """The interpreter's part: `clients` processes invoke what `make_op` gives them, until `fault_duration` is
-    over; then all heals, clients go on for `recovery`, less busily, and `final_ops` are done one by
-    one."""
+    """The interpreter's part: `clients` processes invoke what `make_op` gives them, until
+    `fault_duration` is over; then all heals, clients go on for `recovery`, less busily, and
+    `final_ops` are done one by one."""
 
     def __init__(
         self,

@@ -1,7 +1,7 @@
 """The base class of live clusters: their state, and the faults that all of them support.
 
 There is one subclass for each kind of system: `StateMachineCluster`, `ExternalCluster` and
-`StdioCluster`. Each controls its processes through a `NodeSupervisor` and its own `Launcher`.
+`StdioCluster`. Each controls its processes through a `NodeSupervisor` and its own `NodeLauncher`.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@
 - `ExternalLauncher`: builds and starts each process;
 - `StartupSequence`: the first start, in dependency order;
 - `ReadinessProbe` and `poll_role`: query the running programs;
-- `Supervisor` and `AutoRestarter`: detect exits, and restart nodes.
+- `NodeSupervisor` and `AutoRestarter`: detect exits, and restart nodes.
 """
 
 from __future__ import annotations

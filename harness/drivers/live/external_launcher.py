@@ -41,7 +41,7 @@ RUN_AS_NOBODY_PREFIX = (
 
 
 class ExternalLauncher:
-    """The `Launcher` of external programs. It provides the disks and clocks that faults need.
+    """The `NodeLauncher` of external programs. It provides the disks and clocks that faults need.
 
     Attributes:
         operator: Tracks the upgrades and reconfigurations that change how a node is started.

@@ -292,8 +292,8 @@ class ViewerLinearization(Struct, frozen=True):
 class ViewerData(Struct, frozen=True):
     """The data for an anomaly page's script. Times are nanoseconds since the history's start.
 
-    `knots` defines the compressed time scale, as times and their positions from 0 to 1. `compressed`
-    is true if the counterexample would be hard to see on a linear scale.
+    `knots` defines the compressed time scale, as times and their positions from 0 to 1.
+    `compressed` is true if the counterexample would be hard to see on a linear scale.
     """
 
     violating_op: int

@@ -293,8 +293,8 @@ def list_observations(ops: Iterable[Op]) -> list[Op]:
 def build_marks(observations: Sequence[Op], calls: Sequence[Call]) -> list[ObservationMark]:
     """Return a mark for each observation in a session that one of `calls` belongs to.
 
-    A session is not tied to a process, so each mark is put in the lane of the session's call that is
-    nearest in time.
+    A session is not tied to a process, so each mark is put in the lane of the session's call that
+    is nearest in time.
     """
     times: dict[str, list[tuple[Nanos, int]]] = {}
     for call in calls:

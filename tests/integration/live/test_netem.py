@@ -1,4 +1,5 @@
-"""What netem does to links. Where the kernel has none, test_user_mode_linux.py boots one that has."""
+"""What netem does to links. Where the kernel has none, test_user_mode_linux.py boots one that
+has."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """What sockets answer, line by line: a program that runs the same on real ones and in the simulated
-world (test_socket_conformance.py compares). Each function is a story, and `print_result` prints what came of a
-step: a value, or the error."""
+world (test_socket_conformance.py compares). Each function is a story, and `print_result` prints
+what came of a step: a value, or the error."""
 
 # ruff: noqa: T201
 from __future__ import annotations

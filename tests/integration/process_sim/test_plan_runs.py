@@ -57,7 +57,8 @@ def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def make_store_plan(
     on_start: str = "", on_request: str = "", system: Any = None, **overrides: Any
 ) -> Plan:
-    """A plan for a store of one value, which does this `on_start`, and that at `on_request` request."""
+    """A plan for a store of one value, which does this `on_start`, and that at `on_request`
+    request."""
     read = {"send": "get\n", "response": "is {value}\n", "not_found_on": "none\n"}
     plan = {
         "system": {

@@ -38,8 +38,8 @@ def single_chain_layout(config: ChainConfig, target_length: int = 3) -> ClusterL
 class ManualChain:
     """Nodes n1..nN in epoch 1 under leases that end at 600 ms; `now` starts at 1 ms.
 
-    `in_flight` are the messages between nodes that are under way, `client_replies` what clients were told, and
-    `disks` what each node wrote.
+    `in_flight` are the messages between nodes that are under way, `client_replies` what clients
+    were told, and `disks` what each node wrote.
     """
 
     def __init__(

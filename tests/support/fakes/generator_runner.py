@@ -35,7 +35,8 @@ def run_generator(
     seed: int = 1,
     max_events: int = 20_000,
 ) -> list[Op]:
-    """The whole history of a generator; AssertionError if it does not end within `max_events` lines."""
+    """The whole history of a generator; AssertionError if it does not end within `max_events`
+    lines."""
     history: list[Op] = []
     interpreter = Interpreter(generator, concurrency, history.append)
     queue: list[tuple[int, int, Op | None]] = []

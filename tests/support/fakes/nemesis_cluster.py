@@ -54,8 +54,8 @@ from weaklink.nemesis.package import NemesisPackage, build_package, compose_pack
 
 class FakeFaultCluster:
     """Nodes that are up or down, running or paused, who of them votes, and the tags in force on
-    their links. `membership_outcomes` are how the next changes of members end: ok, fail, lost (info, never
-    done) or late (info, but done)."""
+    their links. `membership_outcomes` are how the next changes of members end: ok, fail, lost
+    (info, never done) or late (info, but done)."""
 
     def __init__(
         self,

@@ -26,8 +26,9 @@ class OperationRejectedError(Exception):
 
 
 class ReferenceObject(Protocol):
-    """One object. `random_op` thinks of an operation of a process: f, value and key; `apply` carries it out
-    and returns its answer, or raises Refused; `corrupt_result` makes another answer of a right one."""
+    """One object. `random_op` thinks of an operation of a process: f, value and key; `apply`
+    carries it out and returns its answer, or raises Refused; `corrupt_result` makes another answer
+    of a right one."""
 
     def random_op(self, rng: random.Random, process: int) -> tuple[str, Any, Any]: ...
     def apply(self, process: int, f: str, value: Any, key: Any) -> Any: ...

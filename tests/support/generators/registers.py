@@ -76,9 +76,9 @@ class GeneratedOp(Struct, gc=False):
 
 
 class GeneratedHistory(Struct, frozen=True):
-    """A history as it came about. `linearization` are the places of the operations that took effect, by
-    when they did; `window` those of a bad window's operations, the last of which is answered
-    wrongly and is not in the order."""
+    """A history as it came about. `linearization` are the places of the operations that took
+    effect, by when they did; `window` those of a bad window's operations, the last of which is
+    answered wrongly and is not in the order."""
 
     shape: Shape
     operations: list[GeneratedOp]

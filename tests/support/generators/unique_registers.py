@@ -12,9 +12,10 @@ from weaklink.checker.models.base import UNKNOWN
 class UniqueRegisterGenerator:
     """Draws the tasks of one key; about half of the draws are not linearizable.
 
-    `cas_ratio`, `mismatch_probability`, `unobserved_probability`, `loss_probability`, `corruption_probability`: shares of compare-and-sets, of those that compare
-    with something else than the value, of refusals that do not say what they saw, of unknown
-    outcomes, and of answers that are made up.
+    `cas_ratio`, `mismatch_probability`, `unobserved_probability`, `loss_probability`,
+    `corruption_probability`: shares of compare-and-sets, of those that compare with something else
+    than the value, of refusals that do not say what they saw, of unknown outcomes, and of answers
+    that are made up.
     """
 
     def __init__(self, rng: random.Random) -> None:

@@ -86,8 +86,8 @@ class MinimalModel(Model):
 def compare_algorithms(
     registered_model: Any, history: History, thorough: bool = True
 ) -> AgreementReport:
-    """Ask all. `registered_model` is a model as it is registered; `thorough` also asks the bare model and
-    whether the violating prefix is the shortest."""
+    """Ask all. `registered_model` is a model as it is registered; `thorough` also asks the bare
+    model and whether the violating prefix is the shortest."""
     valid = linearizability.is_linearizable(registered_model, history)
     verdict = (
         Verdict.VALID if _is_valid_by_key(registered_model, history, valid) else Verdict.INVALID

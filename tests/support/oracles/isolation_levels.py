@@ -39,8 +39,8 @@ CommitOrder = tuple[int, ...]
 
 
 class OracleTransaction(Struct, frozen=True):
-    """What a client asked of registers and was told: `micro_ops` are ("r", key, value) and ("w", key,
-    value), a key's first value being None. One without an answer returns FOREVER."""
+    """What a client asked of registers and was told: `micro_ops` are ("r", key, value) and ("w",
+    key, value), a key's first value being None. One without an answer returns FOREVER."""
 
     process: int
     call: int

@@ -116,8 +116,8 @@ def has_linearization(model: Any, state: Any, ops: list[OracleOp]) -> bool:
 def _search(
     model: Any, state: Any, remaining: tuple[int, ...], ops: list[OracleOp], dead_ends: set[Any]
 ) -> bool:
-    """The same of the items at some places. `dead_ends` are those places and states from which it has
-    been tried: what can be done depends on nothing else."""
+    """The same of the items at some places. `dead_ends` are those places and states from which it
+    has been tried: what can be done depends on nothing else."""
     if not any(ops[i][5] for i in remaining):
         return True
     configuration = remaining, strict_key(state)

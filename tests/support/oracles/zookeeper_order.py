@@ -255,7 +255,8 @@ def _parent_path(path: str) -> str:
 
 
 class OrderedFakeService:
-    """Sessions that read at places of one log. `bug_probability` is the share of steps that go wrong."""
+    """Sessions that read at places of one log. `bug_probability` is the share of steps that go
+    wrong."""
 
     def __init__(self, model: Any, rng: Random, bug_probability: float) -> None:
         self.model, self.rng, self.bug_probability = model, rng, bug_probability

@@ -24,8 +24,8 @@ from weaklink.workloads.external_program import PROGRAM_WORKLOADS
 
 
 class FakeServiceStore:
-    """All four, in memory. Of the changes a share is answered and not done (`bug_probability`); now and then
-    one has no answer, be it done or not."""
+    """All four, in memory. Of the changes a share is answered and not done (`bug_probability`); now
+    and then one has no answer, be it done or not."""
 
     def __init__(self, bug_probability: float, rng: Random) -> None:
         self.bug_probability, self.rng = bug_probability, rng

@@ -1,4 +1,5 @@
-"""The models: docs/reference/models.md has each, and the example of docs/how-to/custom-model.md works."""
+"""The models: docs/reference/models.md has each, and the example of docs/how-to/custom-model.md
+works."""
 
 from __future__ import annotations
 

@@ -86,8 +86,8 @@ def test_final_reads_need_only_what_the_backup_had() -> None:
 
 
 def simulate_restored_register(rng: Random, *, stale_backup: bool) -> History:
-    """What clients see of a register that is backed up and restored twice; of one that `stale_backup`,
-    a backup is 20 ms old when it is taken."""
+    """What clients see of a register that is backed up and restored twice; of one that
+    `stale_backup`, a backup is 20 ms old when it is taken."""
     rows: list[tuple[Any, ...]] = []
     values: list[int | None] = []  # by time
     value = saved = None

@@ -24,7 +24,8 @@ ALL_RULES = [*(f"Z{i}" for i in range(1, 12)), *(f"W{i}" for i in range(1, 7))]
 
 @pytest.fixture(autouse=True)
 def limit_consistency_search(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What is left of a broken history, test_consistency_levels.py asks; its search takes most of the time."""
+    """What is left of a broken history, test_consistency_levels.py asks; its search takes most of
+    the time."""
     monkeypatch.setattr("weaklink.checker.zookeeper.consistency_levels.MAX_FALLBACK_CONFIGS", 20)
 
 

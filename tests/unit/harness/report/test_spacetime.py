@@ -21,7 +21,8 @@ from weaklink.harness.store.message_log import MESSAGES_FILE, MessageLogWriter, 
 def write_message_log(
     directory: Path, *entries: tuple[int, str, str, dict[str, Any]], unreachable_node: str = ""
 ) -> None:
-    """Messages, each sent at this ms by a node to another; those to `unreachable_node` never arrive."""
+    """Messages, each sent at this ms by a node to another; those to `unreachable_node` never
+    arrive."""
     log = MessageLogWriter(directory)
     for time_ms, source, dest, body in entries:
         line = json.encode({"src": source, "dest": dest, "body": body})

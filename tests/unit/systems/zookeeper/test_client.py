@@ -54,8 +54,8 @@ STAT_DICT = {
 class ZooKeeperClientFixture:
     """A client at n2 whose operations have 1 s and whose session 6 s.
 
-    `sent` is what it has sent, with to whom, `completions` what it has completed, `observations` what it has
-    observed; timers fire as `advance` lets time pass.
+    `sent` is what it has sent, with to whom, `completions` what it has completed, `observations`
+    what it has observed; timers fire as `advance` lets time pass.
     """
 
     def __init__(self, *ops: Op, syncs: bool = False, connected: bool = True) -> None:

@@ -68,7 +68,8 @@ SESSION, OTHER_SESSION = (f"0x{zxid(1):x}", f"0x{zxid(2):x}")
 
 
 class FollowerFixture:
-    """n1 with what it has sent to clients (`to_clients`) and, for the service, to n2 (`to_leader`)."""
+    """n1 with what it has sent to clients (`to_clients`) and, for the service, to n2
+    (`to_leader`)."""
 
     def __init__(self, *, open_sessions: bool = True) -> None:
         self.server = ZooKeeperServer(
