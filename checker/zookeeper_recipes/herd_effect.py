@@ -1,5 +1,7 @@
-"""Check the message cost of locks and counters under contention. See
-docs/benchmarks/herd-effect.md."""
+"""Check the message cost of locks and counters under contention.
+
+See docs/benchmarks/herd-effect.md.
+"""
 
 from __future__ import annotations
 

@@ -81,7 +81,9 @@ _ERROR_WORDINGS: dict[str, str] = {
         r"can(?:not)? be simulated| is started with | cannot stand beside the simulation: "
     ),
     ErrorCode.SIMULATION_WAIT_TIMEOUT: r" has not (?:come true|ended) within ",
-    ErrorCode.SPAWN_FAILED: r" cannot be started \(|: (?:No such file|Permission denied|Exec format)",
+    ErrorCode.SPAWN_FAILED: (
+        r" cannot be started \(|: (?:No such file|Permission denied|Exec format)"
+    ),
     ErrorCode.SSH_CONFIG_UNSUPPORTED: (
         r" cannot be (?:followed|read): |name an address that can be reached directly"
     ),

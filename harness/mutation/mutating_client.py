@@ -66,8 +66,7 @@ class Mutation:
         return nemesis
 
     def install(self, config: DriverConfig) -> DriverConfig:
-        """Insert this mutation outside every client, and around the nemesis. See
-        `DriverConfigHook`."""
+        """Insert this mutation outside every client, and around the nemesis."""
         wrap_client = partial(self._wrap_client, config.wrap_client)
         return replace(config, nemesis=self.wrap_nemesis(config.nemesis), wrap_client=wrap_client)
 

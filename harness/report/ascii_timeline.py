@@ -63,7 +63,8 @@ def format_timeline(
     description_width = max(len(row.description) for row in rows)
     bar_width = max(len(row.bar) for row in rows)
     table = [
-        f"{row.number:>2}  {row.client:<{client_width}}  {row.description:<{description_width}}  {row.bar:<{bar_width}}  {row.remark}"
+        f"{row.number:>2}  {row.client:<{client_width}}  {row.description:<{description_width}}  "
+        f"{row.bar:<{bar_width}}  {row.remark}"
         for row in rows
     ]
     row_numbers = {i: n for n, i in enumerate(op_indices, 1)}

@@ -241,7 +241,8 @@ def find_ruled_out_causes(
     elif verdicts.get("faults-applied") == Verdict.VALID and all(
         e.state == "installed" for e in fault_starts
     ):
-        yield f"Faults that did not happen: all were confirmed ({pluralize(len(fault_starts), 'fault')})."
+        count = pluralize(len(fault_starts), "fault")
+        yield f"Faults that did not happen: all were confirmed ({count})."
     if anomaly is not None and history.is_timed and history.is_time_ordered:
         yield "Clients' clocks: one clock timed all operations, and no fault moves that clock."
     if anomaly is not None and anomaly.verified:

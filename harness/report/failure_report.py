@@ -337,7 +337,8 @@ def _describe_other_failures(check: str, failures: Mapping[str, CheckOutcome]) -
     if other_anomalies:
         lines.insert(
             0,
-            f"{check}: {len(other_anomalies):,} more. The next: {sanitize_line(other_anomalies[0])[: 2 * MAX_LINE_CHARS]}",
+            f"{check}: {len(other_anomalies):,} more. The next: "
+            f"{sanitize_line(other_anomalies[0])[: 2 * MAX_LINE_CHARS]}",
         )
     return tuple(lines)
 
@@ -489,7 +490,8 @@ def _summarize_errors(history: History) -> tuple[str, ...]:
                 completion.time
             )
     return tuple(
-        f"{description} ({pluralize(len(error_times), 'operation')}, {format_time(min(error_times))} to {format_time(max(error_times))})"
+        f"{description} ({pluralize(len(error_times), 'operation')}, "
+        f"{format_time(min(error_times))} to {format_time(max(error_times))})"
         for description, error_times in sorted(times.items(), key=lambda item: -len(item[1]))[
             :MAX_ERRORS
         ]
@@ -553,7 +555,8 @@ def _render_markdown(run_dir: Path, report: FailureReport, link_filename: str) -
             if is_original_run
             else ""
         )
-        other_link = f"../{shrink_summary.shrunk_run if is_original_run else shrink_summary.original_run}/{link_filename}"
+        other_run = shrink_summary.shrunk_run if is_original_run else shrink_summary.original_run
+        other_link = f"../{other_run}/{link_filename}"
     text = _load_markdown_template().render(
         report=report,
         shrunk_command=shrunk_command,

@@ -70,16 +70,16 @@ def format_job_summary(triage: TriageReport, links: GitHubLinks, notes: list[str
         parts += _format_group_details(group, links)
     if others := triage.groups[len(detailed) :]:
         lines = [
-            f"- **{group.state.capitalize()}:** {escape_markdown(group.summary)}. {escape_markdown(group.explanation)}"
-            + _format_issue_link(group, " [Issue]({})")
+            f"- **{group.state.capitalize()}:** {escape_markdown(group.summary)}. "
+            f"{escape_markdown(group.explanation)}" + _format_issue_link(group, " [Issue]({})")
             for group in others[:MAX_LISTED_GROUPS]
         ]
         more = [f"- {len(others) - MAX_LISTED_GROUPS:,} more"] * (len(others) > MAX_LISTED_GROUPS)
         heading = "### Other failures" if detailed else "### Earlier failures"
         parts += [heading, "\n".join(lines + more)]
     rows = [
-        f"| {format_day_and_time(session.start_time)} | {session.runs:,} | {session.passed:,} | {session.failed:,} "
-        f"| {session.unknown:,} | {session.errored:,} |"
+        f"| {format_day_and_time(session.start_time)} | {session.runs:,} | {session.passed:,} "
+        f"| {session.failed:,} | {session.unknown:,} | {session.errored:,} |"
         for session in triage.sessions[::-1][:MAX_SESSIONS]
     ]
     header = [
@@ -105,7 +105,8 @@ def _format_group_details(group: FailureGroup, links: GitHubLinks) -> list[str]:
         draft = draft_issue(group, links)
         instruction = "Copy this text"
         if links.repository_url:
-            new_issue_url = f"{links.repository_url}/issues/new?{urlencode({'title': draft.title}, quote_via=quote)}"
+            query = urlencode({"title": draft.title}, quote_via=quote)
+            new_issue_url = f"{links.repository_url}/issues/new?{query}"
             instruction = f"[Open an issue]({new_issue_url}) and paste this text"
         parts += [
             "<details><summary>Issue text</summary>",
@@ -153,7 +154,8 @@ def draft_issue(group: FailureGroup, links: GitHubLinks) -> IssueDraft:
     reporter = f"[A nightly run of Weaklink]({links.run_url})" if links.run_url else "Weaklink"
     artifact_note = " Its artifact has the files that are named below." if links.run_url else ""
     previous_issue = _format_issue_link(group, " It was [reported before]({}).")
-    intro = f"{reporter} found this.{artifact_note} {escape_markdown(group.explanation)}{previous_issue}"
+    explanation = escape_markdown(group.explanation)
+    intro = f"{reporter} found this.{artifact_note} {explanation}{previous_issue}"
     body = "\n\n".join(
         [format_issue_marker(group.signature), intro, *_format_image(group, links), details]
     )

@@ -143,7 +143,8 @@ def _plot_invariant_violation(
 
 
 def _describe_call(call: Call, timed: bool) -> str:
-    return f"{format_call_label(call)} ({format_route(call)}{f', {format_call_interval(call)}' if timed else ''})"
+    interval = f", {format_call_interval(call)}" if timed else ""
+    return f"{format_call_label(call)} ({format_route(call)}{interval})"
 
 
 def _remove_old_output(directory: Path) -> None:

@@ -166,7 +166,8 @@ def describe_verdict_row(row: VerdictRow) -> str:
         text = row.data.get("statement") or default_text
     if row.expected == Verdict.VALID or row.css_class == "unsure":
         return text
-    return f"{text}, {'as the plan expects' if row.css_class == 'good' else 'but was expected to fail'}"
+    expectation = "as the plan expects" if row.css_class == "good" else "but was expected to fail"
+    return f"{text}, {expectation}"
 
 
 def format_heading(outcomes: Mapping[str, CheckOutcome]) -> str:
