@@ -119,7 +119,7 @@ def test_functions_missing_from_conda_python_are_guarded() -> None:
 
 
 def test_every_module_has_a_docstring() -> None:
-    assert [path for path in FILES if not path.read_text().startswith('"""')] == []
+    assert [path for path in FILES if not ast.get_docstring(ast.parse(path.read_text()))] == []
 
 
 def test_wheel_and_editable_install_have_the_same_packages() -> None:
@@ -138,8 +138,10 @@ def test_wheel_and_editable_install_have_the_same_packages() -> None:
 # Phrases from text that Weaklink does not write at run time, but that also occur in its source.
 EXTERNAL_PHRASES = {
     ("bench/performance/checking/cases.py", "no verdict"),  # A table in the documentation.
+    ("bench/performance/checking/cases.py", "out of memory"),
     ("harness/report/attribution.py", "is in use"),  # A node's log.
     ("harness/report/attribution.py", "no space left"),
+    ("harness/report/attribution.py", "out of memory"),
     ("harness/report/attribution.py", "too many open files"),
 }
 

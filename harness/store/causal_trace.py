@@ -439,8 +439,10 @@ def _truncate_list(texts: Sequence[str], limit: int) -> tuple[str, ...]:
 def format_value(value: Any, max_width: int = MAX_VALUE_WIDTH) -> str:
     """Format a message, record or field on one line, omitting fields with default values.
 
-    >>> format_value(Send("n2", (1, 2, 3, 4, 5))), format_value({"b", "a"}), format_value(CollectionSize(2))
-    ('Send(to=n2, message=[1, … 3 more, 5])', '{a, b}', '2 items')
+    >>> format_value(Send("n2", (1, 2, 3, 4, 5)))
+    'Send(to=n2, message=[1, … 3 more, 5])'
+    >>> format_value({"b", "a"}), format_value(CollectionSize(2))
+    ('{a, b}', '2 items')
     """
     for depth in (5, 3, 2, 1):
         if len(text := _format_to_depth(value, depth)) <= max_width:

@@ -164,7 +164,8 @@ class RunDirectory:
         for note in result.notes:
             self.log(note.message)
         self.log(
-            f"exit code {result.exit_code} after {result.duration_s} s; reproduce: {result.reproduce}"
+            f"exit code {result.exit_code} after {result.duration_s} s; "
+            f"reproduce: {result.reproduce}"
         )
         results_dir = self.path.parent.parent
         with self._recording_write_errors("latest"):

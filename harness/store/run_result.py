@@ -195,9 +195,11 @@ def format_error_headline(error: ErrorInfo) -> str:
 def describe_outcome(name: str, outcome: CheckOutcome) -> str:
     """Describe a check's outcome in one short sentence.
 
-    >>> describe_outcome("node-crashes", CheckOutcome(Verdict.INVALID, Verdict.VALID, "n2 ended with code 1; ..."))
+    >>> crashed = CheckOutcome(Verdict.INVALID, Verdict.VALID, "n2 ended with code 1; ...")
+    >>> describe_outcome("node-crashes", crashed)
     'n2 ended with code 1'
-    >>> describe_outcome("lost-writes", CheckOutcome(Verdict.UNKNOWN, Verdict.VALID, "nothing was added"))
+    >>> unknown = CheckOutcome(Verdict.UNKNOWN, Verdict.VALID, "nothing was added")
+    >>> describe_outcome("lost-writes", unknown)
     'no verdict from the check "lost-writes": nothing was added'
     """
     check = describe_check(name, is_property=outcome.is_property)
@@ -234,7 +236,7 @@ def _truncate_headline(text: str) -> str:
 def capitalize_sentence(sentence: str) -> str:
     """Capitalize a sentence, unless it starts with an identifier.
 
-    >>> capitalize_sentence("a read was stale"), capitalize_sentence("n2 crashed"), capitalize_sentence("getData failed")
+    >>> tuple(map(capitalize_sentence, ["a read was stale", "n2 crashed", "getData failed"]))
     ('A read was stale', 'n2 crashed', 'getData failed')
     """
     return re.sub(r"^[a-z](?=[a-z]*[ :,])", lambda first: first[0].upper(), sentence)

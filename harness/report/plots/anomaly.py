@@ -461,22 +461,43 @@ def _make_rectangle(
 
 
 def _make_rounded_bar(
-    x0: float, x1: float, y: float, half_height: float, color: str, edge_color: str, line_width: float,
-    alpha: float, zorder: float,
-) -> Any:  # fmt: skip
+    x0: float,
+    x1: float,
+    y: float,
+    half_height: float,
+    color: str,
+    edge_color: str,
+    line_width: float,
+    alpha: float,
+    zorder: float,
+) -> Any:
     from matplotlib.patches import FancyBboxPatch
 
     radius = min(3.0, (x1 - x0) / 2.2)
     return FancyBboxPatch(
-        (x0, y - half_height), x1 - x0, 2 * half_height, boxstyle=f"round,pad=0,rounding_size={radius:.2f}",
-        facecolor=color, edgecolor=edge_color, lw=line_width, alpha=alpha, zorder=zorder,
-    )  # fmt: skip
+        (x0, y - half_height),
+        x1 - x0,
+        2 * half_height,
+        boxstyle=f"round,pad=0,rounding_size={radius:.2f}",
+        facecolor=color,
+        edgecolor=edge_color,
+        lw=line_width,
+        alpha=alpha,
+        zorder=zorder,
+    )
 
 
 def _make_arrow_bar(
-    x0: float, x1: float, y: float, half_height: float, color: str, edge_color: str, line_width: float,
-    alpha: float, zorder: float,
-) -> Any:  # fmt: skip
+    x0: float,
+    x1: float,
+    y: float,
+    half_height: float,
+    color: str,
+    edge_color: str,
+    line_width: float,
+    alpha: float,
+    zorder: float,
+) -> Any:
     """Create a bar with an arrowhead, for an operation that may take effect at any later time."""
     from matplotlib.patches import Polygon
 
@@ -489,5 +510,11 @@ def _make_arrow_bar(
         (x0, y + half_height),
     ]
     return Polygon(
-        corners, closed=True, facecolor=color, edgecolor=edge_color, lw=line_width, alpha=alpha, zorder=zorder,
-    )  # fmt: skip
+        corners,
+        closed=True,
+        facecolor=color,
+        edgecolor=edge_color,
+        lw=line_width,
+        alpha=alpha,
+        zorder=zorder,
+    )

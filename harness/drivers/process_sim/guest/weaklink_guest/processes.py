@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 _fork, _waitpid, _kill, _killpg, _exit = os.fork, os.waitpid, os.kill, os.killpg, os._exit
 _execve, _spawn, _waitid = os.execve, os.posix_spawn, os.waitid
 _fork_exec = _posixsubprocess.fork_exec
-SYS_PIDFD_OPEN = 434  # conda's Python lacks os.pidfd_open.
+SYS_PIDFD_OPEN = 434  # conda's Python has no wrapper for this system call.
 INHERITED_SOCKETS_VAR, PRELOAD_VAR = "WEAKLINK_SOCKETS", "LD_PRELOAD"
 GUEST_DIR = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 LAUNCHERS = (b"env", b"sh", b"bash", b"dash", b"nice", b"nohup", b"timeout", b"setsid")
