@@ -147,7 +147,7 @@ def test_documented_test_fails_until_the_service_is_fixed(tmp_path: Path) -> Non
     output = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True).stdout
     assert "404" in output and "1 failed" in output
     notes = (tmp_path / "notes.py").read_text()
-    response_line = '        self.answer(200, "saved")\n'
+    response_line = '        self.respond(200, "saved")\n'
     fixed = notes.replace(
         response_line, f"        file.write_text(json.dumps(notes))\n{response_line}"
     )

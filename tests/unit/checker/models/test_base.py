@@ -52,7 +52,7 @@ def balance(start: float, end: float, seen: int) -> list[Any]:
 DEPOSIT_AND_WITHDRAW = [ok_op(0, 1, 0, "deposit", 10), ok_op(2, 5, 1, "withdraw", 7)]
 
 
-@pytest.mark.parametrize("name", ["account:Account", "account:Told"])
+@pytest.mark.parametrize("name", ["account:Account", "account:StrictAccount"])
 def test_example_model_checks_an_account(account_module_dir: Path, name: str) -> None:
     assert (
         check(build_history(*DEPOSIT_AND_WITHDRAW, balance(3, 4, 10)), name).verdict
@@ -88,14 +88,15 @@ def test_example_model_checks_an_account(account_module_dir: Path, name: str) ->
 def test_optional_members_of_example_model_are_used(account_module_dir: Path) -> None:
     wrong = build_history(*DEPOSIT_AND_WITHDRAW, failed_withdrawal(6, 7, 2, "overdraft"))
     assert check(wrong, "account:Account").verdict == Verdict.VALID
-    assert check(wrong, "account:Told").verdict == Verdict.INVALID
+    assert check(wrong, "account:StrictAccount").verdict == Verdict.INVALID
     assert (
         check(
-            build_history(*DEPOSIT_AND_WITHDRAW, failed_withdrawal(6, 7, 2, "busy")), "account:Told"
+            build_history(*DEPOSIT_AND_WITHDRAW, failed_withdrawal(6, 7, 2, "busy")),
+            "account:StrictAccount",
         ).verdict
         == Verdict.VALID
     )
-    malformed = check(build_history(ok_op(0, 1, 0, "deposit", "x")), "account:Told")
+    malformed = check(build_history(ok_op(0, 1, 0, "deposit", "x")), "account:StrictAccount")
     assert (malformed.verdict, malformed.message) == (
         Verdict.UNKNOWN,
         "operation 0: a deposit takes an amount, not 'x'",
