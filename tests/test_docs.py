@@ -28,7 +28,7 @@ from weaklink.harness.runner.build import find_plan_errors
 
 ROOT = Path(__file__).parents[1]
 PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
-PAGES.remove(ROOT / "CHANGELOG.md")  # says what was
+PAGES.remove(ROOT / "CHANGELOG.md")  # It names deprecated commands.
 CODE_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 EXAMPLE_FILE = re.compile(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 

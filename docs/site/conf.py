@@ -10,7 +10,6 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 sys.path.insert(0, str(ROOT))
 
-from docs.site.pages import EXCLUDED_PAGES  # noqa: E402
 
 project = "Weaklink"
 release = installed_version("weaklink")
@@ -20,7 +19,6 @@ root_doc = "docs/README"
 include_patterns = ["*.md", "docs/**.md"]
 # Without this, Sphinx would walk .venv and results.
 exclude_patterns = [path.name for path in ROOT.iterdir() if path.is_dir() and path.name != "docs"]
-exclude_patterns += EXCLUDED_PAGES
 
 myst_heading_anchors = 6  # The same anchors as on GitHub.
 smartquotes = False  # It would turn the hyphens of a --flag into a dash.

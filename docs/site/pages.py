@@ -20,7 +20,6 @@ SECTIONS = {
     "Benchmarks": "docs/benchmarks/**/*.md",
     "Project": "*.md",
 }
-EXCLUDED_PAGES = ["CHANGELOG.md"]  # Its entries link to pages that no longer exist.
 GENERATED_PAGES = {
     "docs/reference/api": format_api_reference,
     "docs/reference/cli": format_cli_reference,
@@ -54,7 +53,7 @@ def format_navigation(root: Path, home_text: str) -> str:
     linked = [(root / "docs" / link).resolve() for link in links]
     blocks = []
     for title, pattern in SECTIONS.items():
-        pages = sorted(page for page in root.glob(pattern) if page.name not in EXCLUDED_PAGES)
+        pages = sorted(root.glob(pattern))
         pages.sort(key=lambda page: linked.index(page) if page in linked else len(linked))
         entries = [f"/{page.relative_to(root).with_suffix('')}" for page in pages]
         blocks += ["```{toctree}", f":caption: {title}", ":hidden:", "", *entries, "```", ""]
