@@ -4,10 +4,10 @@ For each bug in fixed_upstream.yaml, this runs the equivalent of `weaklink fuzz 
 --seed 0` against the last buggy version and the fixed version. Results are appended to
 fixed_upstream.tsv, from which the tables in docs/findings/fixed-upstream.md are generated.
 
-    python -m bench.findings.fixed_upstream [--wrong] [--mended RUNS] [--minutes 10] [BUG...]
+    python -m bench.findings.fixed_upstream [--buggy] [--fixed RUNS] [--minutes 10] [BUG...]
 
 A bug's name is its library and buggy version, such as saq-0.16.3. A library's name selects all its
-bugs. `--wrong` fuzzes the buggy version from seed 0 until the bug appears. `--mended` fuzzes the
+bugs. `--buggy` fuzzes the buggy version from seed 0 until the bug appears. `--fixed` fuzzes the
 fixed version, continuing from the last recorded seed. Without either option, only the tables are
 written.
 
@@ -90,9 +90,9 @@ def main() -> int:
     """Fuzz the selected bugs. Return 1 if a bug was not reproduced or a fixed version failed."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("bugs", nargs="*")
-    parser.add_argument("--wrong", action="store_true", help="fuzz the buggy versions")
+    parser.add_argument("--buggy", action="store_true", help="fuzz the buggy versions")
     parser.add_argument(
-        "--mended", type=int, default=0, metavar="RUNS", help="fuzz the fixed versions"
+        "--fixed", type=int, default=0, metavar="RUNS", help="fuzz the fixed versions"
     )
     parser.add_argument("--minutes", type=float, default=10, help="CPU time limit per version")
     parser.add_argument(
@@ -112,8 +112,8 @@ def main() -> int:
             if (batch.bug, batch.release) == (bug.name, FIXED)
         )
         seeds = {
-            BUGGY: range(10**6 * args.wrong),
-            FIXED: range(previous_runs, previous_runs + args.mended),
+            BUGGY: range(10**6 * args.buggy),
+            FIXED: range(previous_runs, previous_runs + args.fixed),
         }
         for release in filter(seeds.get, seeds):
             new_batches.append(

@@ -259,7 +259,9 @@ def _measure_latency(runner: ExperimentRunner) -> ClaimMeasurement:
     _plot_latency(runner, calls)
     return ClaimMeasurement(
         paper="medians: " + _format_medians(PAPER_MS),
-        ours="medians: " + _format_medians(medians) + f" (of {len(clean):,}, {len(dirty):,}, "
+        ours="medians: "
+        + _format_medians(medians)
+        + f" (sample sizes: {len(clean):,}, {len(dirty):,}, "
         f"{len(calls[WRITE3])} and {len(calls[WRITE6])})",
         how=SERVICE_TIMES,
         holds=_has_expected_order(medians, calls),
@@ -326,7 +328,7 @@ def split_clean_and_dirty_reads(run: ExperimentRun) -> tuple[list[Call], list[Ca
 
 def _format_medians(medians: dict[str, float]) -> str:
     a, b, c, d = medians.values()
-    return f"clean {a:.2f}, dirty {b:.2f}, write {c:.2f} ms (3 nodes), {d:.2f} ms (6)"
+    return f"clean {a:.2f}, dirty {b:.2f}, write {c:.2f} ms (3 nodes), {d:.2f} ms (6 nodes)"
 
 
 def _plot_latency(runner: ExperimentRunner, calls: dict[str, list[Call]]) -> None:

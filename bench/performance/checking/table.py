@@ -160,7 +160,8 @@ def format_markdown(
     missed = [line for line in lines if line.missed_targets]
     output = [heading, "", f"{len(lines)} cases, {len(missed)} of which missed a target:", ""]
     output += [
-        f"- {line.cells[0]}: {', '.join(line.missed_targets)} ({line.cells[2]})" for line in missed
+        f"- {line.cells[0]}: target {', '.join(line.missed_targets)}, check took {line.cells[2]}"
+        for line in missed
     ] or ["- none"]
     if startup_times:
         output += ["", "| startup | time | target |", "|---|---|---|"]
