@@ -1,10 +1,12 @@
-"""The options of the tests: `--rewrite` writes the golden traces anew (see tests/golden), `--real`
-runs those that take long, most with real databases or hosts in them (`make real`). Random cases are
-in support/seeds.py, progress output in support/reporting_plugin.py, and the Chromium fixture in
-support/browser.py.
+"""Command-line options, markers and fixtures shared by all tests.
 
-A test marked `needs("system: etcd", "hosts: namespaces")` is skipped where `weaklink doctor` does
-not say yes to each of these, with what is missing and how to get it.
+`--rewrite` regenerates the golden traces (see tests/golden). `--real` enables the slow tests, most
+of which use real databases or hosts (`make real`). Seeded random cases are in support/seeds.py,
+progress output in support/reporting_plugin.py, and the Chromium fixture in support/browser.py.
+
+A test marked `needs("system: etcd", "hosts: namespaces")` is skipped unless `weaklink doctor`
+reports each of these capabilities as available. The skip reason says what is missing and how to
+install it.
 """
 
 from __future__ import annotations
@@ -23,28 +25,29 @@ import weaklink
 ROOT = Path(__file__).resolve().parents[1]
 if Path(weaklink.__file__).resolve().parents[2] != ROOT:
     sys.exit(
-        f"these tests are of {ROOT}, but `import weaklink` finds {Path(weaklink.__file__).parent}; "
-        f"this mends it: {sys.executable} -m pip install -e {ROOT}"
+        f"these tests belong to {ROOT}, but weaklink is imported from "
+        f"{Path(weaklink.__file__).parent}; to fix this, run: {sys.executable} -m pip install -e "
+        f"{ROOT}"
     )
 
 pytest_plugins = ["tests.support.browser", "tests.support.seeds", "tests.support.reporting_plugin"]
 
-SLOW_MARKS = [pytest.mark.real, pytest.mark.ci]  # left to CI, `make real` and the night
+SLOW_MARKS = [pytest.mark.real, pytest.mark.ci]  # Run by CI, `make real` and nightly runs.
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--rewrite",
         action="store_true",
-        help="write the golden traces anew from what the cores do now (never in CI)",
+        help="regenerate the golden traces from the current behavior (not allowed in CI)",
     )
 
-    parser.addoption("--real", action="store_true", help="the tests marked `real`, too")
+    parser.addoption("--real", action="store_true", help="also run the tests marked `real`")
 
 
 @functools.cache
 def probe_capabilities() -> dict[str, Any]:
-    """What this machine can do, by what the doctor calls it."""
+    """Return this machine's capabilities, keyed by their names in `weaklink doctor`."""
     from weaklink.harness.drivers.live.hosts.capability_probe import probe_host
     from weaklink.harness.runner import host_capabilities
 
@@ -56,18 +59,18 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     if item.get_closest_marker("real") and not (
         config.getoption("--real") or config.getoption("--night")
     ):
-        pytest.skip("takes long: `make real` runs it, or pytest --real")
+        pytest.skip("slow test: run it with `make real` or `pytest --real`")
     for mark in item.iter_markers("needs"):
         for capability in mark.args:
             row = probe_capabilities()[capability]
             if not row.available:
                 remedies = "; ".join(row.install_hints)
-                pytest.skip(f"this machine cannot do {capability!r} ({row.detail}): {remedies}")
+                pytest.skip(f"missing capability {capability!r} ({row.detail}): {remedies}")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("--rewrite") and os.environ.get("CI"):
-        raise pytest.UsageError("--rewrite is for people: golden traces are never written in CI")
+        raise pytest.UsageError("--rewrite is for local use: golden traces are never written in CI")
 
 
 @pytest.fixture

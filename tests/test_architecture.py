@@ -106,7 +106,7 @@ def test_systems_import_only_the_systems_they_are_built_on() -> None:
 
 
 def test_terminal_output_goes_through_one_module() -> None:
-    """That module strips control characters from untrusted text."""
+    """Only terminal.py strips control characters from untrusted text."""
     assert {path.name for path in FILES if "typer.echo(" in path.read_text()} == {"terminal.py"}
 
 

@@ -1,7 +1,7 @@
-"""The documentation: its links lead somewhere, and its commands do what it says.
+"""Check that the documentation's links resolve and its commands work as described.
 
-Commands stand in blocks marked `sh`. `make test` looks at every one: options, plans and models must
-exist. It runs those that are quick, and `make real` the others.
+Commands are in `sh` code blocks. `make test` checks that the options, plans and models of every
+command exist, and runs the fast commands. `make real` runs the others.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ CODE_BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL
 EXAMPLE_FILE = re.compile(r"<!-- example: (\S+) -->\n```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 FAST_COMMANDS = r"weaklink (check|run majority)"
-# What these print depends on the machine.
+# Commands whose output depends on the machine.
 MACHINE_DEPENDENT_OUTPUT = r"live|examples/|weaklink demo|shell|doctor|chaos|jetstream"
-SETUP_COMMANDS = {  # what a command needs, by its words: another command
+SETUP_COMMANDS = {  # Command pattern -> command to run first.
     r"latest|weaklink github": "weaklink run plans/demo/toy-split-brain.yaml",
     r"--bin \./node": "ln -s docs/examples/maelstrom/broadcast.py node",
     r"< commands": "echo nodes > commands",
 }
-REQUIRED_CAPABILITIES = {  # and abilities, as `weaklink doctor` calls them
+REQUIRED_CAPABILITIES = {  # Command pattern -> capability name in `weaklink doctor`.
     r"namespaces|etcd-(faults|robustness)": "hosts: namespaces",
     r"etcd(?!-report)": "system: etcd",
     r"redis-": "system: redis",
@@ -49,20 +49,20 @@ REQUIRED_CAPABILITIES = {  # and abilities, as `weaklink doctor` calls them
     r"zookeeper-server": "system: zookeeper-server",
     r"demo.(redis-unsynced|zookeeper-server-disks)": "disk faults (databases)",
 }
-SKIP_REASONS = {  # what no test can run, and why
-    r"^make|^source|pip install": "CI sets up a clean clone by `make test`",
-    r"ssh://|^ssh": "its hosts do not exist; tests/integration/live/test_ssh_runs.py makes some",
-    r"tcp://|^dask": "its cluster does not exist; tests/integration/cli/test_dask.py makes one",
-    r"^\.venv/bin/pytest|bench[/.]": "it is a test or a measurement itself",
-    r"orders\.yaml": "it needs the steps before it; test_debugging.py runs them all",
-    r"latest/|kinto-|acknowledged\.yaml": "it needs a library that Weaklink does not install",
-    r"journal": "it needs Go and a module; tests/integration/live/test_log_role_assertion_checks.py builds and runs it",
-    r"--debug": "somebody has to type; tests/integration/process_sim/test_debugging.py does",
+SKIP_REASONS = {  # Command pattern -> why it cannot be run here.
+    r"^make|^source|pip install": "covered by CI, which runs `make test` in a clean clone",
+    r"ssh://|^ssh": "needs remote hosts; covered by tests/integration/live/test_ssh_runs.py",
+    r"tcp://|^dask": "needs a Dask cluster; covered by tests/integration/cli/test_dask.py",
+    r"^\.venv/bin/pytest|bench[/.]": "the command is itself a test or a benchmark",
+    r"orders\.yaml": "depends on earlier steps; covered by test_debugging.py",
+    r"latest/|kinto-|acknowledged\.yaml": "needs a library that Weaklink does not install",
+    r"journal": "needs Go; covered by tests/integration/live/test_log_role_assertion_checks.py",
+    r"--debug": "interactive; covered by tests/integration/process_sim/test_debugging.py",
 }
 
 
 class DocumentedCommand(NamedTuple):
-    """A command of a page, and what the page says it prints."""
+    """A command in a documentation page, and its documented output."""
 
     page: Path
     line: str
@@ -111,8 +111,9 @@ def matches_command(pattern: str, command: DocumentedCommand) -> bool:
 
 @pytest.fixture
 def docs_workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The folder in which a reader tries commands."""
-    shutil.copytree(ROOT / "plans", tmp_path / "plans")  # `weaklink init` adds to them
+    """Change to a temporary directory that resembles a reader's checkout."""
+    # Copied, because `weaklink init` writes there.
+    shutil.copytree(ROOT / "plans", tmp_path / "plans")
     (tmp_path / "docs").symlink_to(ROOT / "docs")
     (tmp_path / ".venv").symlink_to(sys.prefix)
     monkeypatch.chdir(tmp_path)
@@ -121,7 +122,7 @@ def docs_workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def save_examples(page: Path, directory: Path) -> None:
-    """The files that a page has its reader save."""
+    """Write the example files that the page tells the reader to save."""
     for file, text in EXAMPLE_FILE.findall(page.read_text()):
         with (directory / file).open("a") as saved:
             saved.write(text)
@@ -136,7 +137,8 @@ def test_documented_command_runs(command: DocumentedCommand, docs_workdir: Path)
     result = subprocess.run(
         command.line, shell=True, stdin=subprocess.DEVNULL, capture_output=True, text=True
     )
-    assert result.returncode in (0, 1, 2), result.stderr  # a verdict, not a mistake
+    # A verdict, not a usage or internal error.
+    assert result.returncode in (0, 1, 2), result.stderr
     if not matches_command(MACHINE_DEPENDENT_OUTPUT, command):
         printed = normalize_output(result.stdout)
         for line in command.output.splitlines():
@@ -144,7 +146,7 @@ def test_documented_command_runs(command: DocumentedCommand, docs_workdir: Path)
 
 
 def normalize_output(text: str) -> str:
-    """A text without its figures, some of which are times, and without how slow a machine is."""
+    """Remove numbers and timeout notes, which depend on the machine's speed."""
     return re.sub(r"\d[\d.,]*", "0", text).replace(", before time ran out", "")
 
 
@@ -152,7 +154,6 @@ def normalize_output(text: str) -> str:
 def test_documented_command_has_valid_arguments(
     command: DocumentedCommand, docs_workdir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its options, plans and models exist."""
     save_examples(command.page, docs_workdir)
     argv = shlex.split(re.split(" [<>] ", command.line)[0])
     if argv[0] == "make":
@@ -165,7 +166,7 @@ def test_documented_command_has_valid_arguments(
 
 
 def validate_cli_args(argv: list[str]) -> None:
-    """Read a command line as `weaklink` does, and the plans that it names."""
+    """Parse a command line as `weaklink` does, and load the plans that it names."""
     command: Any = get_command(app)
     while hasattr(command, "commands"):
         command = command.commands[argv.pop(0)]
@@ -217,7 +218,6 @@ def test_code_blocks_with_commands_are_marked_sh() -> None:
 
 
 def heading_anchors(page: Path) -> set[str]:
-    """What links to headings of a page end with."""
     headings = re.findall(r"^#+ (.*)$", CODE_BLOCK.sub("", page.read_text()), re.MULTILINE)
     return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
 

@@ -1,3 +1,3 @@
-"""What is no test."""
+"""Exclude helper programs from test collection."""
 
-collect_ignore = ["echo_node.py"]  # a program, which runs when it is imported
+collect_ignore = ["echo_node.py"]  # A script that starts running on import.

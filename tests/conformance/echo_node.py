@@ -1,6 +1,8 @@
-"""A node of the echo system (harness/testing/echo_system.py) as an ordinary program, with the
-standard library alone: `echo_node.py NAME DATA n1=PORT ...`. A message is a packet, a record a
-line."""
+"""An echo system node as a standalone program that uses only the standard library.
+
+Usage: `echo_node.py NAME DATA_DIR n1=PORT ...`. Each message is one UDP packet, and each WAL record
+is one line. See harness/testing/echo_system.py for the protocol.
+"""
 
 import json
 import os
@@ -14,9 +16,9 @@ node_name, wal = sys.argv[1], Path(sys.argv[2], "log").open("a+b", buffering=0)
 addresses = {name: ("127.0.0.1", int(port)) for name, port in (w.split("=") for w in sys.argv[3:])}
 udp_socket = socket.socket(type=socket.SOCK_DGRAM)
 udp_socket.bind(addresses[node_name])
-readiness_listener = socket.create_server(addresses[node_name])  # by which it is seen to be up
+readiness_listener = socket.create_server(addresses[node_name])  # Target of the readiness probe.
 udp_socket.settimeout(0.05)
-RECORD_SIZE = 2000  # bytes: a record takes several sectors, so that it can be torn
+RECORD_SIZE = 2000  # Bytes. A record spans several sectors, so it can be torn.
 values, received_numbers, alarms, timers = [], [], [], {}
 request_count = 0
 
@@ -41,7 +43,7 @@ def cancel_timers(*delays):
 
 
 def handle_request(client, f, value):
-    """The reply; ... where it is sent otherwise."""
+    """Return the reply, or Ellipsis if the reply is sent by other means."""
     global request_count
     request_count += f != "dump"
     if f in ("put", "hasty"):
@@ -80,7 +82,7 @@ def handle_request(client, f, value):
 
 
 wal.seek(0)
-complete_lines = wal.read().split(b"\n")[:-1]  # the rest is torn
+complete_lines = wal.read().split(b"\n")[:-1]  # Discard a torn final record.
 wal.truncate(sum(len(one) + 1 for one in complete_lines))
 for replaces, record in map(json.loads, complete_lines):
     values[:] = record if replaces else values + record
@@ -91,7 +93,7 @@ while True:
     try:
         packet, source = udp_socket.recvfrom(1 << 16)
     except TimeoutError:
-        time.time()  # by which it is seen that its clock was moved
+        time.time()  # Read the clock, so that the harness can confirm clock faults.
         continue
     kind, *rest = json.loads(packet)
     try:

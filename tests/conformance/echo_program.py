@@ -1,4 +1,4 @@
-"""The echo system, whose nodes are programs (echo_node.py)."""
+"""The echo system, with external programs (echo_node.py) as nodes."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ NODE_SCRIPT = Path(__file__).with_name("echo_node.py")
 
 
 async def send_request(address: NodeAddress, f: str, value: Any = None) -> Any:
-    """A node's reply to one packet, for which there is no time limit."""
+    """Send one request to a node, and wait for the reply without a timeout."""
     with socket.socket(type=socket.SOCK_DGRAM) as sock:
         sock.setblocking(False)
         sock.sendto(json.dumps(["ask", f, value]).encode(), ("127.0.0.1", address.ports["client"]))
@@ -38,7 +38,7 @@ async def send_request(address: NodeAddress, f: str, value: Any = None) -> Any:
 
 
 class EchoProgramClient:
-    """As that of the echo system."""
+    """A client that behaves like the client of the in-process echo system."""
 
     def __init__(self, address: NodeAddress, on_observation: ObservationCallback) -> None:
         self._address, self._on_observation, self._request_count = address, on_observation, 0
@@ -58,7 +58,7 @@ class EchoProgramClient:
         return ok(op, value, node=name, session=session)
 
     async def close(self) -> None:
-        """Nothing stays open."""
+        """Do nothing: each request uses its own socket."""
 
 
 @plugin

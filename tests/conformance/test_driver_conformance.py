@@ -1,4 +1,4 @@
-"""Simulated cores, simulated programs and live nodes are promised the same."""
+"""Run the same conformance suite on the sim, process-sim and live drivers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An effect of a core as one compact line that a newcomer can read."""
+"""Format each effect of a state machine as one compact, readable line."""
 
 from __future__ import annotations
 
@@ -32,17 +32,16 @@ from weaklink.systems.zookeeper.message import ZnodeStat
 ZXID_FIELDS = frozenset(
     {"position", "zxid", "last_seen_zxid", "min_zxid", "czxid", "mzxid", "pzxid"}
 )
-RANDOM_FIELDS = frozenset({"disk_id", "token"})  # numbers drawn at random: said as #1, #2, ...
+RANDOM_FIELDS = frozenset({"disk_id", "token"})  # Random numbers, shown as #1, #2, ...
 
 
 class EffectFormatter:
-    """Says effects; keeps the short names of random numbers."""
+    """A formatter that assigns stable short aliases to random numbers."""
 
     def __init__(self) -> None:
         self._aliases: dict[int, str] = {}
 
     def format_effect(self, node: str, effect: Effect) -> str:
-        """One effect of a node or client."""
         if isinstance(effect, Send):
             return f"{node} -> {effect.to}  {self.format_value(effect.message)}"
         if isinstance(effect, SetTimer):
@@ -57,7 +56,7 @@ class EffectFormatter:
         return f"{node} {verb} {self.format_value(effect.record)}"
 
     def format_value(self, value: Any, field_name: str = "") -> str:
-        """A value; `field_name` is that of the field that holds it."""
+        """Format a value. `field_name` identifies zxids and random numbers."""
         if isinstance(value, RaftEntry):
             return self._format_raft_entry(value)
         if isinstance(value, CraqEntry):
@@ -90,7 +89,7 @@ class EffectFormatter:
         return str(value)
 
     def _format_struct(self, value: Struct) -> str:
-        """Its name, and the fields that differ from their defaults."""
+        """Format the struct's name and the fields that differ from their defaults."""
         values = {f.name: getattr(value, f.name) for f in fields(value)}
         defaults = {f.name: f.default for f in fields(value)}
         non_default = {k: v for k, v in values.items() if v != defaults[k] and v != ()}
@@ -99,7 +98,7 @@ class EffectFormatter:
         return f"{type(value).__name__}({self._format_fields(non_default)})"
 
     def _format_fields(self, data: dict[str, Any]) -> str:
-        """Name=value; of a Stat only what is not nought."""
+        """Format `name=value` pairs, omitting the timestamps and zero fields of a Stat."""
         if "czxid" in data:
             data = {k: v for k, v in data.items() if v and k not in ("ctime", "mtime")}
         return " ".join(f"{k}={self.format_value(v, k)}" for k, v in data.items())
@@ -112,7 +111,7 @@ class EffectFormatter:
         return f"t{entry.term} {entry.client}/{entry.seq} {self.format_value(entry.command)}"
 
     def _format_chain_entry(self, entry: CraqEntry) -> str:
-        """An entry of a chain's log: whose, which stage of what it is, and what it writes."""
+        """Format a chain log entry's origin, transaction phase and writes."""
         stage = f" {entry.txn_phase.kind}" if entry.txn_phase else ""
         writes = "".join(f" {w.key}={self.format_value(w.value)}" for w in entry.writes)
         error = f" {entry.error}" if entry.error else ""
@@ -122,7 +121,7 @@ class EffectFormatter:
         return f"{entry.seq}: {origin}{stage}{writes}{error}"
 
     def _format_layout(self, layout: ClusterLayout) -> str:
-        """Who is in each chain, in which epoch; which slots it has; and what is under way."""
+        """Format each chain's members and epoch, the slot ranges, and any migration."""
         chains = " ".join(
             f"[{' '.join(c.nodes)}]e{c.epoch}{f' {c.joining} joins' if c.joining else ''}"
             for c in layout.chains
@@ -136,7 +135,7 @@ class EffectFormatter:
         return f"v{layout.version} {chains} slots {slots}{evicted}{migration}"
 
     def _format_op(self, op: Op) -> str:
-        """A completion, a watch event or what became of a session."""
+        """Format a completion, a watch event or a session event."""
         position = "" if op.position is UNSET else f" at {self.format_value(op.position, 'zxid')}"
         if isinstance(op.position, int) and not op.position >> INDEX_BITS:
             position = f" at {op.position}"  # a version

@@ -1,4 +1,4 @@
-"""Golden traces: the cores do today what they did when somebody read the trace and agreed."""
+"""Compare the behavior of the state machines with reviewed golden traces."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from bench.bugs.zookeeper import VARIANTS as ZOOKEEPER
 from tests import conftest
 from tests.golden.trace_files import diff_traces, list_traces, replay_trace, trace_path
 
-TRACES_AND_BUGS = [  # a trace, and a core that is changed in what the trace is about
+TRACES_AND_BUGS = [  # Each seeded bug affects the behavior that its trace demonstrates.
     ("election", "vote-not-persisted"),
     ("log_repair", "no-hints"),
     ("log_repair", "elect-shorter-log"),
@@ -45,7 +45,9 @@ def test_state_machines_match_golden_trace(name: str, request: pytest.FixtureReq
         return
     diff = diff_traces(name, recorded, actual)
     if diff:
-        pytest.fail(f"{diff}\nIf it should be so: pytest tests/golden --rewrite", pytrace=False)
+        pytest.fail(
+            f"{diff}\nIf this change is intended, run: pytest tests/golden --rewrite", pytrace=False
+        )
 
 
 @pytest.mark.parametrize(("name", "bug"), TRACES_AND_BUGS)
@@ -59,7 +61,7 @@ def test_seeded_bug_changes_golden_trace(name: str, bug: str) -> None:
 def test_invalid_trace_command_is_reported() -> None:
     text = "quietly service raft nodes=3\n\n# why\ndeliver n1->n2 5\n"
     assert replay_trace(text) == text + "    !! there are 1 messages on n1->n2\n"
-    assert "!! what is 'dance'?" in replay_trace("dance\nquietly service raft nodes=3\n")
+    assert "!! unknown command 'dance'" in replay_trace("dance\nquietly service raft nodes=3\n")
 
 
 def test_replay_ignores_recorded_effects() -> None:

@@ -1,7 +1,7 @@
-"""A golden trace: a text of commands, each with the effects that it had when it was written.
+"""Load, replay and compare golden traces.
 
-A line that begins at the margin is a command; the indented lines below it are its effects. Lines
-that begin with # explain, and are kept as they are.
+A line that starts in the first column is a command, and the indented lines below it are its
+recorded effects. Lines that start with # are comments, and are preserved.
 """
 
 from __future__ import annotations
@@ -16,18 +16,19 @@ TRACE_DIR = Path(__file__).parent
 
 
 def list_traces() -> list[str]:
-    """The names of all traces."""
     return sorted(path.stem for path in TRACE_DIR.glob("*.txt"))
 
 
 def trace_path(name: str) -> Path:
-    """The file of a trace."""
     return TRACE_DIR / f"{name}.txt"
 
 
 def replay_trace(text: str, patch: SystemPatch = lambda system: system) -> str:
-    """The text with the effects that its commands have now. Where one cannot be carried out (any
-    more), or an invariant breaks, a line that begins with !! says so, and the text ends."""
+    """Return the trace with its recorded effects replaced by the current ones.
+
+    If a command cannot be executed or an invariant is violated, the result ends with an error line
+    that starts with `!!`.
+    """
     interpreter = TraceInterpreter(patch)
     lines: list[str] = []
     for line in text.splitlines():
@@ -44,6 +45,6 @@ def replay_trace(text: str, patch: SystemPatch = lambda system: system) -> str:
 
 
 def diff_traces(name: str, recorded: str, actual: str) -> str:
-    """What differs, as a diff; empty where nothing does."""
-    labels = (f"{name}.txt", "what the cores do now")
+    """Return a unified diff, or "" if the traces are equal."""
+    labels = (f"{name}.txt", "current behavior")
     return "\n".join(unified_diff(recorded.splitlines(), actual.splitlines(), *labels, lineterm=""))

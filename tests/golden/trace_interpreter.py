@@ -1,7 +1,8 @@
-"""A stage: nodes and clients where nothing moves unless a line of a golden trace says so.
+"""Execute the commands of a golden trace on node and client state machines.
 
-No message arrives by itself and no timer fires by itself; the clock goes on when a timer fires (to
-when it was due) and by `wait`. Links keep their order. What a node persists is on its disk at once.
+Messages are delivered and timers fire only on command. The clock advances on `wait` and `run`, and
+to a timer's deadline when the timer fires. Links are FIFO. Persisted records are durable
+immediately.
 """
 
 from __future__ import annotations
@@ -36,17 +37,17 @@ from weaklink.systems.zookeeper.system import BundledZooKeeper
 
 SystemPatch = Callable[[Any], Any]
 SYSTEM_TYPES: dict[str, Any] = {"raft": RaftStore, "zookeeper": BundledZooKeeper, "craq": Craq}
-KEYED_OPERATIONS = ("read", "write", "cas")  # register operations: the first word is the key
+KEYED_OPERATIONS = ("read", "write", "cas")  # Register operations: the key comes first.
 
 
 class TraceCommandError(Exception):
-    """A line of a trace that is no command, or asks for what is not there."""
+    """A trace command is invalid, or refers to something that does not exist."""
 
 
 class TraceInterpreter:
-    """Carries out one command after another; each gives the lines of its effects.
+    """An interpreter for trace commands.
 
-    `plant` makes of the plain system the one to be shown.
+    `patch` transforms the system before it starts, for example to apply a seeded bug.
     """
 
     def __init__(self, patch: SystemPatch = lambda system: system) -> None:
@@ -65,7 +66,7 @@ class TraceInterpreter:
         self._output: list[str] = []
 
     def execute(self, command: str) -> list[str]:
-        """Carry out a command; the lines of its effects. After `quietly` there are none."""
+        """Execute a command and return its formatted effects (none with `quietly`)."""
         quiet = command.startswith("quietly ")
         self._output = []
         self._dispatch(command.removeprefix("quietly ").split())
@@ -83,12 +84,12 @@ class TraceInterpreter:
         elif head in self._clients and args:
             self._invoke(head, args)
         else:
-            raise TraceCommandError(f"what is {' '.join(tokens)!r}?")
+            raise TraceCommandError(f"unknown command {' '.join(tokens)!r}")
 
     # --- commands
 
     def _do_service(self, name: str, *options: str) -> None:
-        """`service raft nodes=3 snapshot_every=5`: start the nodes."""
+        """Start the nodes: `service raft nodes=3 snapshot_every=5`."""
         raw_options = {
             key: _parse_value(text) for key, text in (option.split("=") for option in options)
         }
@@ -103,37 +104,36 @@ class TraceInterpreter:
             self._do_restart(node)
 
     def _do_client(self, client: str, server: str) -> None:
-        """`client c1 n2`: a client whose first server is n2."""
+        """Create a client and choose its first server: `client c1 n2`."""
         self._clients[client] = self._system.client(client, server, Random(client))
 
     def _do_deliver(self, link: str, amount: str = "1") -> None:
-        """`deliver n1->n2`, or `deliver n1->n2 all`: the oldest messages of a link."""
+        """Deliver the oldest messages on a link: `deliver n1->n2 [COUNT|all]`."""
         for _ in range(self._parse_message_count(link, amount)):
             self._deliver(link)
 
     def _do_drop(self, link: str, amount: str = "1") -> None:
-        """`drop n1->n2`: the oldest messages of a link are lost."""
+        """Drop the oldest messages on a link: `drop n1->n2 [COUNT|all]`."""
         del self._get_link_queue(link)[: self._parse_message_count(link, amount)]
 
     def _do_settle(self) -> None:
-        """Deliver everything, in the order it was sent, until there is nothing more."""
+        """Deliver messages in send order until none remain."""
         for _ in range(10_000):
             heads = [(q[0][0], link) for link, q in self._links.items() if q]
             if not heads:
                 return
             self._deliver("->".join(min(heads)[1]))
-        raise TraceCommandError("this never settles")
+        raise TraceCommandError("messages are still in flight after 10,000 deliveries")
 
     def _do_cut(self, *names: str) -> None:
-        """`cut n3`: what goes to or from it is lost, until `heal`."""
+        """Drop all messages to and from these nodes until `heal`: `cut n3`."""
         self._isolated |= set(names)
 
     def _do_heal(self) -> None:
-        """The opposite of all cuts."""
         self._isolated.clear()
 
     def _do_crash(self, node: str) -> None:
-        """`crash n2`: it is gone with all that was on its way to it."""
+        """Crash a node, and drop the messages in flight to it: `crash n2`."""
         if self._nodes.pop(node, None) is None:
             raise TraceCommandError(f"{node} is not up")
         self._timers = {key: due for key, due in self._timers.items() if key[0] != node}
@@ -142,27 +142,26 @@ class TraceInterpreter:
                 queue.clear()
 
     def _do_wipe(self, node: str) -> None:
-        """`wipe n2`: a crashed node loses its disk."""
+        """Erase the disk of a crashed node: `wipe n2`."""
         if node in self._nodes:
             raise TraceCommandError(f"{node} is up")
         self._disks[node] = []
 
     def _do_restart(self, node: str) -> None:
-        """`restart n2`: a new incarnation, from what the old ones wrote down."""
+        """Start a new incarnation from the node's persisted records: `restart n2`."""
         if node in self._nodes or node not in self._disks:
-            raise TraceCommandError(f"{node} is up, or there is none")
+            raise TraceCommandError(f"{node} is already up, or does not exist")
         self._incarnations[node] = self._incarnations.get(node, 0) + 1
         rng = Random(f"golden/{node}/{self._incarnations[node]}")
         machine = self._nodes[node] = self._system.node(node, rng)
         self._apply_effects(node, machine.start(list(self._disks[node]), self.now))
 
     def _do_wait(self, interval: str) -> None:
-        """`wait 2s`: time passes, and nothing happens."""
+        """Advance the clock without firing timers: `wait 2s`."""
         self.now += parse_duration(interval)
 
     def _do_run(self, interval: str) -> None:
-        """`run 500ms`: time passes, nodes' timers fire when they are due, and everything is
-        delivered at once."""
+        """Advance the clock, firing node timers and delivering their messages: `run 500ms`."""
         end = self.now + parse_duration(interval)
         while True:
             timers = [
@@ -175,22 +174,23 @@ class TraceInterpreter:
         self.now = end
 
     def _do_show(self, *nodes: str) -> None:
-        """`show`, or `show n1`: what the nodes hold."""
+        """Print the state of the given nodes, or of all: `show [n1 ...]`."""
         for name in nodes or self._nodes:
             machine = self._nodes[name]
             if not isinstance(machine, ReplicatedService):
                 self._output.append(f"{name} {_format_craq_state(machine)}")
                 continue
             raft, log = machine.raft, machine.raft.log
+            indices = range(log.snapshot_index + 1, log.last_index + 1)
             self._output.append(
                 f"{name} {raft.role}, term {raft.term}; log "
                 f"{f'(snapshot to {log.snapshot_index}) ' if log.snapshot_index else ''}"
-                f"{' '.join(f'{i}:t{log.term_at(i)}' for i in range(log.snapshot_index + 1, log.last_index + 1))}"
+                f"{' '.join(f'{i}:t{log.term_at(i)}' for i in indices)}"
                 f"; committed {raft.commit_index}, state {_format_state_machine(machine)}"
             )
 
     def _fire_timer(self, name: str, args: list[str]) -> None:
-        """`n1 timer election`, or `n1 timer sessions x6`: it fires, when it was due."""
+        """Fire a timer at its deadline: `n1 timer election`, `n1 timer sessions x6`."""
         repeats = int(args.pop()[1:]) if args[-1][0] == "x" and args[-1][1:].isdigit() else 1
         timer = " ".join(args)
         for _ in range(repeats):
@@ -202,8 +202,7 @@ class TraceInterpreter:
             self._apply_effects(name, machine.on_timer(timer, self.now))
 
     def _invoke(self, client: str, tokens: list[str]) -> None:
-        """`c1 create /a x`, `c1 write k 5`: a client invokes an operation. Values are JSON, or
-        plain words."""
+        """Invoke an operation with JSON or bare string values: `c1 write k 5`."""
         f, values = tokens[0], [_parse_value(w) for w in tokens[1:]]
         self._op_count += 1
         if f in KEYED_OPERATIONS:
@@ -260,7 +259,7 @@ def _parse_value(token: str) -> Any:
 
 
 def _make_op_value(f: str, values: list[Any]) -> Any:
-    """The value of an operation as its system wants it."""
+    """Convert command arguments to the value format that operation `f` expects."""
     if f == "cas":
         return tuple(values)
     if f in ("create", "setData", "delete"):
@@ -269,7 +268,7 @@ def _make_op_value(f: str, values: list[Any]) -> Any:
 
 
 def _format_craq_state(node: Any) -> str:
-    """What a replica of a chain holds; `!` marks what is not clean, and what is locked is named."""
+    """Format a CRAQ replica's role, values and locked keys. `!` marks dirty versions."""
     if not isinstance(node, CraqNode):
         return "decides who is in which chain"
     store = node.store
@@ -286,7 +285,6 @@ def _format_craq_state(node: Any) -> str:
 
 
 def _format_state_machine(service: ReplicatedService) -> str:
-    """The whole state in brief."""
     machine = service.machine
     if hasattr(machine, "tree"):
         tree = {p: z.data for p, z in sorted(machine.tree.znodes.items()) if p != "/"}

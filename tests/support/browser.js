@@ -1,6 +1,6 @@
-// What browser.py measures inside a page.
+// In-page measurements for browser.py.
 window.measures = (() => {
-  const SMALLEST = 9; // pixels of the line of a text
+  const SMALLEST = 9; // Minimum line height, in pixels.
   const OPERABLE = "a[href], button, input, select, textarea, summary, [tabindex='0']";
   const all = () => [...document.body.querySelectorAll("*")];
   const isShown = (element) => element.checkVisibility({ visibilityProperty: true, opacityProperty: true });
@@ -12,7 +12,7 @@ window.measures = (() => {
   });
   const isOver = (box, pixels) => box.right - box.left > pixels && box.bottom - box.top > pixels;
 
-  // The rectangle to which a part of a picture is clipped, if any.
+  // Return the clipping rectangle of an SVG element, or null.
   function clipOf(part) {
     const id = part.getAttribute("clip-path")?.slice(5, -1), rect = id && document.getElementById(id).firstElementChild;
     if (!rect) return null;
@@ -21,15 +21,15 @@ window.measures = (() => {
     return { left: a.x, top: a.y, right: b.x, bottom: b.y };
   }
 
-  // Each line of each text: the box of its letters, the part of it that is in view, and whether
-  // the rest is cut off for good, since no scrolling shows it.
+  // Return each rendered line of text with its visible bounding box, and whether it is clipped
+  // in a way that scrolling cannot reveal.
   function lines() {
     scrollTo(0, 0);
     const found = [], walker = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
     for (let node; (node = walker.nextNode()); ) {
       const element = node.parentElement, range = document.createRange();
       if (!node.data.trim() || !isShown(element)) continue;
-      // Kept white space has boxes of its own, in which nothing is to be seen.
+      // Preserved whitespace has its own empty boxes, so skip it.
       const parts = [...node.data.matchAll(element.closest("pre") ? /\S+/g : /.+/gs)];
       const rects = parts.flatMap(({ index, 0: part }) => {
         range.setStart(node, index);
@@ -73,7 +73,7 @@ window.measures = (() => {
     return flaws;
   }
 
-  // The texts in view, each with its box in whole pixels.
+  // Return the visible text fragments with their bounding boxes, rounded to pixels.
   function inView() {
     for (const text of document.querySelectorAll("svg text"))
       text.style.setProperty("--fill", getComputedStyle(text).fill);
@@ -82,11 +82,11 @@ window.measures = (() => {
       .map(({ text, seen }) => [text, ...[seen.left, seen.top, seen.right, seen.bottom].map(Math.round)]);
   }
 
-  const reached = new Map(); // whether each showed its focus
+  const reached = new Map(); // Focused element -> whether it had a visible focus outline.
   const scrolls = (e) => /auto|scroll/.test(getComputedStyle(e).overflowX)
     && (e.scrollWidth > e.clientWidth + 1 || e.scrollHeight > e.clientHeight + 1);
 
-  // Notes what has the focus. False once Tab has left the page, or has come round.
+  // Record the focused element. Return false once Tab has left the page or wrapped around.
   function noteFocus() {
     const element = document.activeElement, style = getComputedStyle(element);
     if (element === document.body || reached.has(element)) return false;
@@ -94,7 +94,7 @@ window.measures = (() => {
     return true;
   }
 
-  // Something to click on may also be a part of what has the focus, or hold it.
+  // A clickable element counts as reachable if it is inside a focused element, or contains one.
   function outOfReach() {
     const focused = [...reached.keys()];
     const isMissed = (e) => e.matches(OPERABLE)

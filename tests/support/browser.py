@@ -1,12 +1,14 @@
-"""Pages in a real Chromium: the fixture `browser`, and what must hold of every page.
+"""Check the layout and accessibility of HTML pages in Chromium.
+
+Use the `browser` fixture:
 
     @pytest.mark.real
     @pytest.mark.ci
-    def test_the_page_can_be_read(browser: Browser, tmp_path: Path) -> None:
-        assert browser.flaws(tmp_path / "report.html") == []
+    def test_report_is_readable(browser: Browser, tmp_path: Path) -> None:
+        assert browser.find_problems(tmp_path / "report.html") == []
 
-`python -m tests.support.browser FOLDER PAGE...` prints the flaws of pages, and saves screenshots in
-FOLDER.
+`python -m tests.support.browser DIRECTORY PAGE...` prints the problems of each page, and saves
+screenshots in DIRECTORY.
 """
 
 from __future__ import annotations
@@ -22,14 +24,14 @@ from typing import Any
 import numpy as np
 import pytest
 
-VIEWPORT_WIDTHS = (1400, 390)  # a desk, a phone
+VIEWPORT_WIDTHS = (1400, 390)  # Desktop and phone.
 COLOR_SCHEMES = ("light", "dark")
-MIN_CONTRAST_RATIO = 4.5  # the least for text, by WCAG 2
+MIN_CONTRAST_RATIO = 4.5  # The WCAG 2 minimum for text.
 MAX_TAB_PRESSES = 1_000
 
 _MEASUREMENT_SCRIPT = Path(__file__).with_suffix(".js")
-# Two screenshots that differ only in the text tell its colour and what is behind it, whatever
-# shapes, filters and opacities make them. Thick letters have pixels that are not blended.
+# Comparing screenshots with and without text gives the effective foreground and background colors,
+# including shapes, filters and opacity. Thick strokes ensure that some pixels are not antialiased.
 _HIDDEN_TEXT_CSS = """* { -webkit-text-fill-color: transparent !important; }
     svg text { fill: none !important; stroke: none !important; }"""
 _THICK_TEXT_CSS = """* { -webkit-text-stroke-width: 2px !important; }
@@ -38,18 +40,20 @@ _THICK_TEXT_CSS = """* { -webkit-text-stroke-width: 2px !important; }
 
 
 class Browser:
-    """Opens pages from disk."""
+    """A Chromium instance that opens local files."""
 
     def __init__(self, chromium: Any) -> None:
         self._chromium = chromium
-        self.errors: list[str] = []  # of the page that was opened last
+        self.errors: list[str] = []  # For the most recently opened page.
 
     @contextmanager
     def open(
         self, path: Path, width: int = VIEWPORT_WIDTHS[0], scheme: str = "light"
     ) -> Iterator[Any]:
-        """The page, as Playwright has it. Errors in its console and requests to the network, which
-        are refused, go to `errors`."""
+        """Open a file and yield its Playwright page.
+
+        Network requests are blocked. They are recorded in `errors`, along with console errors.
+        """
         errors = self.errors = []
 
         def block_request(route: Any) -> None:
@@ -71,8 +75,11 @@ class Browser:
             page.close()
 
     def find_problems(self, path: Path, screenshots: Path | None = None) -> list[str]:
-        """All that is wrong with a page at each width, in light and dark, with its <details> open.
-        Screenshots of the page as it opens are saved as `screenshots`-WIDTH-SCHEME.png."""
+        """Return a page's problems at each width and color scheme, with <details> expanded.
+
+        If `screenshots` is given, the page's initial state is saved as
+        `{screenshots}-WIDTH-SCHEME.png`.
+        """
         problems = []
         for width in VIEWPORT_WIDTHS:
             with self.open(path, width) as page:
@@ -94,12 +101,11 @@ class Browser:
 
 
 def find_layout_problems(page: Any) -> list[str]:
-    """Whether the page scrolls sideways, and which texts are cut off, tiny or overlap."""
+    """Report horizontal scrolling, and text that is clipped, too small or overlapping."""
     return list(page.evaluate("measures.misplaced()"))
 
 
 def find_low_contrast_text(page: Any) -> list[str]:
-    """The texts that have too little contrast with what is behind them."""
     texts = page.evaluate("measures.inView()")
     background, foreground = (
         _capture_pixels(page, _HIDDEN_TEXT_CSS),
@@ -119,7 +125,7 @@ def find_low_contrast_text(page: Any) -> list[str]:
 
 
 def find_keyboard_problems(page: Any) -> list[str]:
-    """What a mouse can operate but Tab does not reach, and what does not show that it has focus."""
+    """Report controls that Tab does not reach, or that have no focus indicator."""
     for _ in range(MAX_TAB_PRESSES):
         page.keyboard.press("Tab")
         if not page.evaluate("measures.noteFocus()"):
@@ -128,7 +134,7 @@ def find_keyboard_problems(page: Any) -> list[str]:
 
 
 def _capture_pixels(page: Any, style: str) -> Any:
-    from PIL import Image  # which comes with matplotlib
+    from PIL import Image  # Installed with matplotlib.
 
     screenshot = page.screenshot(full_page=True, style=style)
     return np.asarray(Image.open(BytesIO(screenshot)).convert("RGB"))
@@ -142,10 +148,10 @@ def _relative_luminance(pixels: Any) -> Any:
 
 @contextmanager
 def launch_browser() -> Iterator[Browser]:
-    """The machine's Chromium; the test is skipped where there is none."""
+    """Launch the system's Chromium, or skip the test if it is not installed."""
     executable = shutil.which("chromium") or shutil.which("chromium-browser")
     if executable is None:
-        pytest.skip("no chromium on this machine: .ci/install installs it")
+        pytest.skip("chromium is not installed: run .ci/install")
     with pytest.importorskip("playwright.sync_api").sync_playwright() as playwright:
         chromium = playwright.chromium.launch(
             executable_path=executable, args=["--disable-gpu", "--disable-lcd-text"]
@@ -158,8 +164,11 @@ def launch_browser() -> Iterator[Browser]:
 
 @pytest.fixture
 def browser() -> Iterator[Browser]:
-    """A Chromium for one test. While it is open, the test's thread cannot start an event loop: make
-    live runs before, in a fixture."""
+    """Provide a Chromium instance for one test.
+
+    While it is open, the test's thread cannot start an event loop, so perform live runs in an
+    earlier fixture.
+    """
     with launch_browser() as instance:
         yield instance
 

@@ -1,4 +1,4 @@
-"""Good files gone bad: what a slip of the hand, a full disk or another program makes of them."""
+"""Corrupt valid input to imitate typos, truncated writes and files from other programs."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _TOKEN = re.compile(rb"[\w.]+|\S")
 
 
 def corrupt_bytes(data: bytes, rng: Random) -> bytes:
-    """The same with a few changes: a word replaced, a piece lost, doubled or moved, a cut end."""
+    """Apply up to three mutations: replace a token, delete or copy a span, or truncate."""
     for _ in range(rng.randint(1, 3)):
         start = rng.randrange(len(data) + 1)
         end = min(len(data), start + rng.choice((1, 3, 20, 200)))

@@ -1,4 +1,4 @@
-"""A storm: clients that never rest, and faults at random, on any system in the simulator."""
+"""Stress-test a simulated system with continuous client load and random faults."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import INFO, INVOKE, NEMESIS, OK, Op, invoke
 
-OpFactory = Callable[[Random, int, System, int], Op]  # random, a number never given before, thread
+OpFactory = Callable[[Random, int, System, int], Op]  # (rng, unique number, system, thread)
 FaultChooser = Callable[[ClusterView, Random], Sequence[Action]]
 REQUIRED_ACTIONS = frozenset(
     {KillNode, PauseNode, DropLinks, ShapeLinks, StartNode, ResumeNode, HealLinks}
@@ -48,7 +48,7 @@ REQUIRED_ACTIONS = frozenset(
 
 
 class RandomNemesis:
-    """A nemesis whose "storm" does anything at random and whose "calm" heals all."""
+    """A nemesis whose "storm" operation injects a random fault, and "calm" heals all."""
 
     required_actions = REQUIRED_ACTIONS
 
@@ -63,7 +63,7 @@ class RandomNemesis:
         for kind in rng.choices(self.kinds, k=9):
             choose: FaultChooser = kind if callable(kind) else getattr(self, "_" + kind)
             if actions := choose(view, rng):
-                return actions  # and not a start where all are up
+                return actions  # Otherwise the kind does not apply now, so try another.
         return ()
 
     def complete_op(
@@ -151,9 +151,12 @@ DEFAULT_FAULT_KINDS = (
 
 
 class StressInterpreter:
-    """The interpreter's part: `clients` processes invoke what `make_op` gives them, until
-    `fault_duration` is over; then all heals, clients go on for `recovery`, less busily, and
-    `final_ops` are done one by one."""
+    """A minimal interpreter for stress tests.
+
+    `clients` processes invoke operations from `make_op` while faults are injected for
+    `fault_duration`. Then all faults are healed, and the clients continue at a lower rate for
+    `recovery`. Finally, each of `final_ops` is invoked once.
+    """
 
     def __init__(
         self,
@@ -183,7 +186,7 @@ class StressInterpreter:
         self.process_by_thread = {t: t for t in range(clients)}
         self.thread_by_process = {t: t for t in range(clients)}
         self.stopped = False
-        self.is_nemesis_busy = False  # what the nemesis does may take time
+        self.is_nemesis_busy = False  # A nemesis operation may take time.
 
     def start(self, now: Nanos) -> Sequence[DriverCommand]:
         for t in range(self.clients):
@@ -269,7 +272,7 @@ class StressInterpreter:
 
 
 class StressRun:
-    """A storm that is over: its history, and how it ended."""
+    """The history and driver result of a finished stress test."""
 
     def __init__(self, interpreter: StressInterpreter, result: DriverResult) -> None:
         self.history = interpreter.history
@@ -279,18 +282,18 @@ class StressRun:
 
     @property
     def recovery_time(self) -> Nanos:
-        """From the healing to the first acknowledged write that was called after it."""
+        """The time from healing until a write invoked after it is first acknowledged."""
         invoked_at: dict[Any, Nanos] = {}
         for op in self.client_ops:
             if op.type == INVOKE:
                 invoked_at[op.process] = op.time
             elif op.type == OK and op.f == "write" and invoked_at[op.process] >= self.healed_at:
                 return op.time - self.healed_at
-        raise AssertionError("no write was acknowledged after the healing")
+        raise AssertionError("no write was acknowledged after the faults were healed")
 
     @property
     def dumps(self) -> list[NodeState]:
-        """What each node held at the end."""
+        """The final state of each node."""
         return list(self.result.node_states.values())
 
 
@@ -308,15 +311,15 @@ def run_stress_test(
     driver_options: dict[str, Any] | None = None,
     **interpreter_options: Any,
 ) -> StressRun:
-    """Run one storm in the simulator; final reads of each key through each node."""
+    """Run one stress test, ending with a read of each of `final_keys` on each node."""
     from weaklink.harness.runner.components import build_system
 
     spec = SystemSpec(system_name, nodes, options or {})
     system = build_system(spec)
     final_ops = [invoke("read", key=key, node=n) for key in final_keys for n in system.nodes]
     interpreter = StressInterpreter(
-        system, make_op, random_stream(seed, "storm"), clients=clients, fault_duration=fault_duration, final_ops=final_ops,
-        **interpreter_options,
+        system, make_op, random_stream(seed, "storm"), clients=clients,
+        fault_duration=fault_duration, final_ops=final_ops, **interpreter_options,
     )  # fmt: skip
     config = DriverConfig(
         spec, system, RandomNemesis(kinds), seed, clients,
@@ -329,7 +332,7 @@ def run_stress_test(
 def register_op_factory(
     keys: int = 3, read_ratio: float = 0.5, cas_ratio: float = 0.25, pin_probability: float = 0.3
 ) -> OpFactory:
-    """Reads, writes of values never used before, and cas from one of the last values written."""
+    """Return a factory of reads, unique writes, and compare-and-sets of recent values."""
 
     def make(rng: Random, number: int, system: System, thread: int) -> Op:
         key = rng.randrange(keys)

@@ -1,5 +1,4 @@
-"""What a person sees while tests run: how far they are, and of each failure what was expected, what
-was seen, and the command that runs that test alone."""
+"""A pytest plugin that shows progress, and each failure with a command to rerun it."""
 
 from __future__ import annotations
 
@@ -8,18 +7,18 @@ import time
 
 import pytest
 
-PROGRESS_LINE_COUNT = 10  # lines in a pipe, from none of the tests to all
+PROGRESS_LINE_COUNT = 10  # Progress lines per session when the output is not a terminal.
 
 
-@pytest.hookimpl(trylast=True)  # the reporter comes first
+@pytest.hookimpl(trylast=True)  # The terminal reporter must be registered first.
 def pytest_configure(config: pytest.Config) -> None:
     reporter = config.pluginmanager.getplugin("terminalreporter")
-    if reporter and not hasattr(config, "workerinput"):  # the workers' reports come to one process
-        config.pluginmanager.register(ProgressReporter(reporter), "telling")
+    if reporter and not hasattr(config, "workerinput"):  # Only the xdist controller reports.
+        config.pluginmanager.register(ProgressReporter(reporter), "progress-reporter")
 
 
 def pytest_report_teststatus(report: pytest.TestReport) -> tuple[str, str, str] | None:
-    """No letter for each test."""
+    """Suppress the per-test status letter."""
     if report.passed and report.when != "call":
         return None
     kind = "error" if report.failed and report.when != "call" else report.outcome
@@ -27,7 +26,7 @@ def pytest_report_teststatus(report: pytest.TestReport) -> tuple[str, str, str] 
 
 
 class ProgressReporter:
-    """Counts, and tells of a failure at once."""
+    """A reporter that counts finished tests, and prints failures as they happen."""
 
     def __init__(self, reporter: pytest.TerminalReporter) -> None:
         self.reporter = reporter
@@ -48,7 +47,10 @@ class ProgressReporter:
             return
         total, self.finished_count = self.session.testscollected, self.finished_count + 1
         elapsed_s = time.monotonic() - self.start_time
-        progress = f"{self.finished_count:,} of {total:,} tests, {len(self.failed)} failed, {elapsed_s:.0f} s"
+        progress = (
+            f"{self.finished_count:,} of {total:,} tests, {len(self.failed)} failed, "
+            f"{elapsed_s:.0f} s"
+        )
         if self.is_terminal:
             self.reporter.rewrite(progress, erase=True)
         elif (
@@ -58,7 +60,7 @@ class ProgressReporter:
             self.reporter.write_line(progress)
 
     def pytest_terminal_summary(self) -> None:
-        """Once more, after pytest's long account of each."""
+        """Repeat the failures after pytest's tracebacks."""
         for report in self.failed:
             self._print_failure(report)
 
@@ -68,12 +70,12 @@ class ProgressReporter:
 
 
 def format_failure(report: pytest.TestReport) -> list[str]:
-    """Its lines: what was expected (tests are named so), what was seen, the command."""
+    """Return three lines: the test's name, its error, and the command that reruns it."""
     crash = getattr(report.longrepr, "reprcrash", None)
-    actual = crash.message.splitlines()[0] if crash else str(report.longrepr).splitlines()[-1]
-    name = report.nodeid.rpartition("::")[2].removeprefix("test_").replace("_", " ")
+    error = crash.message.splitlines()[0] if crash else str(report.longrepr).splitlines()[-1]
+    name = report.nodeid.rpartition("::")[2]
     seed = dict(report.user_properties).get("seed")
     command = [".venv/bin/pytest", shlex.quote(report.nodeid)]
     command += ["--real"] * ("real" in report.keywords)
     command += ["--seed", str(seed)] * (seed is not None)
-    return [f"expected: {name}", f"    seen: {actual}", f"   again: {' '.join(command)}"]
+    return [f"failed: {name}", f" error: {error}", f" rerun: {' '.join(command)}"]

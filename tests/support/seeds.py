@@ -1,17 +1,17 @@
-"""Random cases: few and always the same in `make test`, ever new ones in `make night`.
+"""Seeds for randomized tests: a few fixed ones in `make test`, fresh ones in `make night`.
 
-A test that takes the fixture `seeds` draws its cases from numbers:
+A test generates its cases from the `seeds` fixture:
 
-    def test_storm_finds_no_fault(seeds: Seeds) -> None:
+    def test_survives_random_faults(seeds: Seeds) -> None:
         for seed in seeds(3):
-            assert_right(storm(seed))
+            assert is_valid(run_with_faults(seed))
 
-`make test` gives it 0, 1 and 2. `make night` (pytest --night 30m) runs these tests, those of
-Hypothesis, and nothing else: each goes through new numbers until its share of the time is spent. A
-failure names its number, and `pytest TEST --seed NUMBER` goes through that one again.
+In `make test`, this uses the seeds 0, 1 and 2. `make night` (`pytest --night 30m`) runs only these
+tests and the Hypothesis tests, each with fresh seeds until its time slice ends. A failure reports
+its seed, and `pytest TEST --seed SEED` reproduces it.
 
-What a test asserts after the loop is about the usual cases together, such as how many were invalid,
-so other numbers end the test there.
+Assertions after the loop, such as the number of invalid cases, apply only to the default seeds.
+With other seeds, the test ends when the loop does.
 """
 
 from __future__ import annotations
@@ -31,26 +31,26 @@ from weaklink.harness.base.durations import SECOND, parse_duration_flag
 
 settings.register_profile("day", deadline=None, derandomize=True, max_examples=30)
 settings.register_profile("night", deadline=None, database=None)
-HANG_TIMEOUT_S = 1200  # seconds after its share in which a test has not come to an end
+HANG_TIMEOUT_S = 1200  # Added to the total time budget to give each test's timeout.
 
 _SEEDS_KEY = pytest.StashKey["Seeds"]()
 _NIGHTLY_BUDGET_KEY = pytest.StashKey["NightlyBudget"]()
 
 
 class SeedsExhaustedError(Exception):
-    """Every number held, and they were not the usual ones."""
+    """Ends a test early after all of its non-default seeds have passed."""
 
 
 class Seeds:
-    """What a test draws its cases from: the usual numbers, unless there are others."""
+    """The seeds of one test: its defaults, unless `override` is given."""
 
     def __init__(self, override: Iterable[int] | None) -> None:
         self.override = override
-        self.seed: int | None = None  # that of the case at hand
+        self.seed: int | None = None  # The seed of the current case.
         self.case_count = 0
 
     def __call__(self, default: int | Iterable[int]) -> Iterator[int]:
-        """One by one; 3 means 0, 1 and 2."""
+        """Yield the seeds. An integer `default` of n means 0 to n - 1."""
         default_seeds = range(default) if isinstance(default, int) else default
         for seed in default_seeds if self.override is None else self.override:
             self.seed = seed
@@ -62,7 +62,7 @@ class Seeds:
 
 
 class NightlyBudget:
-    """Shares the time that is left among the tests that are."""
+    """A time budget that divides the remaining time among the remaining tests."""
 
     def __init__(self, seconds: float, test_count: int) -> None:
         self.deadline = time.monotonic() + seconds
@@ -70,12 +70,12 @@ class NightlyBudget:
         self.remaining_tests = test_count
 
     def fresh_seeds(self) -> Iterator[int]:
-        """New numbers until the share of one test is spent, but one at least."""
+        """Yield at least one random seed, and more until this test's time slice ends."""
         now = time.monotonic()
         time_slice_s = (
             (self.deadline - now) * self.workers / max(self.remaining_tests, self.workers)
         )
-        self.remaining_tests -= self.workers  # the others have done as many, more or less
+        self.remaining_tests -= self.workers  # Assume that the other workers progress equally.
         rng = SystemRandom()
         yield rng.randrange(10**9)
         while time.monotonic() < now + time_slice_s:
@@ -84,9 +84,11 @@ class NightlyBudget:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
-        "--night", metavar="BUDGET", help="only tests of random cases, with new ones for so long"
+        "--night",
+        metavar="DURATION",
+        help="run only the randomized tests, with fresh seeds, for this total time",
     )
-    parser.addoption("--seed", type=int, metavar="N", help="only the random case of this number")
+    parser.addoption("--seed", type=int, metavar="N", help="run randomized tests with this seed")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -109,7 +111,6 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def _is_randomized(item: pytest.Item) -> bool:
-    """Whether it goes through random cases."""
     return "seeds" in getattr(item, "fixturenames", ()) or is_hypothesis_test(
         getattr(item, "obj", None)
     )
@@ -117,7 +118,7 @@ def _is_randomized(item: pytest.Item) -> bool:
 
 @pytest.fixture
 def seeds(request: pytest.FixtureRequest) -> Seeds:
-    """The numbers that a test draws its cases from."""
+    """Provide the seeds from which a test generates its cases."""
     return _get_seeds(request.node)
 
 
@@ -136,7 +137,7 @@ def _get_seeds(item: pytest.Item) -> Seeds:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
-    """Run a test that other numbers than the usual are for."""
+    """Run a randomized test with non-default seeds, if there are any."""
     seeds = _get_seeds(pyfuncitem)
     if seeds.override is None or not _is_randomized(pyfuncitem):
         return None
@@ -154,7 +155,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> object:
-    """A report says at which number a test failed, and how many cases it went through."""
+    """Add the failing seed and the number of passed cases to the report."""
     report = yield
     item_seeds = item.stash.get(_SEEDS_KEY, None)
     if item_seeds and report.when == "call":
@@ -165,9 +166,9 @@ def pytest_runtest_makereport(item: pytest.Item) -> object:
 def pytest_terminal_summary(
     terminalreporter: pytest.TerminalReporter, config: pytest.Config
 ) -> None:
-    """Say what the night went through."""
+    """Print the number of cases that each test passed in a nightly run."""
     cases: Counter[str] = Counter()
     for report in terminalreporter.getreports("passed") + terminalreporter.getreports("failed"):
         cases[report.nodeid.partition("[")[0]] += dict(report.user_properties).get("cases", 0)
     for name, count in sorted(cases.items()) if config.getoption("--night") else ():
-        terminalreporter.write_line(f"{count:9,} cases held of {name}")
+        terminalreporter.write_line(f"{count:9,} cases passed in {name}")

@@ -1,4 +1,4 @@
-"""Programs that run alone, on one host of a simulated world."""
+"""Run standalone programs on a single simulated host."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 def run_on_simulated_host(
     log: Path, *commands: Sequence[str], environment: Mapping[str, str], directory: str = ""
 ) -> ProcessSimulator:
-    """Start these at the same time, and run them until the last one has ended: the world, which is
-    closed."""
+    """Start the commands together, and run until the last one in the list exits.
+
+    Returns the closed simulator.
+    """
     simulator = ProcessSimulator(1, ["n1"])
     try:
         for command in commands:

@@ -60,8 +60,8 @@ def test_test_suite_refuses_to_run_against_an_installed_copy(tmp_path: Path) -> 
     )
     assert process.returncode
     assert process.stderr == (
-        f"these tests are of {ROOT}, but `import weaklink` finds {copy}; "
-        f"this mends it: {sys.executable} -m pip install -e {ROOT}\n"
+        f"these tests belong to {ROOT}, but weaklink is imported from {copy}; "
+        f"to fix this, run: {sys.executable} -m pip install -e {ROOT}\n"
     )
 
 

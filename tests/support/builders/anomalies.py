@@ -1,4 +1,4 @@
-"""Histories by hand, and the anomalies that pictures are drawn of."""
+"""Handwritten histories and anomalies for tests of the plots."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from weaklink.harness.history.op import FAIL, INFO, INVOKE, NEMESIS, OK, Op
 
 
 class AnomalyBuilder:
-    """Collects operations with their times in any order; `history()` sorts and numbers them."""
+    """A builder that accepts operations in any order, and sorts them in `build_history`."""
 
     def __init__(self) -> None:
         self.events: list[tuple[int, int, Op]] = []
@@ -34,7 +34,10 @@ class AnomalyBuilder:
         result: Any = ...,
         **fields: Any,
     ) -> int:
-        """One operation from `start` to `end` ns; returns its number, for `index`."""
+        """Add an operation from `start` to `end` (ns), and return its ID.
+
+        If `end` is None, the operation never completes. `result` defaults to `value`.
+        """
         key = {"key": fields.pop("key")} if "key" in fields else {}
         node = {"node": fields["node"]} if "node" in fields else {}
         self._add_event(start, Op(-1, start, process, INVOKE, f, value, **key, **node))
@@ -45,12 +48,12 @@ class AnomalyBuilder:
         return op_id
 
     def add_fault(self, f: str, time: int, value: Any = None, *, duration: int = MS) -> None:
-        """A nemesis op: its invocation, and its completion with a report."""
+        """Add a nemesis invocation, and a completion that has `value` as its report."""
         self._add_event(time, Op(-1, time, NEMESIS, INFO, f, None))
         self._add_event(time + duration, Op(-1, time + duration, NEMESIS, INFO, f, value))
 
     def build_history(self) -> History:
-        """The history; afterwards `index(n)` knows the place of each operation."""
+        """Build the history. Call this before `history_index` or `build_anomaly`."""
         ordered = sorted(self.events, key=lambda event: (event[0], event[1]))
         self.index_by_id = {op_id: i for i, (_, op_id, _) in enumerate(ordered)}
         ops = [
@@ -63,7 +66,7 @@ class AnomalyBuilder:
         return History(ops)
 
     def history_index(self, op_id: int) -> int:
-        """The index in the history of an operation that `op` returned."""
+        """Return the history index of the invocation with this `add_op` ID."""
         return self.index_by_id[op_id]
 
     def build_anomaly(
@@ -75,7 +78,7 @@ class AnomalyBuilder:
         message: str,
         key: Any = None,
     ) -> Anomaly:
-        """An anomaly over all client operations, by the numbers that `op` returned."""
+        """Build an anomaly from `add_op` IDs, with all client operations in its window."""
         indices = tuple(self.history_index(c) for c in counterexample)
         times = [history.ops[i].time for i in indices]
         return Anomaly(
@@ -93,7 +96,7 @@ class AnomalyBuilder:
 
 
 def stale_read_example(*, key: Any = 5, extra_reads: int = 8) -> tuple[History, Anomaly]:
-    """A follower cut off by a partition answers a read with a value replaced 312 ms before."""
+    """Build a read from a partitioned follower of a value overwritten 312 ms earlier."""
     builder = AnomalyBuilder()
     ms = MS
     builder.add_fault(
@@ -144,7 +147,7 @@ def stale_read_example(*, key: Any = 5, extra_reads: int = 8) -> tuple[History, 
 
 
 def six_op_cycle_example() -> tuple[History, Anomaly]:
-    """Two writers, each of whose values is read before and after the other's."""
+    """Build two writes, each of which is read both before and after the other."""
     builder = AnomalyBuilder()
     ms = MS
     w1 = builder.add_op(0, "write", 101, 500 * ms, 640 * ms, node="n1")
@@ -168,13 +171,13 @@ def six_op_cycle_example() -> tuple[History, Anomaly]:
         (w1, w2, "ww", "101 is read before 102 (540 ms)"),
         (r3, w2, "rw", ""),
     ]
-    core = [w1, w2, r1, r2, r3, r4]
+    op_ids = [w1, w2, r1, r2, r3, r4]
     message = "reads return 101, 102, 101, 102 one after the other, but each was written only once"
-    return history, builder.build_anomaly(history, core, r3, edges, message)
+    return history, builder.build_anomaly(history, op_ids, r3, edges, message)
 
 
 def microsecond_ops_example() -> tuple[History, Anomaly]:
-    """Operations of microseconds, seconds apart, under four overlapping faults."""
+    """Build microsecond operations that are seconds apart, under four overlapping faults."""
     builder = AnomalyBuilder()
     s = 1000 * MS
     old = builder.add_op(0, "write", "a$b$c", 1 * s, 1 * s + 40 * US, node="n1", key="k/…ü 1")
@@ -210,7 +213,7 @@ def microsecond_ops_example() -> tuple[History, Anomaly]:
 
 
 def conflicting_cas_example() -> tuple[History, Anomaly]:
-    """Two compare-and-sets took the same old value."""
+    """Build two compare-and-set operations that both replaced the same value."""
     builder = AnomalyBuilder()
     w = builder.add_op(0, "write", 1, 10 * MS, 14 * MS, node="n1")
     c1 = builder.add_op(1, "cas", (1, 2), 16 * MS, 22 * MS, node="n1")
@@ -232,7 +235,7 @@ def conflicting_cas_example() -> tuple[History, Anomaly]:
 
 
 def many_processes_example(processes: int = 40) -> tuple[History, Anomaly]:
-    """Many processes; no graph is known, only that one operation cannot be placed."""
+    """Build an anomaly with many processes and no dependency edges."""
     builder = AnomalyBuilder()
     op_ids = []
     for i in range(processes):
@@ -250,7 +253,7 @@ def many_processes_example(processes: int = 40) -> tuple[History, Anomaly]:
 def concatenate_examples(
     examples: Iterable[tuple[History, Anomaly]],
 ) -> tuple[History, tuple[Anomaly, ...]]:
-    """Examples as one history, each with clients of its own, and their anomalies."""
+    """Concatenate examples into one history, giving each distinct process IDs."""
     ops: list[Op] = []
     anomalies: list[Anomaly] = []
     for history, anomaly in examples:

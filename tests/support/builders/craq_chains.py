@@ -1,4 +1,4 @@
-"""Chains whose messages are carried by hand: the test says what is said, to whom, and when."""
+"""CRAQ chains in which the test controls the delivery of every message."""
 
 from __future__ import annotations
 
@@ -31,15 +31,18 @@ DEFAULT_TIMEOUTS = CraqTimeouts()
 
 
 def single_chain_layout(config: ChainConfig, target_length: int = 3) -> ClusterLayout:
-    """The layout of a lone chain, of which no version changed nothing in the chain."""
+    """Return the layout of a single chain, with the chain's epoch as its version."""
     return ClusterLayout(config.epoch, (config,), ((0, 0),), (target_length,))
 
 
 class ManualChain:
-    """Nodes n1..nN in epoch 1 under leases that end at 600 ms; `now` starts at 1 ms.
+    """A chain of nodes n1..nN in epoch 1, with leases that end at 600 ms.
 
-    `in_flight` are the messages between nodes that are under way, `client_replies` what clients
-    were told, and `disks` what each node wrote.
+    Attributes:
+        now: The current time, initially 1 ms.
+        in_flight: Undelivered messages between nodes, as (source, target, message).
+        client_replies: Messages sent to clients, as (client, message).
+        disks: The records that each node has persisted.
     """
 
     def __init__(
@@ -63,14 +66,14 @@ class ManualChain:
         return self.nodes[name]
 
     def start_node(self, name: str) -> None:
-        """Start a node from what it wrote."""
+        """Start a node from its persisted records."""
         rng = Random(f"{name}/{len(self.disks[name])}/{self.now}")
         node = CraqNode(name, self.names, ("m1",), DEFAULT_TIMEOUTS, rng, **self.options)
         self.nodes[name] = node
         self.apply_effects(name, node.start(tuple(self.disks[name]), self.now))
 
     def apply_effects(self, name: str, effects: Any) -> list[Effect]:
-        """Carry out effects: write, and put messages under way."""
+        """Persist records and queue messages, then return the effects as a list."""
         applied = list(effects)
         for effect in applied:
             if isinstance(effect, Persist):
@@ -88,12 +91,14 @@ class ManualChain:
             self.client_replies.append((send.to, send.message))
 
     def deliver(self, name: str, message: Any, source: str = "x") -> list[Effect]:
-        """One node hears one message."""
+        """Deliver one message to a node, and return the resulting effects."""
         return self.apply_effects(name, self.nodes[name].receive(source, message, self.now))
 
     def grant_config(self, config: ChainConfig, *recipients: str, lease: bool = True) -> None:
-        """The manager grants a lease under this configuration, to all in it or to these only; the
-        ping it answers was sent now."""
+        """Grant a lease under `config` to `recipients` (default: all nodes).
+
+        The grant responds to a lease request that was sent at the current time.
+        """
         for name in recipients or self.names:
             node = self.nodes[name]
             lease_duration = DEFAULT_TIMEOUTS.lease if lease and name in config.nodes else 0
@@ -108,7 +113,7 @@ class ManualChain:
             )
 
     def grant_layout(self, layout: ClusterLayout, *recipients: str, lease: bool = True) -> None:
-        """The same for a layout of any chains."""
+        """Grant a lease as `grant_config` does, for an arbitrary layout."""
         for name in recipients or self.names:
             lease_duration = (
                 DEFAULT_TIMEOUTS.lease
@@ -124,7 +129,7 @@ class ManualChain:
     def deliver_all(
         self, should_deliver: Callable[[str, str, Any], bool] = lambda *_: True
     ) -> None:
-        """Deliver in order what is wanted, and what comes of it; the rest stays under way."""
+        """Deliver messages in order until only those that `should_deliver` rejects remain."""
         undelivered: list[tuple[str, str, Any]] = []
         while self.in_flight:
             source, target, message = self.in_flight.pop(0)
@@ -135,56 +140,54 @@ class ManualChain:
         self.in_flight = undelivered
 
     def drop_all(self) -> list[Any]:
-        """Drop all that is under way; returns it."""
+        """Drop and return all messages in flight."""
         dropped, self.in_flight = [message for _, _, message in self.in_flight], []
         return dropped
 
     def tick(self, *names: str) -> None:
-        """Their timers fire."""
+        """Fire the tick timer of the given nodes (default: all)."""
         for name in names or self.names:
             self.apply_effects(name, self.nodes[name].on_timer("tick", self.now))
 
     def write(self, value: Any, *, client: str = "c1", id: int = 1, key: Any = "k") -> None:
-        """A client's write comes to the head."""
+        """Send a client's write to the head."""
         self.send_request("write", value, client=client, id=id, key=key)
 
     def send_request(
         self, f: str, value: Any = None, *, node: str = "", client: str = "c1", id: int = 1,
         key: Any = "k", epoch: int | None = None,
     ) -> None:  # fmt: skip
-        """A client's request comes to a node: to the head, unless said otherwise; in the node's
-        epoch, unless said otherwise."""
+        """Send a client request, by default to the head and in the receiving node's epoch."""
         name = node or next(n for n in self.names if self.nodes[n].position.is_head)
         epoch = self.nodes[name].epoch if epoch is None else epoch
         self.deliver(name, Request(client, id, epoch, f, key, value))
 
     def log_values(self, name: str) -> list[Any]:
-        """The values in a node's log."""
         return [entry.value for entry in self.nodes[name].store.log]
 
     def clean_value(self, name: str, key: Any = "k") -> Any:
-        """The committed value of a key, as a node knows it."""
+        """Return the committed value of `key` on a node."""
         return self.nodes[name].store.versions_for(key).value
 
 
 def make_chain_entry(seq: int, client: str, value: Any) -> ChainEntry:
-    """A client's first write of "k" in epoch 1, which is the key's version `seq`."""
+    """Return a client's first write to "k" in epoch 1, with `seq` as the key's version."""
     return ChainEntry(seq, 1, client, 1, (VersionedWrite("k", seq, value),), value, seq)
 
 
 class TwoManualChains(ManualChain):
-    """n1, n2 are chain 0, which has the keys X and X2; n3, n4 are chain 1, which has Y and Y2."""
+    """Chain 0 (n1, n2) with keys X and X2, and chain 1 (n3, n4) with keys Y and Y2."""
 
     def __init__(self) -> None:
         self.layout = initial_layout(("n1", "n2", "n3", "n4"), num_chains=2)
         super().__init__(4)
 
     def grant_config(self, config: ChainConfig, *recipients: str, lease: bool = True) -> None:
-        """All are told the layout, whatever the configuration."""
+        """Grant the current layout to all nodes, ignoring the arguments."""
         self.grant_layout(self.layout)
 
     def grant_layout(self, layout: ClusterLayout) -> None:
-        """All follow this layout, under a lease that was asked for now."""
+        """Install `layout` on all nodes, with leases that start now."""
         self.layout = layout
         for name in self.names:
             node = self.nodes[name]
@@ -193,37 +196,36 @@ class TwoManualChains(ManualChain):
             self.deliver(name, LeaseGrant(layout, node.incarnation, self.now, lease_duration))
 
     def reconfigure_chain(self, chain_id: int, *members: NodeId) -> None:
-        """A chain goes on with these."""
+        """Start a new epoch of a chain with the given members."""
         self.now += 1 * MS
         self.grant_layout(self.layout.with_new_epoch(chain_id, members))
 
     def txn(self, *micro_ops: list[Any], client: str = "c1", id: int = 1) -> None:
-        """A client's transaction comes to the head of its first key's chain."""
+        """Send a transaction to the head of its first key's chain."""
         home = self.layout.chain_for_key(micro_ops[0][1])
         self.deliver(home.nodes[0], Request(client, id, home.epoch, "txn", None, list(micro_ops)))
 
     def update(self, f: str, key: Any, value: Any, *, client: str = "c2", id: int = 1) -> None:
-        """An update comes to the head of its key's chain."""
+        """Send an update to the head of its key's chain."""
         home = self.layout.chain_for_key(key)
         self.deliver(home.nodes[0], Request(client, id, home.epoch, f, key, value))
 
     def read(self, key: Any, node: str, client: str = "r") -> None:
-        """A read comes to a node."""
         self.deliver(node, Request(client, 1, self.nodes[node].epoch, "read", key))
 
     def deliver_until(self, message_type: type) -> Any:
-        """Deliver all but what heads say to one another of this kind, which is returned."""
+        """Deliver all messages except the one of `message_type`, and return that one."""
         self.deliver_all(lambda source, target, message: not isinstance(message, message_type))
         held = [message for _, _, message in self.in_flight if isinstance(message, message_type)]
         assert len(held) == 1
         return held[0]
 
     def deliver_within_chains(self) -> None:
-        """Deliver all but what heads say to one another."""
+        """Deliver all messages except two-phase commit messages between heads."""
         self.deliver_all(lambda source, target, message: not isinstance(message, TXN_MESSAGES))
 
     def advance_ticks(self, rounds: int = 2) -> None:
-        """Time passes, leases are renewed, and timers fire."""
+        """Run rounds that advance 200 ms, renew leases, fire timers and deliver messages."""
         for _ in range(rounds):
             self.now += 200 * MS
             self.grant_layout(self.layout)

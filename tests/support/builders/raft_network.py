@@ -1,8 +1,8 @@
-"""A few nodes and a network between them, small enough to step through: for facts about several.
+"""A minimal simulated Raft cluster for multi-node tests.
 
-Messages take 1 to 3 ms, with `slow` so much more; with `loss`, `double` and `shuffle` they are
-lost, doubled and held back at random. What a node persists is durable at once. Clients are
-mailboxes.
+Messages take 1 to 3 ms, plus `extra_delay`. They are dropped, duplicated and reordered at random,
+with configurable probabilities. Persisted records are durable immediately. Replies to clients are
+collected in a list.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from weaklink.systems.raft.replicated_service import ReplicatedService
 
 
 class RaftTestCluster:
-    """Nodes of a system, with the invariants checked after every step."""
+    """A Raft cluster whose invariants are checked after every event."""
 
     def __init__(
         self,
@@ -48,10 +48,10 @@ class RaftTestCluster:
         self.rng = Random(seed)
         self.now: Nanos = 0
         self.loss_probability = self.duplicate_probability = self.reorder_probability = 0.0
-        self.extra_delay: Nanos = 0  # more than usual
+        self.extra_delay: Nanos = 0
         self.up: dict[str, ReplicatedService] = {}
         self.disks: dict[str, list[WalRecord]] = {n: [] for n in self.system.nodes}
-        self.isolated: set[str] = set()  # nodes that nobody reaches
+        self.isolated: set[str] = set()  # Nodes that can neither send nor receive.
         self.client_replies: list[tuple[str, str, Any]] = []  # node, client, message
         self.delivered_counts: dict[type, int] = {}  # messages delivered between nodes, by type
         self.state_reports: list[tuple[str, ReportState]] = []
@@ -88,7 +88,7 @@ class RaftTestCluster:
 
     @property
     def leader(self) -> str | None:
-        """Who leads the highest term that is led."""
+        """The active leader with the highest term, if any."""
         leaders = [
             (replica.raft.term, n)
             for n, replica in self.up.items()
@@ -99,7 +99,7 @@ class RaftTestCluster:
     # --- time
 
     def run(self, duration: Nanos, until: Callable[[], object] = lambda: False) -> bool:
-        """Let time pass; whether `until` came true."""
+        """Run for `duration` or until `until()` is true, and return whether it became true."""
         end = self.now + duration
         while self._queue and self._queue[0][0] <= end:
             self.now, _, callback = heappop(self._queue)
@@ -111,7 +111,7 @@ class RaftTestCluster:
         return bool(until())
 
     def elect(self, node: str | None = None) -> str:
-        """Until anybody leads and has committed in its term; then hand over to `node`."""
+        """Wait for a leader to commit in its term, then transfer leadership to `node`."""
 
         def is_settled() -> bool:
             leader = self.leader
@@ -120,7 +120,7 @@ class RaftTestCluster:
             raft = self.up[leader].raft
             return raft.log.term_at(raft.commit_index) == raft.term
 
-        assert self.run(20_000 * MS, is_settled), "nobody leads"
+        assert self.run(20_000 * MS, is_settled), "no leader was elected"
         assert self.leader is not None
         if node not in (None, self.leader):
             self.administer("transfer", str(node))
@@ -133,7 +133,7 @@ class RaftTestCluster:
             self._apply_effects(node, self.up[node].receive(client, message, self.now))
 
     def write(self, count: int = 1, duration: Nanos = 20_000 * MS) -> None:
-        """Write x = 1, 2, ... through whoever leads, each until it is acknowledged."""
+        """Write x = 1, 2, ... through the leader, retrying each until it is acknowledged."""
         for _ in range(count):
             self.seq += 1
             write = KvWrite("c1", self.seq, Put("x", self.seq))
@@ -147,12 +147,12 @@ class RaftTestCluster:
     def administer(
         self, operation: str, node: str, duration: Nanos = 10_000 * MS
     ) -> RaftAdminReply:
-        """Ask who leads until it is so, or refused."""
+        """Send an admin request to the leader until it completes or is rejected."""
         self.seq += 1
         replies: list[RaftAdminReply] = []
         end = self.now + duration
         while not any(reply.done or reply.error for reply in replies):
-            assert self.now < end, f"{operation} {node} does not come about"
+            assert self.now < end, f"{operation} {node} timed out"
             if self.leader is not None:
                 self.send(self.leader, RaftAdminRequest(self.seq, operation, node), "admin")
             self.run(40 * MS)
@@ -161,7 +161,7 @@ class RaftTestCluster:
         return next(reply for reply in replies if reply.done or reply.error)
 
     def voters(self, node: str | None = None) -> list[str]:
-        """Who votes, in the log of a node or of the leader."""
+        """Return the voters in the configuration of `node` (default: the leader)."""
         node_id = node or self.leader
         assert node_id is not None
         return sorted(self.up[node_id].raft.config.voters)
@@ -219,5 +219,5 @@ class RaftTestCluster:
 
 
 def state_digests(cluster: RaftTestCluster, nodes: Sequence[str] | None = None) -> set[int]:
-    """The digests of the states of nodes that have applied everything; one where all agree."""
+    """Return the distinct state digests of the nodes. There is one if they all agree."""
     return {cluster.up[n].machine.digest for n in nodes or cluster.up}

@@ -1,7 +1,7 @@
-"""Histories of transactions in a few letters, for tests.
+"""Compact builders for histories of list-append transactions.
 
-`t(0, 1, 9, "ax1 ry")` is a transaction of process 0 from 1 ms to 9 ms which appends 1 to x and
-reads y; `"rx12"` reads x as [1, 2], `"rx"` as [].
+`list_txn(0, 1, 9, "ax1 ry")` is a transaction of process 0, from 1 ms to 9 ms, that appends 1 to x
+and reads y. `"rx12"` reads x as [1, 2], and `"rx"` reads x as [].
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from weaklink.harness.history.history import History
 
 
 def parse_micro_ops(text: str) -> list[list[Any]]:
-    """What was asked and told."""
+    """Parse the compact notation into completed micro-operations."""
     micro_ops: list[list[Any]] = []
     for token in text.split():
         f, key, digits = token[0], token[1], [int(digit) for digit in token[2:]]
@@ -22,7 +22,7 @@ def parse_micro_ops(text: str) -> list[list[Any]]:
 
 
 def list_txn(process: int, start: float, end: float, text: str, type_: str = "ok") -> list[Any]:
-    """The two rows of a transaction; a third outcome `open` leaves the second out."""
+    """Return the rows of a transaction. `type_="open"` omits the completion."""
     completed = parse_micro_ops(text)
     invoked = [[f, key, None if f == "r" else value] for f, key, value in completed]
     rows: list[Any] = [(start, process, "invoke", "txn", invoked)]
@@ -32,5 +32,4 @@ def list_txn(process: int, start: float, end: float, text: str, type_: str = "ok
 
 
 def txn_history(*transactions: list[Any]) -> History:
-    """The history of these transactions."""
     return build_history(*transactions)

@@ -1,7 +1,6 @@
-"""Systems with one thing wrong each, and no invariants: only the history can give them away.
+"""Systems with one bug each and no invariant checks, so only the history reveals the bug.
 
-Where a bug is one of the planted variants (bench/bugs/) it is that variant, looked at from
-outside; the others are bugs of the registers' own requests, and of forgetting everything.
+Most use seeded bugs from bench/bugs/. The others disable persistence or request deduplication.
 """
 
 from __future__ import annotations
@@ -30,14 +29,13 @@ SystemFactory = Callable[..., Any]
 
 
 class NoInvariants:
-    """Invariants that see nothing."""
+    """An invariant checker that accepts every state."""
 
-    def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
-        """All is well."""
+    def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None: ...
 
 
 def without_invariants(system_type: type[Any], patch: Callable[[Any], Any]) -> SystemFactory:
-    """The system with this change, and nobody who looks inside."""
+    """Return a factory for the patched system, with its invariant checks disabled."""
 
     @plugin
     def make(nodes: int = 3, **options: Any) -> Any:
@@ -49,7 +47,7 @@ def without_invariants(system_type: type[Any], patch: Callable[[Any], Any]) -> S
 
 
 def with_node_mixin(mixin: type[Any]) -> Callable[[Any], Any]:
-    """A system's change: its nodes are also such."""
+    """Return a patch that adds `mixin` to a system's node class."""
 
     def patch(system: Any) -> Any:
         system.node_type = type("Broken", (mixin, system.node_type), {})
@@ -59,14 +57,14 @@ def with_node_mixin(mixin: type[Any]) -> Callable[[Any], Any]:
 
 
 def drop_persists(effects: Iterable[Effect], record_type: type) -> list[Effect]:
-    """The effects without what would be written down of this kind."""
+    """Filter out the effects that persist a record of `record_type`."""
     return [
         e for e in effects if not (isinstance(e, Persist) and isinstance(e.record, record_type))
     ]
 
 
 class NonDurableCraqNode(CraqNode):
-    """Writes no entry down."""
+    """A node that never persists log entries."""
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
         return drop_persists(super().receive(source, message, now), AppendRecord)
@@ -76,7 +74,7 @@ class NonDurableCraqNode(CraqNode):
 
 
 class NonDurableRaftService(ReplicatedService):
-    """Writes no entry of the log down."""
+    """A service that never persists log entries."""
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
         return drop_persists(super().receive(source, message, now), LogSuffix)
@@ -86,14 +84,14 @@ class NonDurableRaftService(ReplicatedService):
 
 
 class NoDeduplication(DeduplicationTable):
-    """Knows of no request that it was done before."""
+    """A table that never recognizes a duplicate request."""
 
     def find(self, client: str, seq: int) -> AppliedRequest | None:
         return None
 
 
 class DuplicatingReplica(KvReplica):
-    """Applies a request as often as it comes."""
+    """A replica that applies a request again each time it is retried."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)

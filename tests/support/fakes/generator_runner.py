@@ -1,4 +1,4 @@
-"""A store that answers everything, in simulated time: what a generator's ops look like when run."""
+"""Run a generator in simulated time against a stub that completes every operation."""
 
 from __future__ import annotations
 
@@ -17,12 +17,11 @@ Responder = Callable[[Op, Random], Op]
 
 
 def respond_ok(op: Op, rng: Random) -> Op:
-    """Every op is ok."""
     return ok(op, op.value)
 
 
 def respond_randomly(op: Op, rng: Random) -> Op:
-    """Ok, fail or info, as it comes."""
+    """Complete the operation as ok, fail or info, at random."""
     return rng.choice((ok(op, op.value), fail(op, "busy"), info(op, "timeout")))
 
 
@@ -35,8 +34,11 @@ def run_generator(
     seed: int = 1,
     max_events: int = 20_000,
 ) -> list[Op]:
-    """The whole history of a generator; AssertionError if it does not end within `max_events`
-    lines."""
+    """Run a generator to completion, and return its history.
+
+    Raises:
+        AssertionError: If the generator does not finish within `max_events` events.
+    """
     history: list[Op] = []
     interpreter = Interpreter(generator, concurrency, history.append)
     queue: list[tuple[int, int, Op | None]] = []
@@ -54,7 +56,7 @@ def run_generator(
             else:
                 heapq.heappush(queue, (now + latency(rng), next(sequence), command.op))
         assert len(history) < max_events, "the generator does not end"
-        assert queue, "nothing is left to happen, and the interpreter has not stopped"
+        assert queue, "no events are pending, but the interpreter has not stopped"
         now, _, op = heapq.heappop(queue)
         if op is None:
             commands = interpreter.on_wake(now) if now == wake_time else ()
@@ -65,7 +67,7 @@ def run_generator(
 
 
 def get_invocations(history: list[Op]) -> list[Op]:
-    """What was begun: the clients' invocations, and the first of each two nemesis lines."""
+    """Return the client invocations and the first event of each nemesis pair."""
     invoked, pending_faults = [], set()
     for op in history:
         if op.type == INVOKE:

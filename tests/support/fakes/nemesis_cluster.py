@@ -1,4 +1,4 @@
-"""A cluster in memory that carries out actions as the drivers do, and faults run against it."""
+"""An in-memory cluster that applies nemesis actions as the drivers do."""
 
 from __future__ import annotations
 
@@ -53,9 +53,11 @@ from weaklink.nemesis.package import NemesisPackage, build_package, compose_pack
 
 
 class FakeFaultCluster:
-    """Nodes that are up or down, running or paused, who of them votes, and the tags in force on
-    their links. `membership_outcomes` are how the next changes of members end: ok, fail, lost
-    (info, never done) or late (info, but done)."""
+    """A model of node status, cluster membership and active link faults.
+
+    `membership_outcomes` lists the outcomes of the next membership changes: "ok", "fail", "lost"
+    (info, not applied) or "late" (info, but applied).
+    """
 
     def __init__(
         self,
@@ -71,16 +73,16 @@ class FakeFaultCluster:
         self.link_faults: dict[str, Action] = {}
         self.roles = dict(roles or {})
         self.members = self.nodes
-        self.wiped_members: set[str] = set()  # members that have lost their disk: never right
+        self.wiped_members: set[str] = set()  # Wiping a current member is always a bug.
         self.membership_outcomes: list[str] = []
         self.disks = dict.fromkeys(self.nodes, 10)
-        self.unstartable: set[str] = set()  # nodes that do not start again
-        self.node_options: dict[str, Any] = {}  # options that nodes were last started with, if any
-        self.rejected_options: list[Any] = []  # options with which no node starts
-        self.restored: set[str] = set()  # from a backup
-        self.unrestorable: set[str] = set()  # nodes that cannot
+        self.unstartable: set[str] = set()  # Nodes that fail to restart.
+        self.node_options: dict[str, Any] = {}  # Each node's most recent reconfiguration.
+        self.rejected_options: list[Any] = []  # Options that prevent a node from starting.
+        self.restored: set[str] = set()  # Nodes restored from a backup.
+        self.unrestorable: set[str] = set()  # Nodes on which a restore fails.
         self.node_faults = NodeFaults()
-        self.crashed_on_full_disk: set[str] = set()  # nodes that found no room on their disks
+        self.crashed_on_full_disk: set[str] = set()
         self.actions: list[Action] = []
         self.rng = Random(seed)
 
@@ -92,13 +94,12 @@ class FakeFaultCluster:
         )
 
     def write(self, node: str) -> None:
-        """A node has something to write: it ends where there is no room."""
+        """Simulate a disk write, which crashes the node if its disk is full."""
         if (node, DISK_FULL) in self.node_faults.active and node in self.up:
             self.up.discard(node)
             self.crashed_on_full_disk.add(node)
 
     def apply_action(self, action: Action) -> ActionResult:
-        """What becomes of an action."""
         outcome = self._apply(action)
         if outcome.applied:
             self.node_faults.record(action)
@@ -173,7 +174,7 @@ class FakeFaultCluster:
         return ActionResult(True, "", {"records": record_count})
 
     def _change_membership(self, op: Op) -> Op:
-        """A change of members, done if a majority runs; one that is exchanged stays a member."""
+        """Apply a membership change if a majority is running. A replaced node stays a member."""
         running = self.up - self.paused
         outcome = self.membership_outcomes.pop(0) if self.membership_outcomes else "ok"
         if sum(node in running for node in self.members) < len(self.members) // 2 + 1:
@@ -195,7 +196,7 @@ class FakeFaultCluster:
     def inject_fault(
         self, nemesis: Any, f: str, targets: Any = None, package: str = "p"
     ) -> FaultReport:
-        """Inject one op; its report."""
+        """Inject one nemesis operation, and return its report."""
         value = {"package": package} | ({"targets": targets} if targets is not None else {})
         return self.inject(nemesis, Op(0, 0, NEMESIS, INFO, f, value))[1]
 
@@ -228,7 +229,7 @@ def make_fault_package(fault: str, name: str = "", seed: int = 1, **options: Any
 def run_fault_packages(
     cluster: FakeFaultCluster, packages: Sequence[NemesisPackage], time_limit: Nanos = 60 * SECOND
 ) -> list[tuple[Op, FaultReport]]:
-    """Run packages as a plan does, until all is healed: each invocation with its report."""
+    """Run packages through final healing, and return each invocation with its report."""
     composed = compose_packages(packages)
     reports: list[tuple[Op, FaultReport]] = []
 

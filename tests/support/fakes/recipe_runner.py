@@ -1,4 +1,4 @@
-"""Runs a recipe's workload against the ZooKeeper in memory, as a driver would."""
+"""Run a recipe workload against the in-memory ZooKeeper, as a driver would."""
 
 from __future__ import annotations
 
@@ -19,8 +19,11 @@ from weaklink.harness.history.op import INFO, Op
 def drop_randomly(
     probability: float, seed: int = 1, include_requests: bool = False
 ) -> Callable[[str, Any], bool]:
-    """Now and then an answer, never an event; also a request where clients send one at a time, as a
-    session's later ones are not done without it."""
+    """Return a predicate that randomly drops responses, but never watch events.
+
+    Set `include_requests` only if clients send one request at a time, because a lost request blocks
+    all later requests of its session.
+    """
     rng = Random(seed)
     return lambda target, message: (
         (include_requests or target != "n1")
@@ -40,8 +43,10 @@ def run_recipe(
     should_drop: Callable[[str, Any], bool] = lambda target, message: False,
     prepare: Callable[[FakeZkSimulation], object] = lambda simulation: None,
 ) -> tuple[History, FakeZkSimulation]:
-    """The history of the workload's time-limited operations and of its final ones; and the world it
-    ran in. `prepare` may plan further events of the world."""
+    """Run the workload and its final operations, and return the history and the simulation.
+
+    `prepare` may schedule additional events before the run starts.
+    """
     simulation = FakeZkSimulation(
         timeout=SECOND,
         session_timeout=round(session_timeout_s * SECOND),

@@ -1,4 +1,4 @@
-"""Real objects: what a correct single copy answers, written without the models; and liars."""
+"""Sequential reference implementations, independent of the models, and histories of them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ KEYS = ("x", "y", "z")
 
 
 class OperationRejectedError(Exception):
-    """An operation was refused: the error's code, and what it says of the object if anything."""
+    """A rejected operation, with its error code and any state that it observed."""
 
     def __init__(self, code: str, observed: Any = UNSET) -> None:
         super().__init__(code)
@@ -26,9 +26,12 @@ class OperationRejectedError(Exception):
 
 
 class ReferenceObject(Protocol):
-    """One object. `random_op` thinks of an operation of a process: f, value and key; `apply`
-    carries it out and returns its answer, or raises Refused; `corrupt_result` makes another answer
-    of a right one."""
+    """A correct, single-copy object.
+
+    `random_op` generates (f, value, key) for a process. `apply` executes it, and returns the result
+    or raises OperationRejectedError. `corrupt_result` turns a correct result into one that is
+    probably wrong.
+    """
 
     def random_op(self, rng: random.Random, process: int) -> tuple[str, Any, Any]: ...
     def apply(self, process: int, f: str, value: Any, key: Any) -> Any: ...
@@ -36,8 +39,6 @@ class ReferenceObject(Protocol):
 
 
 class ReferenceVersionedRegister:
-    """A register with versions."""
-
     def __init__(self, rng: random.Random) -> None:
         self.value, self.version = None, 0
         self.result_format = rng.choice(("version", "pair", "nothing", "any"))
@@ -75,7 +76,7 @@ class ReferenceVersionedRegister:
 
 
 class ReferenceStringRegister:
-    """One key of a store of strings."""
+    """One key of a string store that supports append."""
 
     def __init__(self, rng: random.Random) -> None:
         self.text = ""
@@ -102,7 +103,7 @@ class ReferenceStringRegister:
 
 
 class ReferenceKvStore:
-    """Keys with values; transactions touch several, and so may any operation with a map."""
+    """A key-value store with transactions, and with reads and writes of several keys."""
 
     def __init__(self, rng: random.Random, *, registers_only: bool = False) -> None:
         self.values: dict[str, Any] = {}
@@ -174,8 +175,6 @@ class ReferenceKvStore:
 
 
 class ReferenceIdGenerator:
-    """Something that gives out ids."""
-
     def __init__(self, rng: random.Random) -> None:
         self.last_id = 0
 
@@ -191,8 +190,11 @@ class ReferenceIdGenerator:
 
 
 class ReferenceLock:
-    """A lock with tokens, which some do not ask for; `max_holds` it may be held at once, and
-    `expires` says whether it becomes free by itself."""
+    """A lock with optional fencing tokens.
+
+    The owner may hold it up to `max_holds` times. If `expires` is set, it is released at
+    random, like an expiring lease.
+    """
 
     def __init__(
         self,
@@ -239,8 +241,6 @@ class ReferenceLock:
 
 
 class ReferenceSemaphore:
-    """A semaphore."""
-
     def __init__(self, rng: random.Random, permits: int) -> None:
         self.permits, self.acquired = permits, 0
 
@@ -260,8 +260,11 @@ class ReferenceSemaphore:
 
 
 def generate_history(rng: random.Random, reference: ReferenceObject, max_ops: int = 8) -> History:
-    """A history of up to `max_ops` operations on an object, with equal times, lost answers and, in
-    some, lies: another answer, an answer to what was not done, or to what was refused."""
+    """Generate a history of up to `max_ops` operations on `reference`.
+
+    Histories may contain equal timestamps and lost responses. Some also contain anomalies: a wrong
+    result, or a success reported for an operation that was rejected or not applied.
+    """
     loss_probability = rng.choice((0.0, 0.1, 0.4))
     corruption_probability = rng.choice((0.0, 0.15, 0.4, 0.6))
     queues: dict[int, list[Op]] = {}
@@ -290,8 +293,10 @@ def generate_history(rng: random.Random, reference: ReferenceObject, max_ops: in
 def _random_intervals(
     rng: random.Random, count: int, processes: int, loss_probability: float
 ) -> list[tuple[int, int, int, bool]]:
-    """(process, call, return, whether the answer is lost); one that got no answer gives way to
-    another process."""
+    """Return (process, call time, return time, response is lost) for each operation.
+
+    A process whose response is lost is replaced by a new process.
+    """
     width = rng.choice((3, 6, 12, 25))
     process_ids = dict(enumerate(range(processes)))
     free_at = {p: rng.randint(0, width // 2) for p in range(processes)}
@@ -314,7 +319,7 @@ def _complete_op(
     is_lost: bool,
     is_corrupted: bool,
 ) -> Op:
-    """The completion of an operation."""
+    """Apply an operation and return its completion, possibly lost or corrupted."""
     before = deepcopy({name: value for name, value in vars(reference).items() if name != "rng"})
     try:
         result = reference.apply(
@@ -334,7 +339,7 @@ def _complete_op(
     if not is_lost:
         return completion
     if rng.random() < 0.4:
-        vars(reference).update(before)  # it never came to pass
+        vars(reference).update(before)  # The operation never took effect.
     return replace(invocation, time=ret, type=INFO, error="timeout")
 
 
@@ -354,5 +359,5 @@ REFERENCE_OBJECTS: dict[str, Callable[[random.Random], ReferenceObject]] = {
 
 
 def make_model(name: str) -> Any:
-    """The model that such an object follows."""
+    """Return the model that corresponds to `REFERENCE_OBJECTS[name]`."""
     return SemaphoreModel(3) if name == "semaphore" else MODELS[name]()

@@ -1,7 +1,7 @@
-"""Databases of lists that run transactions step by step: a correct one, and weak ones on purpose.
+"""List-append databases with various isolation levels, executed step by step.
 
-A client's call comes before its transaction's steps and its return after them, so that calls
-overlap. Some answers are lost (the outcome is info), some transactions are aborted (fail).
+The steps of a transaction run between its invocation and its completion, so transactions overlap.
+Some responses are lost (info), and some transactions abort (fail).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ ListsByKey = dict[Any, list[int]]
 
 
 class TxnClientProfile(Struct, frozen=True):
-    """What clients do: how many, on which keys, with which shares of odd outcomes."""
+    """The number of clients and keys, and the mix of operations and outcomes."""
 
     processes: int = 5
     keys: int = 3
@@ -29,11 +29,11 @@ class TxnClientProfile(Struct, frozen=True):
     append_ratio: float = 0.5
     loss_probability: float = 0.1
     abort_probability: float = 0.1
-    max_appends_per_key: int = 32  # appends to a key after which a new one takes its place
+    max_appends_per_key: int = 32  # Roughly; then a new key replaces it.
 
 
 class SerializableStore:
-    """Serializable, and strictly: a transaction runs as a whole at one moment."""
+    """A strictly serializable store that executes each transaction atomically."""
 
     def __init__(self, rng: Random) -> None:
         self.rng = rng
@@ -42,15 +42,17 @@ class SerializableStore:
     def run(
         self, micro_ops: list[ListMicroOp], should_abort: bool
     ) -> Iterator[list[ListMicroOp] | None]:
-        """Yields None after each step but the last, which gives the answer; None as the last: it
-        was refused, and nothing was done."""
+        """Execute a transaction, yielding after each step.
+
+        The last value yielded is the result, or None if the transaction aborted. All earlier values
+        are None.
+        """
         if should_abort:
             yield None
             return
         yield self.apply(self.lists, micro_ops)
 
     def apply(self, lists: ListsByKey, micro_ops: list[ListMicroOp]) -> list[ListMicroOp]:
-        """Do all parts on some lists."""
         results = []
         for f, key, value in micro_ops:
             if f == "append":
@@ -62,8 +64,11 @@ class SerializableStore:
 
 
 class SnapshotIsolationStore(SerializableStore):
-    """Snapshot isolation: reads are of the start, and of two that overlap and append to one key
-    the later one is refused. Write skew is possible."""
+    """A store with snapshot isolation, which allows write skew.
+
+    Reads see the state at the start of the transaction. If concurrent transactions append to the
+    same key, the first committer wins.
+    """
 
     checks_conflicts = True
 
@@ -94,13 +99,13 @@ class SnapshotIsolationStore(SerializableStore):
 
 
 class LostUpdateStore(SnapshotIsolationStore):
-    """Snapshots without the check: two that overlap both append to one key."""
+    """A snapshot store without write conflict detection."""
 
     checks_conflicts = False
 
 
 class ReadCommittedStore(SerializableStore):
-    """Each read is of what is committed at its own moment, appends are done at the end."""
+    """A store in which each read sees the latest commit, and appends apply at commit."""
 
     def run(
         self, micro_ops: list[ListMicroOp], should_abort: bool
@@ -124,7 +129,7 @@ class ReadCommittedStore(SerializableStore):
 
 
 class ReadUncommittedStore(SerializableStore):
-    """Each part is done at its own moment, for all to see; an abort takes back what it appended."""
+    """A store in which appends are visible immediately, and are rolled back on abort."""
 
     def run(
         self, micro_ops: list[ListMicroOp], should_abort: bool
@@ -145,7 +150,7 @@ class ReadUncommittedStore(SerializableStore):
 
 
 class StaleReadStore(SerializableStore):
-    """Serializable but not strictly: what only reads is answered from an old state at times."""
+    """A serializable store in which read-only transactions may see an old snapshot."""
 
     def __init__(self, rng: Random) -> None:
         super().__init__(rng)
@@ -192,7 +197,7 @@ def generate_history(
     count: int,
     profile: TxnClientProfile | None = None,
 ) -> History:
-    """`count` transactions of random clients on a store of this kind."""
+    """Generate a history of `count` random transactions on a store of `store_type`."""
     profile = profile or TxnClientProfile()
     rng = Random(seed)
     return _TxnSimulation(store_type(rng), rng, profile).run(count)

@@ -1,7 +1,7 @@
-"""A tiny ZooKeeper in one order, that makes histories: correct ones, or with one bug planted.
+"""A minimal ZooKeeper ensemble that generates histories, optionally with one seeded bug.
 
-Three servers follow one log, each at its own pace; sessions are at one server at a time, and have
-several requests open. Nothing is lost, so all that may go wrong is what a `bug` does.
+Three servers apply one shared log, each at its own pace. A session is attached to one server at a
+time, and may pipeline requests. The log is never lost, so only `bug` causes anomalies.
 """
 
 from __future__ import annotations
@@ -21,21 +21,21 @@ DATA_WATCH_EVENTS = {"created", "deleted", "changed"}
 
 
 class EphemeralLeakTree(ReplayTree):
-    """Leaves ephemerals behind."""
+    """A tree that keeps ephemeral znodes after their session closes."""
 
     def _close_session(self, session: str) -> None:
         self.ephemerals.pop(session, None)
 
 
 class PartialMultiTree(ReplayTree):
-    """A refused multi leaves behind what came before."""
+    """A tree that does not roll back a failed multi."""
 
     def _roll_back(self) -> None:
         self.last_changes.clear()
 
 
 class SequenceReuseTree(ReplayTree):
-    """Numbers sequential znodes by how many there are."""
+    """A tree that gives each sequential znode the lowest unused number."""
 
     def _create(self, path: str, data: Any, flags: str) -> Any:
         if "s" not in (flags or ""):
@@ -57,7 +57,7 @@ BUGGY_TREES = {
 
 
 class EnsembleServer:
-    """A replica: how far it has applied the log, and the watches of its sessions."""
+    """A replica with its own tree and its own position in the shared log."""
 
     def __init__(self, name: str, bug: str | None) -> None:
         self.name = name
@@ -67,36 +67,35 @@ class EnsembleServer:
 
 
 class EnsembleRequest:
-    """An open operation of a session."""
+    """A pending request of a session."""
 
     def __init__(self, op: Op, seq: int) -> None:
         self.op, self.seq = op, seq
-        self.log_entry: dict[str, Any] | None = None  # in the log
+        self.log_entry: dict[str, Any] | None = None  # Set once the request is in the log.
         self.outcome: Any = None
         self.is_abandoned = False
 
 
 class EnsembleSession:
-    """A client's session."""
-
     def __init__(self, id_: str, server: EnsembleServer, processes: list[int]) -> None:
         self.id, self.server, self.processes = id_, server, processes
         self.queue: list[EnsembleRequest] = []
         self.seq = 0
-        self.min_read_index = 0  # no read from before this index
-        self.watches: dict[tuple[str, str], tuple[int, bool]] = {}  # slot: registered at, was there
-        self.delayed_events: list[tuple[Any, ...]] = []  # events that a bug keeps back
+        self.min_read_index = 0  # Reads wait until the server has applied this index.
+        # (path, kind) -> (log index at registration, whether the znode existed)
+        self.watches: dict[tuple[str, str], tuple[int, bool]] = {}
+        self.delayed_events: list[tuple[Any, ...]] = []  # Watch events that a bug holds back.
         self.is_closed = False
         self.is_moving = False
 
 
 class FakeZkEnsemble:
-    """The ensemble and its clients. `run` makes a history."""
+    """The ensemble and its clients. Call `run` to generate a history."""
 
     def __init__(
         self, seed: int, *, sessions: int = 3, pipeline: int = 2, bug: str | None = None,
-        unknown: float = 0.02, expiry_probability: float = 0.01, move_probability: float = 0.02, paths: int = 4,
-        read_ratio: float = 0.5,
+        unknown: float = 0.02, expiry_probability: float = 0.01, move_probability: float = 0.02,
+        paths: int = 4, read_ratio: float = 0.5,
     ) -> None:  # fmt: skip
         self.rng = random.Random(seed)
         self.bug, self.timeout_probability, self.expiry_probability, self.move_probability = (
@@ -123,14 +122,14 @@ class FakeZkEnsemble:
         for _ in range(sessions):
             self._open_session([self._new_process() for _ in range(pipeline)])
 
-    # --- lines
+    # --- history and log
 
     def _new_process(self) -> int:
         self.next_process += 1
         return self.next_process - 1
 
     def record(self, op: Op, **fields: Any) -> Op:
-        """A line of the history."""
+        """Append `op` to the history at the current time, overriding `fields`."""
         recorded = Op(
             len(self.ops), self.time, op.process, op.type, op.f, op.value, op.error, op.key,
             op.node, op.session, op.seq, op.position, op.observed,
@@ -180,7 +179,7 @@ class FakeZkEnsemble:
     # --- the clients
 
     def run(self, count: int) -> History:
-        """A history of about so many operations."""
+        """Generate a history of about `count` operations."""
         invoked = 0
         while invoked < count:
             self.time += self.rng.choice((0, 1, 1000, 1_000_000, 3_000_000))
@@ -296,7 +295,7 @@ class FakeZkEnsemble:
     # --- the servers
 
     def _advance_session(self, session: EnsembleSession) -> None:
-        """Take the session's first request that is not under way, or answer its first."""
+        """Propose the session's next write, and respond to the requests that are ready."""
         if session.is_moving:
             if session.server.applied < session.min_read_index:
                 return
@@ -330,7 +329,7 @@ class FakeZkEnsemble:
             request.log_entry = self._append_entry(session.id, request.seq, op.f, op.value)
 
     def _try_lose_write(self, session: EnsembleSession, request: EnsembleRequest) -> bool:
-        """Acknowledge a setData that the next leader knows nothing of."""
+        """Acknowledge a setData and lose it in a leader change. Return False if not possible."""
         op, index = request.op, len(self.log) + 1
         is_up_to_date = session.server.applied == len(self.log)
         is_first = session.queue[:1] == [request]
@@ -448,7 +447,7 @@ class FakeZkEnsemble:
         return position & 0xFFFFFFFF == len(self.log)
 
     def _apply_next_entry(self, server: EnsembleServer) -> None:
-        """The server's next entry, and the watches that it fires."""
+        """Apply the server's next log entry, and fire the watches that it triggers."""
         if server.applied >= len(self.log):
             return
         entry = self.log[server.applied]
@@ -527,7 +526,7 @@ class FakeZkEnsemble:
             node=session.server.name, session=session.id, position=position,
         )  # fmt: skip
 
-    # --- moves and ends
+    # --- session moves, timeouts and expiry
 
     def _start_move(self, session: EnsembleSession) -> None:
         if session.is_moving:
@@ -545,7 +544,7 @@ class FakeZkEnsemble:
         session.is_moving = True
 
     def _finish_move(self, session: EnsembleSession) -> None:
-        """The session's new server fires what was missed, from the tree as it is now."""
+        """Fire the watches missed during the move, based on the new server's current tree."""
         server = session.server
         self.record(
             Op(-1, -1, "watch", "info", "session", "moved"),
@@ -582,7 +581,7 @@ class FakeZkEnsemble:
             delivered.add((position, change, watch_key[0]))
 
     def _time_out(self, session: EnsembleSession) -> None:
-        """The client loses patience: what is open is unknown, and the session is left alone."""
+        """Time out pending requests. If any is a write, the client abandons the session."""
         if not session.queue:
             return
         rng = self.rng
@@ -593,7 +592,7 @@ class FakeZkEnsemble:
                 self.record(_replace_op(request.op, type="fail", error="timeout"))
                 request.is_abandoned = True
             return
-        is_lost = False  # a write that is lost takes the session's later ones with it
+        is_lost = False  # Losing a write also loses the session's later writes.
         for request in session.queue:
             if request.is_abandoned:
                 continue
@@ -611,8 +610,7 @@ class FakeZkEnsemble:
         self._replace_session(session)
 
     def _propose_abandoned_write(self) -> None:
-        """A write of a client that has given up comes to the leader after all, or its session's
-        end."""
+        """Propose a timed-out write late, and expire its session after the last one."""
         session, request = self.abandoned_writes.pop(0)
         later = [r for s, r in self.abandoned_writes if s is session]
         self._propose(session, request)
@@ -624,7 +622,7 @@ class FakeZkEnsemble:
             self._append_entry(None, 0, "closeSession", session.id, expired=True)
 
     def _replace_session(self, session: EnsembleSession) -> None:
-        """The client goes on with another session."""
+        """Complete the session's pending requests with an error, and open a new session."""
         if session.is_closed:
             return
         session.is_closed = True
@@ -643,7 +641,7 @@ class FakeZkEnsemble:
         self._open_session(processes)
 
     def history(self, *, dumps: bool = True) -> History:
-        """What was recorded, with the log that each server holds."""
+        """Return the recorded history, with each server's log if `dumps` is set."""
         states = {name: NodeState(list(self.log), None, "") for name in NODES}
         return History(self.ops, node_states=states if dumps else None)
 

@@ -1,15 +1,17 @@
-"""A ZooKeeper of one server in memory, and a small world in which recipes' clients run against it.
+"""A single in-memory ZooKeeper server, and a small simulator for testing recipe clients.
 
-    world = World()
-    world.client("c0", wrap=lambda core: Lock(core, ...))     # wrap is optional
-    world.invoke("c0", invoke("create", ["/a", 1], process=0))
-    world.run(until=5 * SECOND)
-    world.history                       # invocations, completions and watch lines, with times
-    world.server.requests, world.server.events     # what was counted
+Example:
 
-Links keep order and lose nothing; each way takes `latency` ns. A client of which nothing was heard
-for `session_timeout` is expired, as is one that `world.expire` names; with `session_timeout=None`
-nobody pings and only the latter happens.
+    simulation = FakeZkSimulation()
+    simulation.add_client("c0", wrap=lambda client: Lock(client, ...))  # wrap is optional
+    simulation.invoke("c0", invoke("create", ["/a", 1], process=0))
+    simulation.run(until=5 * SECOND)
+    simulation.history  # Invocations, completions and watch events.
+    simulation.server.request_counts, simulation.server.event_counts
+
+Links are FIFO, have a one-way delay of `latency` ns, and are reliable unless `should_drop` is
+given. A session expires after `session_timeout` without contact, or when the test calls `expire`.
+With `session_timeout=None`, clients do not ping, and only `expire` ends a session.
 """
 
 from __future__ import annotations
@@ -44,7 +46,7 @@ PING_TIMER = "fake-ping"
 
 
 class FakeZkRequest(Struct, frozen=True):
-    """`generation` counts the client's sessions, so that a late request is known for what it is."""
+    """A request. `generation` counts the client's sessions, to identify late requests."""
 
     client: str
     generation: int
@@ -80,7 +82,7 @@ class FakeZkSessionExpired(Struct, frozen=True):
 
 
 class FakeZkError(Exception):
-    """Not done, with the code for why."""
+    """A rejected operation. The argument is the error code."""
 
 
 class FakeZnode(Struct):
@@ -131,13 +133,13 @@ class FakeZkSession(Struct):
 
 
 class FakeZkServer:
-    """The tree, the sessions and the watches. `outbox` is what is to be sent: (client, message)."""
+    """The tree, sessions and watches. `outbox` holds unsent (client, message) pairs."""
 
     def __init__(self) -> None:
         self.znodes = {"/": FakeZnode(None, 0, 0, 0, 0, 0)}
         self.sessions: dict[tuple[str, int], FakeZkSession] = {}
         self.outbox: list[tuple[str, Message]] = []
-        self.request_counts: Counter[str] = Counter()  # by f: pings are none
+        self.request_counts: Counter[str] = Counter()  # By operation, excluding pings.
         self.event_counts: Counter[str] = Counter()  # by type
         self._index = 0
         self._data_watches: dict[str, dict[tuple[str, int], None]] = {}
@@ -178,7 +180,7 @@ class FakeZkServer:
             self.close_session(session)
 
     def close_session(self, session: FakeZkSession) -> None:
-        """Close a session: its ephemerals go in one entry."""
+        """Close a session, and delete its ephemeral znodes at a single zxid."""
         if not session.is_alive:
             return
         session.is_alive = False
@@ -211,7 +213,7 @@ class FakeZkServer:
         position = self._next_zxid()
         if f != "multi":
             return self._write(session, [f, *value], position, now)
-        encoded = json.encode(value)  # the parts are checked first, then done: all or nothing
+        encoded = json.encode(value)  # For atomicity, try the operations on a copy first.
         scratch, scratch_session = self._copy(), FakeZkSession(session.name, "", 0, now, {})
         for i, sub_op in enumerate(json.decode(encoded)):
             try:
@@ -310,7 +312,7 @@ class FakeZkServer:
 
 
 class FakeZkClient:
-    """The fake's ClientCore. Operations may be pipelined: the links keep their order."""
+    """A client state machine for the fake server. It supports pipelined operations."""
 
     def __init__(self, client_id: str, timeout: Nanos | None, ping_interval: Nanos | None) -> None:
         self._client_id, self._timeout, self._ping_interval = client_id, timeout, ping_interval
@@ -399,7 +401,7 @@ class FakeZkClient:
         if op.f in READ_OPERATIONS:
             return [CompleteOp(fail(op, "timeout"))]
         effects = [CompleteOp(info(op, "timeout")), self._make_session_event("closed", SERVER_ID)]
-        for other in self._pending.values():  # a write without an answer ends the session
+        for other in self._pending.values():  # A timed-out write ends the session.
             complete = fail if other.f in READ_OPERATIONS else info
             effects.append(CompleteOp(complete(other, "connection-lost")))
         self._pending.clear()
@@ -408,7 +410,7 @@ class FakeZkClient:
 
 
 class FakeZkSimulation:
-    """The server, the clients, the links between them, and a clock that jumps."""
+    """A discrete-event simulation of the server, its clients and their links."""
 
     def __init__(
         self,
@@ -424,7 +426,7 @@ class FakeZkSimulation:
         self.clients: dict[str, ClientStateMachine] = {}
         self.on_complete: Callable[[str, Op], None] = lambda client, op: None
         self._latency, self._timeout, self._session_timeout = latency, timeout, session_timeout
-        # told of every message, by its receiver; true: it is dropped
+        # Called with the recipient and the message.
         self._should_drop = should_drop
         self._queue: list[tuple[Nanos, int, Callable[[], None]]] = []
         self._sequence = count()
@@ -435,9 +437,9 @@ class FakeZkSimulation:
     def add_client(
         self,
         name: str,
-        wrap: Callable[[ClientStateMachine], ClientStateMachine] = lambda core: core,
+        wrap: Callable[[ClientStateMachine], ClientStateMachine] = lambda client: client,
     ) -> ClientStateMachine:
-        """A new client; `wrap` puts a recipe around it."""
+        """Add a client, optionally wrapped in a recipe."""
         ping_interval = self._session_timeout // 3 if self._session_timeout else None
         client = self.clients[name] = wrap(FakeZkClient(name, self._timeout, ping_interval))
         return client
@@ -446,11 +448,11 @@ class FakeZkSimulation:
         heapq.heappush(self._queue, (time, next(self._sequence), callback))
 
     def invoke(self, name: str, op: Op, at: Nanos | None = None) -> None:
-        """Give a client an operation, now or at a time."""
+        """Schedule an invocation at time `at` (default: now)."""
         self.schedule(self.now if at is None else at, lambda: self._invoke(name, op))
 
     def expire(self, name: str) -> None:
-        """End the session that a client has now."""
+        """Expire a client's current session."""
         for session in self.server.sessions.values():
             if session.client == name and session.is_alive:
                 self.server.close_session(session)
@@ -460,17 +462,17 @@ class FakeZkSimulation:
         self._flush_outbox()
 
     def run(self, until: Nanos = 3600 * SECOND) -> None:
-        """Go on until nothing is left to do, or till a time."""
+        """Process events up to time `until`, or until none remain."""
         while self._queue and self._queue[0][0] <= until:
             self.step()
 
     def step(self) -> None:
-        """The next event."""
+        """Process the next event."""
         self.now, _, callback = heapq.heappop(self._queue)
         callback()
 
     def remove_client(self, name: str) -> None:
-        """A client that does nothing any more, and says nothing."""
+        """Remove a client without closing its session, as if it had crashed."""
         del self.clients[name]
 
     def _expire_idle_sessions(self) -> None:

@@ -1,8 +1,8 @@
-"""Random small histories of any model, drawn from what the model itself allows.
+"""Generate small random histories of any model, using only the model's own methods.
 
-Nothing here is of one model: what is asked is told by an operation's word, and what is answered is
-found by asking the model which of some answers it allows, or, in a lie, is any of them. So a model
-that is registered is drawn from at once.
+Arguments are chosen by operation name. A correct result is found by testing candidates against the
+model, and a corrupted result may be any candidate. Newly registered models are therefore covered
+automatically.
 """
 
 from __future__ import annotations
@@ -22,13 +22,16 @@ from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 OPS_WITHOUT_ARGUMENT = frozenset(
     ("read", "get", "dequeue", "pop", "extract-min", "generate", "delete", "take", "peek")
 )
-OPS_WITH_OPTIONAL_NUMBER = frozenset(("acquire", "release"))  # nothing, or a number or a token
+OPS_WITH_OPTIONAL_NUMBER = frozenset(("acquire", "release"))  # None, a permit count or a token.
 KEYS = ("x", "y")
 
 
 class ModelHistoryGenerator:
-    """Draws the histories of one model: some with values that come once, some with few values;
-    with equal times, answers that are lost, refusals and, in some, lies."""
+    """A generator of histories for one model.
+
+    Histories have unique or repeated values, equal timestamps, lost responses and rejected
+    operations. Some also have corrupted results.
+    """
 
     def __init__(self, rng: random.Random, model: Any) -> None:
         self.rng = rng
@@ -36,7 +39,7 @@ class ModelHistoryGenerator:
         self.aliases = dict(model.aliases)
         names = sorted({*model.operations, *(rng.choice((list(self.aliases), [])))})
         names = names if rng.random() < 0.6 else rng.sample(names, rng.randint(1, len(names)))
-        self.operations = names + [f for f in names if f == "cas"]  # twice as often
+        self.operations = names + [f for f in names if f == "cas"]  # Generate cas twice as often.
         self.multi_key = bool(model.multi_key)
         self.takes_process = bool(model.takes_process)
         self.error_codes = sorted(model.informative_errors)
@@ -46,11 +49,12 @@ class ModelHistoryGenerator:
         self.last_value = 0
         self.loss_probability = rng.choice((0.0, 0.1, 0.4))
         self.corruption_probability = rng.choice((0.0, 0.2, 0.5, 0.9))
-        self.observed_probability = rng.choice((0.0, 0.5, 1.0))  # refusals that say what they saw
+        # How often a failure reports the observed state.
+        self.observed_probability = rng.choice((0.0, 0.5, 1.0))
         self.state = model.initial()
 
     def generate(self, max_ops: int = 8) -> History:
-        """One history of up to `max_ops` operations."""
+        """Generate a history of up to `max_ops` operations."""
         rng = self.rng
         intervals = self._random_intervals(rng.randint(1, max_ops), rng.randint(1, 4))
         linearization_points = sorted(
@@ -71,8 +75,10 @@ class ModelHistoryGenerator:
         return History([replace(op, index=i) for i, op in enumerate(ops)])
 
     def _random_intervals(self, count: int, processes: int) -> list[tuple[int, int, int, bool]]:
-        """(process, call, return, whether the answer is lost): a process that got no answer gives
-        way to another one."""
+        """Return (process, call time, return time, response is lost) for each operation.
+
+        A process whose response is lost is replaced by a new process.
+        """
         rng = self.rng
         width = rng.choice((3, 6, 12, 25))
         free_at = {p: rng.randint(0, width // 2) for p in range(processes)}
@@ -88,7 +94,7 @@ class ModelHistoryGenerator:
         return intervals
 
     def _generate_op(self, process: int, call: int, ret: int, is_lost: bool) -> list[Op]:
-        """An operation at this point of the order: its lines."""
+        """Generate the next operation in linearization order, and return its events."""
         rng = self.rng
         key = rng.choice(KEYS) if self.multi_key else UNSET
         f, value = self._random_op(process, key)
@@ -106,7 +112,7 @@ class ModelHistoryGenerator:
         return [invocation, self._complete_op(replace(invocation, time=ret))]
 
     def _complete_op(self, invocation: Op) -> Op:
-        """Its completion: right, or a lie."""
+        """Return a correct or corrupted completion, and update the state."""
         rng = self.rng
         results = [
             result
@@ -121,7 +127,7 @@ class ModelHistoryGenerator:
         )
         if not results:
             return replace(invocation, type=FAIL, error="busy")
-        if is_corrupted and rng.random() < 0.6:  # another answer, whether or not it happened
+        if is_corrupted and rng.random() < 0.6:  # A wrong result, with or without the effect.
             wrong = [result for result in results if self._next_state(invocation, result) is None]
             if correct is not UNSET and rng.random() < 0.5:
                 self.state = self._next_state(invocation, correct)
@@ -134,12 +140,12 @@ class ModelHistoryGenerator:
             if not is_corrupted:
                 return replace(invocation, type=FAIL, error="busy")
             return replace(invocation, type=OK, value=rng.choice(results))
-        if not is_corrupted:  # a lie now is that it never happened
+        if not is_corrupted:  # Otherwise, report success without applying the operation.
             self.state = self._next_state(invocation, correct)
         return replace(invocation, type=OK, value=correct)
 
     def _random_failure(self, invocation: Op, is_corrupted: bool) -> Op | None:
-        """A refusal that tells something, None where the model knows none that is right."""
+        """Return an informative failure, or None if the model has no suitable one."""
         rng, interpret_failure = self.rng, self.model.interpret_failure
         if not self.model.overrides(Model.interpret_failure):
             return None
@@ -155,7 +161,7 @@ class ModelHistoryGenerator:
                 return None
             model_op = attach_key(invocation.key, model_op) if self.multi_key else model_op
             if self.model.validate_op(*model_op):
-                continue  # nothing that a refusal of this model may have seen
+                continue  # Not a valid observation for this model.
             if is_corrupted or self.model.step(self.state, *model_op) is not None:
                 code = rng.choice(self.error_codes)
                 return replace(invocation, type=FAIL, error=code, observed=observed)
@@ -165,7 +171,7 @@ class ModelHistoryGenerator:
         return self.aliases.get(op.f, op.f)
 
     def _to_model_op(self, op: Op, raw_result: Any) -> tuple[str, Any, Any]:
-        """The operation as the model takes it."""
+        """Convert an operation to the (f, value, result) arguments of `Model.step`."""
         value = freeze(op.value)
         result = raw_result if raw_result is UNKNOWN else freeze(raw_result)
         model_op = (
@@ -176,18 +182,18 @@ class ModelHistoryGenerator:
         return attach_key(op.key, model_op) if self.multi_key else model_op
 
     def _is_well_formed(self, op: Op, result: Any) -> bool:
-        """Whether the model has a meaning for this answer, right or wrong."""
+        """Return whether the model can interpret this result, even if it is wrong."""
         f = self._canonical_f(op)
         if f in self.echo_ops and op.value is not None and result is not UNKNOWN:
             return bool(result == op.value)
         return not self.model.validate_op(*self._to_model_op(op, result))
 
     def _next_state(self, op: Op, result: Any) -> Any:
-        """The state after the operation was answered so; None where it cannot be."""
+        """Return the state after `op` returns `result`, or None if that is illegal."""
         return self.model.step(self.state, *self._to_model_op(op, result))
 
     def _random_op(self, process: int, key: Any) -> tuple[str, Any]:
-        """An operation, rather one that may take effect now."""
+        """Return a random (f, value), preferring operations that are legal in this state."""
         attempts_left = self.rng.randint(1, 2)
         while True:
             f = self.rng.choice(self.operations)
@@ -227,7 +233,7 @@ class ModelHistoryGenerator:
         return self._random_value(f)
 
     def _random_value(self, f: str) -> Any:
-        """Something to write or to put in."""
+        """Return a value to write or insert."""
         self.last_value += 1
         number = self.last_value if self.has_unique_values else self.rng.randrange(self.value_count)
         return chr(ord("a") + number) if self._uses_strings(f) else number
@@ -236,7 +242,7 @@ class ModelHistoryGenerator:
         return isinstance(self.model.initial(), str)
 
     def _candidate_results(self, invocation: Op) -> Iterator[Any]:
-        """What may be answered, rightly or not."""
+        """Yield plausible results, both correct and incorrect."""
         if invocation.f == "txn":
             yield from self._candidate_txn_results(invocation.value)
             return
@@ -254,7 +260,7 @@ class ModelHistoryGenerator:
         yield from (0, 1)
 
     def _candidate_txn_results(self, micro_ops: list[Any]) -> Iterator[Any]:
-        """Transactions with what was asked or written in them for answers, in some ways."""
+        """Yield results that fill in the reads with values from the state or the writes."""
         candidates = [
             None,
             *self._state_scalars(self.state),
@@ -269,7 +275,7 @@ class ModelHistoryGenerator:
         return [value for value in self._state_scalars(self.state) if type(value) is int]
 
     def _state_scalars(self, state: Any) -> list[Any]:
-        """The plain values in a state."""
+        """Return the distinct scalar values in a state, excluding keys."""
         scalars: dict[Any, None] = {}
         _collect_scalars(state, scalars)
         return [value for value in scalars if not (self.multi_key and value in KEYS)]
@@ -280,7 +286,7 @@ def _is_list(value: Any) -> bool:
 
 
 def _unwrap_state(state: Any) -> Any:
-    """A state that is a set, or holds those of many keys, as a list."""
+    """Convert a set-valued or multi-key state to a list."""
     state = getattr(state, "states", state)
     if isinstance(state, dict):
         return list(state.items())
@@ -297,6 +303,6 @@ def _collect_scalars(state: Any, scalars: dict[Any, None]) -> None:
 
 
 def _to_history_value(state: Any) -> Any:
-    """A state as a history could show it."""
+    """Convert a model state to the form that it would have in a history."""
     state = _unwrap_state(state)
     return [_to_history_value(value) for value in state] if _is_list(state) else state

@@ -1,6 +1,7 @@
-"""Reports of etcd by chance: a correct store, its clients, and a judge that tries every order.
+"""Random etcd robustness reports, a reference store, and a brute-force oracle.
 
-Nothing here uses the checker's code. Reports are plain JSON values, as etcd's tests write them.
+This module is independent of the checker. Reports are plain JSON values in the format that etcd's
+robustness tests write.
 """
 
 from __future__ import annotations
@@ -78,7 +79,7 @@ class EtcdKeyValue(NamedTuple):
 
 
 class ReferenceEtcd:
-    """A correct etcd that keeps a copy of all keys for every revision."""
+    """A correct etcd store that keeps a copy of all keys at every revision."""
 
     def __init__(self) -> None:
         self.states: list[dict[str, EtcdKeyValue]] = [{}, {}]
@@ -144,7 +145,7 @@ class ReferenceEtcd:
         return {"Failure": has_failed, "Results": results}
 
     def watch_events(self, request: Json, revision: int) -> list[Json]:
-        """What a watch is to be told of a revision."""
+        """Return the events that a watch should receive for one revision."""
         old, new = self.states[revision - 1], self.states[revision]
         return [
             {
@@ -167,7 +168,7 @@ class ReferenceEtcd:
         end_revision: int = 0,
         with_prev_kv: bool = True,
     ) -> Json:
-        """A watch of a key, or of all, with a response for each revision."""
+        """Build a watch of `key` ("" for all keys), with one response per matching revision."""
         request = {
             "Key": key,
             "Revision": first_revision,
@@ -201,8 +202,11 @@ def generate_operations(
     loss_probability: float,
     values: int = 0,
 ) -> Iterator[Json]:
-    """What eight clients saw, after a first read. A share gets no answer: half of these take
-    effect, some of them long after the error. `values`: so many are written again and again."""
+    """Yield an initial read and `count` random operations from eight clients.
+
+    Responses are lost with `loss_probability`. Half of those operations still take effect, some
+    long after the timeout. If `values` is nonzero, writes reuse that many distinct values.
+    """
     delayed_requests: list[Json] = []
     for number in range(count + 1):
         if delayed_requests and rng.random() < 0.3:
@@ -262,7 +266,7 @@ def _random_request(store: ReferenceEtcd, rng: Random, keys: str, value: str, nu
 
 
 def generate_small_report(seed: int) -> tuple[list[Json], list[Json]]:
-    """The operations and watches of a small report; two in three have something changed."""
+    """Return the operations and watches of a small report, corrupted two times in three."""
     rng, store = Random(seed), ReferenceEtcd()
     lost, values = rng.choice((0, 0.3, 0.6)), rng.choice((0, 2))
     ops = [
@@ -322,7 +326,7 @@ def _requested_revision(op: Json) -> int:
 
 
 def _mutable_fields(value: Any) -> Iterator[tuple[Json, str]]:
-    """The fields that may be changed."""
+    """Yield (container, name) for each field that may be corrupted."""
     names = "Revision ModRevision Version Count Deleted Failure IsCreate Value LeaseID".split()
     for name, child in value.items() if isinstance(value, dict) else enumerate(value):
         if isinstance(child, dict | list):
@@ -332,7 +336,10 @@ def _mutable_fields(value: Any) -> Iterator[tuple[Json, str]]:
 
 
 def is_valid_by_brute_force(ops: list[Json], watches: list[Json]) -> bool:
-    """Whether some order of the answered operations and of any others explains everything."""
+    """Return whether some linearization explains all responses and watch events.
+
+    It must contain every operation that has a response, and may contain any of the others.
+    """
     visited: set[str] = set()
 
     def search(store: ReferenceEtcd, remaining: frozenset[int]) -> bool:
@@ -377,7 +384,7 @@ def _is_watch_valid(store: ReferenceEtcd, watch: Json) -> bool:
 def write_report(
     directory: Path, ops: Iterable[Json], watches: Iterable[Json], indent: bool = False
 ) -> Path:
-    """A report's folder; the watches are taken after all operations."""
+    """Write a report directory. `ops` is fully consumed before `watches`."""
     files: dict[tuple[int, str], Any] = {}
     for name, objects in (("operations.json", ops), ("watch.json", watches)):
         for number, record in enumerate(objects):
@@ -395,7 +402,10 @@ def write_report(
 def write_large_report(
     directory: Path, count: int, loss_probability: float = 0.01, watches: int = 3
 ) -> Path:
-    """A valid report of ten keys, with so many watches of everything: etcd has one a member."""
+    """Write a valid report with ten keys and `watches` watches of all keys.
+
+    etcd's tests open one such watch per cluster member.
+    """
     store = ReferenceEtcd()
     ops = generate_operations(store, Random(1), count - 1, "abcdefghij", loss_probability)
     return write_report(

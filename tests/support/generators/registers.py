@@ -1,21 +1,20 @@
-"""Histories of a register of any size, with verdicts that need no checker.
+"""Generate register histories of any size whose verdict is known by construction.
 
-As in ../shared/histories/README.md: every client thinks for Exp(0.1 ms), an operation lasts
-Exp(1 ms) and takes effect at a moment drawn uniformly from within; half of them read and half
-write, or a third each with compare-and-set. The register that they are done to says what they
-return, so a history comes with the order in which its operations took effect. A bad one has one
-answer more that is wrong; `certificate` proves both.
+Each client thinks for Exp(0.1 ms). An operation lasts Exp(1 ms), and takes effect at a uniformly
+random point in that interval. Reads, writes and (if enabled) compare-and-sets are equally likely.
+Results come from a reference register, so each history comes with its linearization. An invalid
+history also has one wrong response. oracles/register_certificate.py verifies both cases.
 
-The wrong answer is given in a window near the middle, of one of four kinds:
+The wrong response is in a window of operations near the middle. There are four kinds:
 
-stale    write a, write b, read of a, one after the other
-order    write a; while b is being written one read sees b, and a later one sees a
-refused  write a; a compare-and-set of a to b is refused; read of a
-twice    write a; two compare-and-sets of a, to b and to c, both succeed
+- stale: write a, write b, then read a, all sequentially.
+- order: write a; while b is being written, one read returns b and a later one returns a.
+- refused: write a; a compare-and-set from a to b fails; read a.
+- twice: write a; compare-and-sets from a to b and from a to c both succeed.
 
-In a *quiet* window nobody else does anything, all before has returned, and the values are such as
-the rest of the history uses. In a *busy* one everybody else goes on, and a, b and c are written
-nowhere else, so that what the others do cannot excuse the answer.
+A *quiet* window overlaps no other operation, and uses the same values as the rest of the history.
+In a *busy* window the other clients continue, and a, b and c are written nowhere else, so other
+operations cannot explain the wrong response.
 """
 
 from __future__ import annotations
@@ -37,15 +36,22 @@ STALE_READ, REORDERED_READS, WRONGLY_FAILED_CAS, DOUBLE_CAS = VIOLATION_KINDS = 
     "refused",
     "twice",
 )
-MEAN_THINK_MS, MEAN_LATENCY_MS, QUIET_WINDOW_MS = 0.1, 1.0, 2.0  # means and a length, in ms
-WINDOW_CANDIDATES = 100  # of the operations from the middle on may be a window's first
+MEAN_THINK_MS, MEAN_LATENCY_MS, QUIET_WINDOW_MS = 0.1, 1.0, 2.0
+WINDOW_CANDIDATES = 100  # Operations, from the middle on, to try as the start of a window.
 
 
 class Shape(Struct, frozen=True):
-    """What to generate. `values` None writes no value twice, 5 writes 0 to 4; `unknown` is the
-    share of operations whose answer is lost (half of them took effect); `bad` one of KINDS;
-    `observed` whether a refused compare-and-set says what it saw; `aimed` the share of
-    compare-and-sets that expect what is there, the others expect a value at random."""
+    """The parameters of a generated history.
+
+    Attributes:
+        values: The number of distinct values. None makes every written value unique.
+        unknown: The fraction of operations whose response is lost. Half of them take effect.
+        bad: One of VIOLATION_KINDS, or None for a valid history.
+        quiet: Whether the violation is in a quiet window.
+        observed: Whether a failed compare-and-set reports the value that it saw.
+        aimed: The fraction of compare-and-sets that expect the current value. The others expect a
+            random value.
+    """
 
     ops: int
     clients: int
@@ -61,8 +67,7 @@ class Shape(Struct, frozen=True):
 
 
 class GeneratedOp(Struct, gc=False):
-    """An operation: by whom, when (ms), of which key, what was asked and what was answered (type
-    ok, fail for a refused compare-and-set, or info)."""
+    """An operation with times in ms. `type` is ok, info, or fail (a failed compare-and-set)."""
 
     client: int
     call: float
@@ -76,9 +81,13 @@ class GeneratedOp(Struct, gc=False):
 
 
 class GeneratedHistory(Struct, frozen=True):
-    """A history as it came about. `linearization` are the places of the operations that took
-    effect, by when they did; `window` those of a bad window's operations, the last of which is
-    answered wrongly and is not in the order."""
+    """A history together with its construction.
+
+    Attributes:
+        linearization: The indices of the operations that took effect, in order of effect.
+        window: The indices of the operations in the violation. The last one has the wrong response,
+            and is not in `linearization`.
+    """
 
     shape: Shape
     operations: list[GeneratedOp]
@@ -86,7 +95,7 @@ class GeneratedHistory(Struct, frozen=True):
     window: tuple[int, ...] = ()
 
     def to_ops(self) -> list[Op]:
-        """The lines of its history, times in ns."""
+        """Return the history's events, with times in ns."""
         incarnations: dict[int, int] = {}
         events: list[tuple[float, int, Op]] = []
         keyed = self.shape.keys > 1
@@ -112,13 +121,14 @@ class GeneratedHistory(Struct, frozen=True):
         ]
 
     def to_history(self) -> History:
-        """Its history."""
         return History(self.to_ops())
 
 
 def generate_register_history(shape: Shape) -> GeneratedHistory:
-    """The history of a shape: the same one for the same shape."""
-    assert not (shape.quiet and shape.unknown), "what has no answer is never quiet"
+    """Generate a history. Equal shapes give equal histories."""
+    assert not (shape.quiet and shape.unknown), (
+        "a quiet window cannot be combined with lost responses"
+    )
     assert shape.cas or shape.bad not in (WRONGLY_FAILED_CAS, DOUBLE_CAS)
     rng = random.Random(f"{shape}")
     operations, quiet_start = _schedule_ops(rng, shape)
@@ -131,7 +141,7 @@ def generate_register_history(shape: Shape) -> GeneratedHistory:
 
 
 def _schedule_ops(rng: random.Random, shape: Shape) -> tuple[list[GeneratedOp], float]:
-    """When who does something, by call, and when a quiet window begins."""
+    """Return the operations sorted by call time, and the start of the quiet window."""
     free_clients = [(0.0, client) for client in range(shape.clients)]
     quiet_start = 0.0
     operations = []
@@ -154,7 +164,7 @@ def _schedule_ops(rng: random.Random, shape: Shape) -> tuple[list[GeneratedOp], 
     return operations, quiet_start
 
 
-# a quiet window's operations: client, call and return in ms from when all have returned
+# (client, call, return) for each operation of a quiet window, in ms from the window's start.
 _QUIET_INTERVALS: dict[str | None, tuple[tuple[int, float, float], ...]] = {
     STALE_READ: ((0, 0.2, 0.4), (1, 0.6, 0.8), (2, 1.0, 1.2)),
     REORDERED_READS: ((0, 0.2, 0.4), (1, 0.6, 1.8), (2, 0.8, 1.0), (3, 1.2, 1.4)),
@@ -164,10 +174,10 @@ _QUIET_INTERVALS: dict[str | None, tuple[tuple[int, float, float], ...]] = {
 
 
 class _ViolationWindow:
-    """Which operations are the bad window, and when they take effect.
+    """The operations that form the violation, and the times at which they take effect.
 
-    `indices` has the one that is answered wrongly last. From `calm[0]` to `calm[1]` nothing else
-    changes the register, though it may be being asked to.
+    The last of `indices` has the wrong response. No other operation changes the register during
+    `stable_interval`, although updates may be pending.
     """
 
     def __init__(
@@ -209,11 +219,11 @@ class _ViolationWindow:
             self.stable_interval = (effect_times[indices[1]], effect_times[indices[2]])
 
     def _first_call_after(self, time: float) -> int:
-        """The first operation that is called after a time."""
+        """Return the index of the first operation called after `time`."""
         return bisect_right(self._calls, time)
 
     def _find_window(self, i: int) -> tuple[int, ...] | None:
-        """A window that begins with operation i, in the order of the module's list."""
+        """Find a window that starts with operation `i`, ordered as in the module docstring."""
         operations, end = self._operations, len(self._operations)
         j = self._first_call_after(operations[i].ret)
         if j >= end:
@@ -234,7 +244,7 @@ class _ViolationWindow:
 
 
 class _ReferenceRegisters:
-    """The registers, one a key, that everything is done to."""
+    """The reference registers, one per key, that determine the results."""
 
     def __init__(self, rng: random.Random, shape: Shape, window: _ViolationWindow | None) -> None:
         self._rng = rng
@@ -247,7 +257,7 @@ class _ReferenceRegisters:
         self._script = dict(zip(window.indices, self._make_script(), strict=True)) if window else {}
 
     def apply(self, operations: list[GeneratedOp], i: int, effect_time: float) -> bool:
-        """Do operation i; whether it takes effect."""
+        """Choose and execute operation `i`, and return whether it is in the linearization."""
         scripted_step = self._script.get(i)
         if scripted_step is not None:
             return scripted_step(operations[i])
@@ -273,7 +283,7 @@ class _ReferenceRegisters:
         return self._update(op, is_lost)
 
     def _choose_arguments(self, op: GeneratedOp, is_stable: bool) -> None:
-        """Choose what to write, and what to compare with."""
+        """Choose the value to write and, for a compare-and-set, the expected value."""
         rng, state = self._rng, self._states[op.key]
         new = self._new_value()
         if op.f == "write":
@@ -311,13 +321,13 @@ class _ReferenceRegisters:
         return self._last_value
 
     def _random_expected_value(self, key: int) -> Any:
-        """A value to compare with, there or not: any, or one that was there a while ago."""
+        """Return a random or recently written value, which may be the current one."""
         if self._shape.values is not None:
             return self._rng.randrange(self._shape.values)
         return self._rng.choice([None, *self._recent[key]])
 
     def _make_script(self) -> list[Callable[[GeneratedOp], bool]]:
-        """What the operations of the window do, by their places in it."""
+        """Return one function per window operation, in the order of `window.indices`."""
         values = self._shape.values
         a, b, c = -1, -2, -3
         if values is not None and self._shape.quiet:

@@ -1,4 +1,4 @@
-"""Histories of queues, stacks and lists in which values repeat, and a plain search for them."""
+"""Histories of queues, stacks and lists with repeated values, and a reference search."""
 
 from __future__ import annotations
 
@@ -30,8 +30,10 @@ def generate_history(
     loss_probability: float = 0.02,
     corrupt: bool = False,
 ) -> History:
-    """What the clients of a correct object saw. `corrupt` changes one answer, which often makes the
-    history invalid."""
+    """Generate a history of a correct object.
+
+    `corrupt` changes one result, which often makes the history invalid.
+    """
     put, take = OPERATIONS_BY_MODEL[model_name]
     elements: list[int] = []
     events: list[Op] = []
@@ -76,8 +78,10 @@ def _apply(elements: list[int], f: str, value: Any) -> Any:
 
 
 def wing_gong_search(model: Any, ops: Sequence[Operation]) -> Iterator[bool | None]:
-    """The search of Wing and Gong, with Lowe's set of what was seen. Yields None after each step,
-    and at last whether there is an order."""
+    """Run the Wing and Gong search, with Lowe's cache of visited configurations.
+
+    Yields None after each step, and finally whether the operations are linearizable.
+    """
     required_mask = sum(1 << i for i, op in enumerate(ops) if op.is_certain)
     rows = [(1 << i, op.call, op.ret, op.f, op.value, op.result) for i, op in enumerate(ops)]
     visited = set()

@@ -1,4 +1,4 @@
-"""Random histories of sets with unique values, for tests."""
+"""Generate random histories of sets with unique values."""
 
 from __future__ import annotations
 
@@ -22,8 +22,11 @@ def generate_set_ops(
     corruption_probability: float = 0.0,
     mean_latency: float = 1.0,
 ) -> list[TimedOp]:
-    """Operations with a moment each inside its time; a share of the adds and removes has no answer,
-    and a share of the answers is wrong. Removes and questions are of the last `elements` added."""
+    """Generate set operations, each of which takes effect within its interval.
+
+    Adds and removes may lose their response, and queries may return a wrong result. Removes and
+    membership tests target roughly the last `elements` values added (99 if it is 0).
+    """
     state: frozenset[Any] = frozenset()
     ops: list[TimedOp] = []
     last_added = 0
@@ -63,7 +66,7 @@ def generate_set_ops(
 
 
 def jitter_times(rng: random.Random, ops: list[TimedOp]) -> list[TimedOp]:
-    """The same a little out of time."""
+    """Shift each operation by a small random offset."""
     max_shift = rng.choice((0.2, 0.6, 1.5))
     shifted = []
     for call, ret, *rest in ops:

@@ -1,4 +1,4 @@
-"""Random small histories of sets, queues, stacks and priority queues, with many equal times."""
+"""Small random histories of sets, queues, stacks and priority queues, with many time ties."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from weaklink.harness.history.op import FAIL, OK, Op
 
 
 class CollectionHistoryGenerator(linearizability.SmallHistoryGenerator):
-    """As oracle.Dice. Values are put in again and again, or each once."""
+    """A SmallHistoryGenerator for collections, with either unique or repeated values."""
 
     def _random_op(self) -> tuple[str, Any]:
         rng = self.rng
@@ -41,7 +41,7 @@ class CollectionHistoryGenerator(linearizability.SmallHistoryGenerator):
     def _complete_take(
         self, state: Any, invoke: Op, ret: int, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
-        """A take; a wrong one says another value, or empty, and may have taken nothing."""
+        """Complete a take. A wrong one returns another value or empty, and may have no effect."""
         rng, f = self.rng, invoke.f
         states = sorted(state, key=repr) if isinstance(state, frozenset) else [state]
         elements = [value for candidate in states for value in candidate]
@@ -63,7 +63,7 @@ class CollectionHistoryGenerator(linearizability.SmallHistoryGenerator):
     def _complete_set_op(
         self, state: Any, invoke: Op, ret: int, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
-        """An operation on a set; a wrong read has one element more or less."""
+        """Complete a set operation. A wrong read has one element too many or too few."""
         rng, f, value = self.rng, invoke.f, invoke.value
         if f in ("add", "remove"):
             error = "present" if f == "add" else "absent"

@@ -1,4 +1,4 @@
-"""Random histories of queues, stacks and priority queues with unique values, for tests."""
+"""Generate random histories of queues, stacks and priority queues with unique values."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ NO_RETURN = float("inf")
 def random_intervals(
     rng: random.Random, count: int, clients: int, mean_latency: float
 ) -> list[tuple[float, float, float]]:
-    """Operations of so many clients as (moment of effect, call, return), by moment."""
+    """Return sorted (linearization point, call, return) times for `count` operations."""
     free_at = [0.0] * clients
     intervals = []
     for _ in range(count):
@@ -40,8 +40,10 @@ def generate_collection_ops(
     put_ratio: float = 0.5,
     mean_latency: float = 1.0,
 ) -> list[TimedOp]:
-    """Operations with a moment each inside its time; shares of puts and takes have no answer, and a
-    share of the takes a wrong one."""
+    """Generate puts and takes, each of which takes effect within its interval.
+
+    Either may lose its response, and takes may return a wrong value.
+    """
     state = model.initial()
     ops: list[TimedOp] = []
     last_value = 0
@@ -72,7 +74,7 @@ def generate_collection_ops(
 
 
 def _peek(rng: random.Random, model: Any, state: Any) -> Any:
-    """What a take returns."""
+    """Return a legal result of a take in `state`."""
     if not state:
         return None
     if model.take_op == "dequeue":
@@ -83,7 +85,7 @@ def _peek(rng: random.Random, model: Any, state: Any) -> Any:
 
 
 def perturb_ops(rng: random.Random, model: Any, ops: list[TimedOp]) -> list[TimedOp]:
-    """The same a little wrong: some answers change places, or puts come earlier and takes later."""
+    """Swap the results of some takes, and shift puts earlier and takes later."""
     ops = list(ops)
     for _ in range(rng.choice((0, 1, 1, 2))):
         takes = [i for i, op in enumerate(ops) if op[2] == model.take_op and op[4] is not UNKNOWN]
@@ -99,7 +101,7 @@ def perturb_ops(rng: random.Random, model: Any, ops: list[TimedOp]) -> list[Time
 
 
 def perturb_one_op(rng: random.Random, model: Any, ops: list[TimedOp]) -> list[TimedOp]:
-    """The same with one thing changed: two takes that change places, or one that is late."""
+    """Swap the results of two takes or delay one, or sometimes use `perturb_ops`."""
     takes = [i for i, op in enumerate(ops) if op[2] == model.take_op and op[4] is not UNKNOWN]
     if len(takes) < 4 or rng.random() < 0.2:
         return perturb_ops(rng, model, ops)
@@ -115,7 +117,7 @@ def perturb_one_op(rng: random.Random, model: Any, ops: list[TimedOp]) -> list[T
 
 
 def to_ranked_ops(ops: list[TimedOp]) -> list[Operation]:
-    """Tasks by call."""
+    """Convert to Operations sorted by call, with event ranks instead of times."""
     ops = sorted(ops, key=lambda op: op[0])
     times = sorted(time for op in ops for time in op[:2] if time != NO_RETURN)
     rank = {time: i for i, time in enumerate(times)}

@@ -1,4 +1,4 @@
-"""Random tasks of registers with unique values: dense in compare-and-sets, many of them refused."""
+"""Random operations on a register with unique values, with many failed compare-and-sets."""
 
 from __future__ import annotations
 
@@ -10,12 +10,14 @@ from weaklink.checker.models.base import UNKNOWN
 
 
 class UniqueRegisterGenerator:
-    """Draws the tasks of one key; about half of the draws are not linearizable.
+    """A generator of operations on one key. About half of its outputs are not linearizable.
 
-    `cas_ratio`, `mismatch_probability`, `unobserved_probability`, `loss_probability`,
-    `corruption_probability`: shares of compare-and-sets, of those that compare with something else
-    than the value, of refusals that do not say what they saw, of unknown outcomes, and of answers
-    that are made up.
+    Attributes:
+        cas_ratio: The fraction of updates that are compare-and-sets.
+        mismatch_probability: How often a compare-and-set expects a random value.
+        unobserved_probability: How often a failed compare-and-set omits the value that it saw.
+        loss_probability: How often an outcome is indeterminate.
+        corruption_probability: How often a result is fabricated.
     """
 
     def __init__(self, rng: random.Random) -> None:
@@ -30,7 +32,7 @@ class UniqueRegisterGenerator:
         self.last_value = 0
 
     def generate(self, max_ops: int = 9) -> list[Operation]:
-        """Tasks by call, with event ranks; of at most `max_ops` operations."""
+        """Generate up to `max_ops` operations, sorted by call, with event ranks as times."""
         intervals = self._random_intervals(self.rng.randint(2, max_ops))
         linearization_points = sorted(
             (self.rng.uniform(call, ret), i) for i, (call, ret) in enumerate(intervals)
@@ -47,7 +49,7 @@ class UniqueRegisterGenerator:
         ]
 
     def _random_intervals(self, count: int) -> list[tuple[int, int]]:
-        """Calls and returns as ranks, of some processes; by call."""
+        """Return the (call, return) ranks of `count` operations, sorted by call."""
         rng = self.rng
         free_at = [rng.random() for _ in range(rng.randint(1, 5))]
         mean_latency = rng.choice((0.5, 1.0, 3.0))
@@ -63,7 +65,7 @@ class UniqueRegisterGenerator:
         return sorted(zip(calls, rets, strict=True))
 
     def _generate_op(self, state: Any) -> tuple[Any, tuple[str, Any, Any, bool]]:
-        """The next state, and f, value, result, and whether it was answered."""
+        """Return the next state and (f, value, result, whether the outcome is definite)."""
         rng = self.rng
         is_wrong, is_definite = (
             rng.random() < self.corruption_probability,
@@ -104,7 +106,7 @@ class UniqueRegisterGenerator:
         return state, ("refused", (old, new), observed, True)
 
     def _random_value(self) -> Any:
-        """A value that was written lately, or will be soon, or the initial one."""
+        """Return the initial value, a written value (usually recent), or the next one."""
         rng = self.rng
         if rng.random() < 0.6:
             return rng.choice(self.written[-3:])

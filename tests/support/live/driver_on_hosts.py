@@ -1,4 +1,4 @@
-"""The live driver with nodes on given hosts, for tests that take a driver as it is."""
+"""A live driver with fixed hosts, for tests that accept any driver."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from weaklink.harness.drivers.live.driver import LiveDriver
 
 
 class LiveDriverOnHosts:
-    """Drives every test on these hosts, with these options besides its own."""
+    """A driver that runs every test on the given hosts, with additional driver options."""
 
     name = "live"
     supported_actions = LiveDriver.supported_actions
@@ -31,7 +31,6 @@ class LiveDriverOnHosts:
     def drive(
         self, setup: DriverConfig, steps: InterpreterPort, on_status: Callable[[DriverStatus], None]
     ) -> DriverResult:
-        """Run one test there."""
         options = {**setup.options, **self._options}
         host_config = replace(setup, hosts=self._hosts, options=options)
         return LiveDriver().drive(host_config, steps, on_status)

@@ -1,7 +1,9 @@
-"""A node in a process with a disk that syncs only when it is let: what has left it, and when.
+"""Run a node in this process with a gated fsync, to observe when it sends replies.
 
-Writes the ids of the replies that have come, as one JSON list each time, and the number of syncs at
-the end. Argument: the folder, and "order" or "group".
+Usage: gated_fsync_node.py DIRECTORY order|group
+
+Prints the IDs of the replies received so far as a JSON list at each step, and finally the number of
+fsync calls.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ SECRET = b"of this run"
 
 
 class GatedFsync:
-    """Stands in the way of os.fsync: each sync waits until it is let through."""
+    """A replacement for os.fsync that blocks each call until the test allows it."""
 
     def __init__(self) -> None:
         self._real_fsync = os.fsync
@@ -51,7 +53,7 @@ class GatedFsync:
 
 
 class NodeTestClient:
-    """A controller and a client of one node that runs in this process."""
+    """The controller and a client of one node that runs in this process."""
 
     def __init__(self) -> None:
         self.reply_ids: list[int] = []
@@ -94,7 +96,7 @@ def print_json(value: Any) -> None:
 
 
 async def run_ordering_scenario(client: NodeTestClient, disk: GatedFsync) -> None:
-    """Reads and writes by turns, then one sync after the other."""
+    """Send alternating reads and writes, then allow one fsync at a time."""
     for request_id, f in enumerate(("echo", "put", "echo", "put", "echo")):
         client.send_request(request_id, f)
         await wait_briefly()
@@ -106,7 +108,7 @@ async def run_ordering_scenario(client: NodeTestClient, disk: GatedFsync) -> Non
 
 
 async def run_group_commit_scenario(client: NodeTestClient, disk: GatedFsync) -> None:
-    """Many writes while the first is being synced."""
+    """Send many writes while the first fsync is blocked."""
     for request_id in range(20):
         client.send_request(request_id, "put")
         await asyncio.sleep(0.002)

@@ -1,4 +1,4 @@
-"""What is left of a run: processes that have its token in their environment."""
+"""Find processes that outlive a run, by the run's token in their environment."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 
 def find_processes(token: str) -> list[int]:
-    """All processes that have this token in their environment."""
+    """Return the PIDs of processes whose environment contains `token`."""
     pids = []
     for entry in Path("/proc").iterdir():
         with suppress(OSError):
@@ -18,7 +18,7 @@ def find_processes(token: str) -> list[int]:
 
 
 def wait_for_leaked_processes(token: str, timeout_s: float) -> list[int]:
-    """What is left of a run when all has ended, or the time is over."""
+    """Wait for the run's processes to exit, and return the PIDs left at the timeout."""
     deadline = time.monotonic() + timeout_s
     while (leaked := find_processes(token)) and time.monotonic() < deadline:
         time.sleep(0.02)

@@ -1,4 +1,4 @@
-"""Live runs on machines of any speed."""
+"""Retry live runs that are inconclusive on slow machines."""
 
 from __future__ import annotations
 
@@ -16,8 +16,7 @@ from weaklink.harness.store.run_result import RunResult
 def run_until_conclusive(
     plan: Plan, results: Path, retention: Retention = Retention.HISTORIES
 ) -> RunResult:
-    """What comes of a live run. Where too little happened to say, as on a slow machine, it is run
-    again for twice the time, and again."""
+    """Run a plan up to four times, doubling its time limit while the verdict is unknown."""
     for factor in (1, 2, 4, 8):
         extended_plan = replace(plan, time_limit=factor * plan.time_limit)
         result = run_plan(extended_plan, RunOptions(results_dir=results, retention=retention))

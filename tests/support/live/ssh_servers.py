@@ -1,7 +1,8 @@
-"""Three machines of one's own: network namespaces on a bridge, each with an SSH server in it.
+"""Three local test hosts: network namespaces on a bridge, each with an SSH server.
 
-The controller stays where it is, at the bridge's address. Host keys, the key to log in with and the
-known_hosts are made here; servers take keys only, and keep what is sent to them below the folder.
+The controller stays in the host namespace, at the bridge's address. Host keys, the login key and
+known_hosts are generated here. The servers accept only public-key authentication, and cache uploads
+under the given directory.
 """
 
 from __future__ import annotations
@@ -19,8 +20,8 @@ from pathlib import Path
 SERVER_COUNT = 3
 SSHD_CONFIG = """\
 Port 22
-HostKey {folder}/host{i}
-AuthorizedKeysFile {folder}/authorized_keys
+HostKey {directory}/host{i}
+AuthorizedKeysFile {directory}/authorized_keys
 PidFile none
 StrictModes no
 UsePAM no
@@ -35,7 +36,7 @@ SFTP_CONFIG = "Subsystem sftp internal-sftp\n"
 
 
 class SshTestServers:
-    """The servers; `hosts` are their addresses as plans write them."""
+    """The SSH servers, numbered from 1. `hosts` has their URLs for use in a plan."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -49,7 +50,7 @@ class SshTestServers:
         self._servers: list[subprocess.Popen[bytes]] = []
 
     def open(self) -> None:
-        """Make keys, namespaces and servers; returns when all of them answer."""
+        """Create the keys, namespaces and servers, and wait until all accept connections."""
         (self.home / ".ssh").mkdir(parents=True)
         keys = [
             self.home / ".ssh/id_ed25519",
@@ -71,16 +72,16 @@ class SshTestServers:
             self.start_server(i)
 
     def public_host_key(self, i: int) -> str:
-        """The host key of a server, as known_hosts has it."""
+        """Return a server's host key in known_hosts format."""
         return " ".join((self.directory / f"host{i}.pub").read_text().split()[:2])
 
     def start_server(self, i: int, *, config: str = SFTP_CONFIG, cache: str = "") -> None:
-        """Start a server (again), perhaps configured otherwise, with another cache."""
+        """Start or restart a server, optionally with another configuration or cache."""
         Path("/run/sshd").mkdir(exist_ok=True)
         config_path = self.directory / f"sshd{i}.conf"
         config_path.write_text(
             SSHD_CONFIG.format(
-                folder=self.directory, i=i, cache=cache or f"{self.directory}/cache{i}"
+                directory=self.directory, i=i, cache=cache or f"{self.directory}/cache{i}"
             )
             + config
         )
@@ -111,7 +112,7 @@ class SshTestServers:
             time.sleep(0.02)
 
     def stop_host(self, i: int) -> None:
-        """End all that runs on a host, servers and sessions."""
+        """Kill all processes on a host."""
         for pid in self.list_pids(i):
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
@@ -121,7 +122,7 @@ class SshTestServers:
                 server.wait()
 
     def kill_processes(self, i: int, *, server: bool, agent: bool) -> None:
-        """End at once the SSH server with its sessions, the agent, or both, on a host."""
+        """Send SIGKILL to a host's SSH server and sessions, its agent, or both."""
         for pid, argv in self._list_processes(i).items():
             if (server and is_sshd(argv)) or (
                 agent and b"weaklink.harness.drivers.live.hosts.remote_agent" in argv
@@ -130,19 +131,20 @@ class SshTestServers:
                     os.kill(pid, signal.SIGKILL)
 
     def list_pids(self, i: int) -> list[int]:
-        """All that runs on a host."""
         return list(self._list_processes(i))
 
     def wait_for_leftovers(self, token: str, timeout_s: float = 20.0) -> dict[str, list[object]]:
-        """What the run of this token has left on the hosts, when nothing is left or the time is
-        over: processes and rules there, and folders (the hosts share this machine's /tmp)."""
+        """Wait for a run to clean up, and return what is left at the timeout.
+
+        This covers processes, firewall rules and directories. The hosts share this machine's /tmp.
+        """
         deadline = time.monotonic() + timeout_s
         while (leftovers := self._find_leftovers(token)) and time.monotonic() < deadline:
             time.sleep(0.05)
         return leftovers
 
     def close(self) -> None:
-        """Take everything away."""
+        """Kill all processes on the hosts, and delete the namespaces and the bridge."""
         for i in self._host_numbers():
             self.stop_host(i)
         for namespace in self.namespaces:
@@ -161,11 +163,11 @@ class SshTestServers:
                     leftovers[f"rules on {i}"] = [rules]
         directories = [str(path) for path in Path("/tmp").glob(f"weaklink-{token[:12]}-*")]
         if directories:
-            leftovers["folders"] = list(directories)
+            leftovers["directories"] = list(directories)
         return leftovers
 
     def _list_processes(self, i: int) -> dict[int, list[bytes]]:
-        """The processes of a host, with the words of their commands."""
+        """Return the argv of each process on a host, by PID."""
         output = subprocess.run(
             ["ip", "netns", "pids", self.namespaces[i - 1]], capture_output=True, check=False
         ).stdout
@@ -178,7 +180,7 @@ class SshTestServers:
         return argv_by_pid
 
     def _create_namespace(self, namespace: str, address: str) -> None:
-        """A namespace with one interface on the bridge."""
+        """Create a namespace with one interface on the bridge."""
         veth = f"{self.token}v{address.rpartition('.')[2]}"
         run_checked("ip", "netns", "add", namespace)
         run_checked(
@@ -198,7 +200,7 @@ class SshTestServers:
 
 @contextmanager
 def start_ssh_servers(directory: Path) -> Iterator[SshTestServers]:
-    """Three servers, of which nothing is left afterwards."""
+    """Start three SSH servers, and remove them on exit."""
     servers = SshTestServers(directory)
     try:
         servers.open()
@@ -208,19 +210,19 @@ def start_ssh_servers(directory: Path) -> Iterator[SshTestServers]:
 
 
 def is_sshd(argv: list[bytes]) -> bool:
-    """Whether a command is an SSH server or a session of one."""
+    """Return whether `argv` belongs to an SSH server or one of its sessions."""
     return argv[0].startswith(b"sshd: ") or argv[0].endswith(b"/sshd")
 
 
 def run_checked(*command: str) -> str:
-    """What a command says; it must succeed."""
+    """Run a command, assert that it succeeds, and return its standard output."""
     result = subprocess.run(command, capture_output=True, text=True, check=False)
     assert result.returncode == 0, f"{command}: {result.stderr}"
     return result.stdout
 
 
 def server_environment() -> dict[str, str]:
-    """A server's: not what a test has set for its own run."""
+    """Return a minimal environment, so that servers do not inherit the test's variables."""
     return {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 
 

@@ -1,7 +1,7 @@
-"""Another kernel, for tests that this machine's cannot run: Debian's User-mode Linux.
+"""Run commands in Debian's User-mode Linux, for tests that the host kernel cannot support.
 
-It is a process like others, and takes neither root nor a processor that helps; it boots in two
-seconds. It sees all files of this machine and changes none: what is written there is in its memory.
+The guest is an ordinary process that needs neither root nor hardware virtualization, and boots in
+two seconds. It sees the host's files through an overlay, so its writes stay in memory.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from pathlib import Path
 UML_EXECUTABLE = Path("/usr/bin/linux.uml")
 INSTALL_HINT = "apt-get install user-mode-linux kmod"
 GUEST_MEMORY = "2G"
-# it keeps every file open that was read
+# The guest kernel keeps open every host file that it has read.
 RAISE_FILE_LIMIT = 'ulimit -n "$(ulimit -Hn)" && exec "$0" "$@"'
-BOOT_GRACE_S = 20.0  # seconds to boot and to end
+BOOT_GRACE_S = 20.0  # Allowance for boot and shutdown.
 INIT_SCRIPT = """\
 #!/bin/sh
 export PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/tmp PYTHONDONTWRITEBYTECODE=1
@@ -38,10 +38,10 @@ mount -t devpts devpts /dev/pts
 mount -t tmpfs tmpfs /dev/shm
 mount -t tmpfs tmpfs /run
 ip link set lo up
-rm -f /root/.bashrc /root/.profile /root/.bash_profile  # what takes long there
+rm -f /root/.bashrc /root/.profile /root/.bash_profile  # These are slow in the guest.
 cd {cwd}
-timeout {limit:.0f} sh {folder}/command
-echo "{ENDED}$?"
+timeout {limit:.0f} sh {directory}/command
+echo "{marker}$?"
 echo o > /proc/sysrq-trigger
 sleep 10
 """
@@ -49,17 +49,20 @@ EXIT_MARKER = "the command ended with "
 
 
 def run_in_guest(command: str, directory: Path, timeout_s: float) -> tuple[int, str]:
-    """How a shell's command ends there, as root, and what it says. After `timeout_s` seconds it is
-    ended, with 124, and a kernel that does not end then is killed, with -9."""
+    """Run a shell command as root in the guest, and return its exit code and output.
+
+    The exit code is 124 if the command exceeds `timeout_s`, and -9 if the guest kernel hangs and
+    has to be killed.
+    """
     (directory / "command").write_text(command)
     init = directory / "init"
     init.write_text(
-        INIT_SCRIPT.format(folder=directory, cwd=Path.cwd(), limit=timeout_s, ENDED=EXIT_MARKER)
+        INIT_SCRIPT.format(directory=directory, cwd=Path.cwd(), limit=timeout_s, marker=EXIT_MARKER)
     )
     init.chmod(0o755)
     argv = [
-        "sh", "-c", RAISE_FILE_LIMIT, UML_EXECUTABLE, f"mem={GUEST_MEMORY}", f"uml_dir={directory}/uml",
-        "rootfstype=hostfs", "rootflags=/", "ro", f"init={init}",
+        "sh", "-c", RAISE_FILE_LIMIT, UML_EXECUTABLE, f"mem={GUEST_MEMORY}",
+        f"uml_dir={directory}/uml", "rootfstype=hostfs", "rootflags=/", "ro", f"init={init}",
         "quiet", "con=null", "con0=null,fd:1",
     ]  # fmt: skip
     with subprocess.Popen(

@@ -1,8 +1,8 @@
-"""Whether every algorithm says of a small history what trying every order says.
+"""Compare every linearizability algorithm with the brute-force oracle on a small history.
 
-The algorithms are those that `decide` goes through: what is registered in monitors/registry.py,
-unique values, both searches and the kernel, each where it applies; the searches once more on the
-model as a user would write it, with nothing but `initial` and `step`; and `check` as a whole.
+This covers the monitors in monitors/registry.py and the interpreted and compiled searches, wherever
+each applies. It also runs the frontier search on a minimal model with only `initial` and `step`,
+and the complete `LinearizabilityChecker`.
 """
 
 from __future__ import annotations
@@ -46,14 +46,19 @@ from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE
 
-MAX_TABLE_SIZE = 50, 500  # states and entries of a table, beyond which the kernel is not asked
+MAX_TABLE_SIZE = 50, 500  # States and entries. Larger tables skip the compiled search.
 
-SLOW_MODELS = ("priority-queue",)  # a state is a set of many: seconds to try so many states in
+SLOW_MODELS = ("priority-queue",)  # Each state is a set of states, so exploring them takes seconds.
 
 
 class AlgorithmVerdict(Struct, frozen=True):
-    """What an algorithm says: whether it is linearizable, the rank of the return that ends a
-    violating prefix (-1 for none), and whether that prefix is said to be the shortest."""
+    """The result of one algorithm.
+
+    Attributes:
+        valid: Whether the history is linearizable.
+        violation_rank: The rank of the return that ends a non-linearizable prefix, or -1.
+        is_shortest: Whether the algorithm claims that this prefix is the shortest.
+    """
 
     valid: bool
     violation_rank: int = -1
@@ -61,8 +66,7 @@ class AlgorithmVerdict(Struct, frozen=True):
 
 
 class AgreementReport(Struct, frozen=True):
-    """What trying every order says of a history, and what each algorithm that applies to it; where
-    they do not agree, `disagreement` says how."""
+    """The oracle's verdict, each algorithm's verdict, and any disagreement between them."""
 
     valid: bool
     verdicts: dict[str, AlgorithmVerdict]
@@ -70,7 +74,7 @@ class AgreementReport(Struct, frozen=True):
 
 
 class MinimalModel(Model):
-    """A model as a user writes it: only the two methods, so that kinds have to be found out."""
+    """A model without optimization hints, so that operation kinds must be inferred."""
 
     def __init__(self, model: Any) -> None:
         self._model = model
@@ -86,8 +90,10 @@ class MinimalModel(Model):
 def compare_algorithms(
     registered_model: Any, history: History, thorough: bool = True
 ) -> AgreementReport:
-    """Ask all. `registered_model` is a model as it is registered; `thorough` also asks the bare
-    model and whether the violating prefix is the shortest."""
+    """Run every applicable algorithm, and compare its verdict with the oracle's.
+
+    `thorough` also runs MinimalModel, and verifies that the violating prefix is the shortest.
+    """
     valid = linearizability.is_linearizable(registered_model, history)
     verdict = (
         Verdict.VALID if _is_valid_by_key(registered_model, history, valid) else Verdict.INVALID
@@ -108,9 +114,11 @@ def compare_algorithms(
 
 
 def _is_valid_by_key(registered_model: Any, history: History, valid: bool) -> bool:
-    """Whether the history is valid as `check` takes it. Where it judges each key by itself it knows
-    more than the whole does of what was first at equal times
-    (checker/linearizability/encode/operations.py)."""
+    """Return the verdict that the checker should reach, given the whole-history verdict.
+
+    The two can differ when the checker partitions by key, because it then orders more events with
+    equal timestamps (see checker/linearizability/encode/operations.py).
+    """
     keys = {strict_key(freeze(op.key)) for op in history.ops}
     if len(keys) < 2 or not choose_partitioning(history, registered_model, "key")[1]:
         return valid
@@ -122,10 +130,10 @@ def _is_valid_by_key(registered_model: Any, history: History, valid: bool) -> bo
 
 
 def encode_for_search(registered_model: Any, history: History) -> tuple[Any, Sequence[Operation]]:
-    """The model that judges the history, of one key at the most, and the tasks."""
+    """Return the specialized model and the operations, as a single partition."""
     model, split = choose_partitioning(history, registered_model, "key")
     ops_by_key = encode_history(history, model, split).ops_by_key
-    if len(ops_by_key) > 1:  # each key by itself: the others are asked of the whole
+    if len(ops_by_key) > 1:  # The individual algorithms get the unpartitioned history.
         model, ops_by_key = (
             registered_model,
             encode_history(history, registered_model, None).ops_by_key,
@@ -137,7 +145,6 @@ def encode_for_search(registered_model: Any, history: History) -> tuple[Any, Seq
 def _run_searches(
     model: Any, ops: Sequence[Operation], thorough: bool
 ) -> dict[str, AlgorithmVerdict]:
-    """What the searches say."""
     verdicts = {
         "frontier": run_search(frontier_search, model, ops),
         "depth-first": run_search(depth_first_search, model, ops),
@@ -162,7 +169,7 @@ def _run_searches(
 
 
 def run_collection_searches(model: Any, ops: Sequence[Operation]) -> dict[str, AlgorithmVerdict]:
-    """What the searches for queues, stacks and lists say, where it is one."""
+    """Run the searches for queues, stacks and lists that apply to `model`."""
     verdicts = {}
     if type(model) in PUT_OPERATIONS:
         verdicts["lazy-insert"] = _finish_search(
@@ -176,12 +183,14 @@ def run_collection_searches(model: Any, ops: Sequence[Operation]) -> dict[str, A
 def run_search(
     search: Callable[..., Any], model: Any, ops: Sequence[Operation]
 ) -> AlgorithmVerdict:
-    """What a search says."""
     return _finish_search(search(EventScan(model, ops), SearchProgress()))
 
 
 def run_compiled_search(model: Any, steps: TabulatedSteps) -> AlgorithmVerdict:
-    """What the compiled search says. It claims the shortest violation if it proves all before."""
+    """Run the compiled search.
+
+    Its violation counts as the shortest only if it proved every earlier return linearizable.
+    """
     progress = SearchProgress()
     end = run_to_completion(beam_search(model, steps, MemoryMeter(1 << 40), progress))
     if end is None:
@@ -197,7 +206,7 @@ def _finish_search(search: Any) -> AlgorithmVerdict:
 
 
 def _run_monitors(model: Any, ops: Sequence[Operation]) -> dict[str, AlgorithmVerdict]:
-    """What the algorithms without a search say, where they apply; kernels at both speeds."""
+    """Run the applicable monitors, and the register monitor also in compiled form."""
     verdicts = {}
 
     def run_monitor(name: str, coroutine: Any) -> None:
@@ -222,7 +231,7 @@ def _find_disagreement(
     valid: bool,
     thorough: bool,
 ) -> str | None:
-    """How what the algorithms say differs from what is true, or from one another."""
+    """Describe the first disagreement with the oracle or between algorithms, if any."""
     shortest_rank = verdicts["frontier"].violation_rank
     for name, verdict in verdicts.items():
         if verdict.valid != valid:
@@ -230,25 +239,29 @@ def _find_disagreement(
         if name.startswith("check: ") or valid:
             continue
         if verdict.is_shortest and verdict.violation_rank != shortest_rank:
-            return f"{name} says that rank {verdict.violation_rank} ends the violation, not {shortest_rank}"
+            return (
+                f"{name} says that rank {verdict.violation_rank} ends the violation, not "
+                f"{shortest_rank}"
+            )
         if (
             not verdict.is_shortest
             and verdict.violation_rank != shortest_rank
             and are_ops_linearizable(model, take_prefix(ops, verdict.violation_rank))
         ):
             return (
-                f"{name} says that rank {verdict.violation_rank} ends a violation, and it is none"
+                f"{name} reports a violation at rank {verdict.violation_rank}, but that prefix is "
+                "linearizable"
             )
     if thorough and not valid:
         if are_ops_linearizable(model, take_prefix(ops, shortest_rank)):
-            return f"what ends at rank {shortest_rank} is no violation"
+            return f"the prefix that ends at rank {shortest_rank} is linearizable"
         if not are_ops_linearizable(model, take_prefix(ops, shortest_rank - 1)):
-            return f"what ends at rank {shortest_rank} is not the shortest violation"
+            return f"the prefix that ends at rank {shortest_rank} is not the shortest violation"
     return None
 
 
 def minimize_history(history: History, is_failing: Callable[[History], bool]) -> History:
-    """The history without any operation that it is bad without as well."""
+    """Greedily remove operations for as long as the history still fails."""
     minimized = history
     invocations = [op.index for op in history.ops if op.type == INVOKE]
     for index in invocations:
@@ -259,7 +272,7 @@ def minimize_history(history: History, is_failing: Callable[[History], bool]) ->
 
 
 def _remove_op(history: History, index: int) -> History:
-    """The history without one operation."""
+    """Return the history without the invocation at `index` and its completion."""
     removed = {index}
     for op, partner in zip(history.ops, history.partner, strict=True):
         if op.index == index and partner >= 0:

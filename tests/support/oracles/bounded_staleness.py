@@ -1,4 +1,4 @@
-"""The slow, obvious twin of the checker: every order of changes, at every moment they may have."""
+"""A brute-force oracle for bounded staleness, which tries every order and time of updates."""
 
 from __future__ import annotations
 
@@ -14,14 +14,19 @@ from weaklink.checker.models.kv import KvModel
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 
-MAX_TIME = 9  # the last moment at which anything happens
+MAX_TIME = 9  # The latest time of any event.
 
 
 def is_within_staleness_bounds(
     history: History, max_staleness: int | None, max_versions: int | None
 ) -> bool:
-    """Whether some moments of the changes make every read right within both bounds, each by
-    itself. Times are whole numbers."""
+    """Return whether, for each bound separately, some schedule of updates explains all reads.
+
+    A schedule gives each update an integer effect time within its interval. Under the time bound, a
+    read returns a version that was current between `max_staleness` before its call and its return.
+    Under the version bound, it is at most `max_versions` behind a version that was current during
+    the read.
+    """
     calls = history.calls
     model = KvModel().specialize([call.invoke.f for call in calls])
     updates = []
@@ -53,7 +58,7 @@ def is_within_staleness_bounds(
 def _enumerate_schedules(
     model: Any, states: tuple[Any, ...], effect_times: tuple[int, ...], remaining: list[Any]
 ) -> Iterator[tuple[tuple[int, ...], tuple[Any, ...]]]:
-    """All ways in which the changes that are left can follow: their moments, and the states."""
+    """Yield (effect times, states) for every legal schedule of the remaining updates."""
     if not any(update[5] for update in remaining):
         yield effect_times, states
     for i, (f, value, result, call, end, _) in enumerate(remaining):
@@ -69,7 +74,7 @@ def _enumerate_schedules(
 
 
 def _latest_versions(effect_times: tuple[int, ...], t: int) -> range:
-    """The versions that are the newest at a moment: several, where changes share it."""
+    """Return the versions that are current at time `t`: several if updates happen at `t`."""
     return range(sum(m < t for m in effect_times), sum(m <= t for m in effect_times) + 1)
 
 
@@ -102,7 +107,7 @@ def _version_bound_rule(max_versions: int) -> Any:
 
 
 def _is_failed_cas_valid(effect_times: Any, states: Any, model: Any, call: Any) -> bool:
-    """What a refused compare-and-set saw was the newest at some moment, and not what it wanted."""
+    """Return whether a failed compare-and-set saw a current value that it did not expect."""
     observed = freeze(call.completion.observed)
     return observed != call.invoke.value[0] and any(
         states[i] == (observed,)
@@ -112,7 +117,7 @@ def _is_failed_cas_valid(effect_times: Any, states: Any, model: Any, call: Any) 
 
 
 class StaleHistoryGenerator:
-    """Small random histories of one key, with reads that are behind, or wrong."""
+    """A generator of small single-key histories with stale or wrong reads."""
 
     def __init__(self, rng: random.Random, kind: str) -> None:
         self.rng = rng
@@ -120,8 +125,10 @@ class StaleHistoryGenerator:
         self.last_value = 0
 
     def generate(self) -> History:
-        """Up to four changes and four reads, each by a process of its own; with positions in the
-        answers now and then."""
+        """Generate up to four updates and four reads, each from a different process.
+
+        In some histories, completions include a log position.
+        """
         rng = self.rng
         updates, reads = rng.randint(1, 4), rng.randint(1, 4)
         intervals = []

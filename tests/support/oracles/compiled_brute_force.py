@@ -1,8 +1,8 @@
-"""Small random keys by the million, judged by trying every order: machine code throughout.
+"""A compiled brute-force oracle, fast enough to check millions of small random cases.
 
-Models are random, too: state tables of which only that holds on which the kernels' rules rest. The
-oracle knows nothing of these rules. It holds every (tasks that took effect, state) that there can
-be, from return to return.
+The models are random too: state tables that have only the properties that the kernels' pruning
+rules assume. The oracle uses none of those rules. At each return, it computes every reachable
+configuration (set of linearized operations, state).
 """
 
 from __future__ import annotations
@@ -16,15 +16,23 @@ from weaklink.checker.linearizability.search.native.tables import SearchTables, 
 from weaklink.checker.linearizability.search.state_table import StateArrays
 from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE
 
-MAX_OPS, MAX_STATES, MAX_CLASSES = 8, 4, 6  # at most
+MAX_OPS, MAX_STATES, MAX_CLASSES = 8, 4, 6
 VALID = -1
 _OBSERVER, _BLIND, _UPDATE, _FOREVER = OBSERVER, BLIND, UPDATE, FOREVER
-CASES_PER_SEED = 20_000  # that a seed stands for
+CASES_PER_SEED = 20_000
 
 
 class CaseBuffers(NamedTuple):
-    """Room for a key: `ops` (3, n) have rank of call, rank of return and class; then its model,
-    what the oracle reaches, and the tasks that its layout has kept."""
+    """Preallocated arrays for one case.
+
+    Attributes:
+        ops: Shape (3, MAX_OPS): the call rank, return rank and class of each operation.
+        kinds: The kind of each class: observer, blind or update.
+        resulting_states: The state that each class always leads to, or -1.
+        table: The flattened transition table, indexed by state and class. -1 means illegal.
+        reachable: The oracle's configurations, indexed by operation bitmask and state.
+        kept_ops: The original index of each operation that `layout_kernel` kept.
+    """
 
     ops: Any
     kinds: Any
@@ -35,7 +43,7 @@ class CaseBuffers(NamedTuple):
 
 
 def allocate_buffers() -> CaseBuffers:
-    """Room for the largest key."""
+    """Allocate buffers for the largest case."""
     return CaseBuffers(
         np.zeros((3, MAX_OPS), np.int64),
         np.zeros(MAX_CLASSES, np.int32),
@@ -47,13 +55,16 @@ def allocate_buffers() -> CaseBuffers:
 
 
 def seed_numpy(seed):  # type: ignore[no-untyped-def]
-    """Have others drawn."""
+    """Seed NumPy's generator. When compiled, this seeds Numba's separate generator."""
     np.random.seed(seed)
 
 
 def _fill_random_model(kinds, resulting_states, table):  # type: ignore[no-untyped-def]
-    """Observers keep the state, blind classes always lead to the same one, and updates from some
-    states to the same one, or to any."""
+    """Fill in a random model.
+
+    Observers preserve the state. Blind classes lead from every state to one fixed state. Updates
+    are legal in some states, and lead either to one fixed state or to arbitrary states.
+    """
     states, classes = table.shape
     for c in range(classes):
         kinds[c], target = np.random.randint(0, 3), np.random.randint(0, states)
@@ -70,7 +81,10 @@ def _fill_random_model(kinds, resulting_states, table):  # type: ignore[no-untyp
 
 
 def fill_random_intervals(call, ret, class_of, classes, loss_probability):  # type: ignore[no-untyped-def]
-    """Tasks by call, of which so many never return; how many events there are."""
+    """Fill in random operations sorted by call, and return the number of events.
+
+    Each operation never returns with probability `loss_probability`.
+    """
     invoked = rank = open_count = 0
     open_ops, max_concurrency = np.empty(len(call), np.int64), np.random.randint(1, 5)
     while invoked < len(call) or open_count:
@@ -96,7 +110,7 @@ def fill_random_intervals(call, ret, class_of, classes, loss_probability):  # ty
 
 
 def find_first_violation(call, ret, class_of, event_count, table, reachable):  # type: ignore[no-untyped-def]
-    """The rank of the first return at which no order is left, or VALID."""
+    """Return the rank of the first return that leaves no configuration, or VALID."""
     op_count, states = len(call), table.shape[0]
     reachable[: 1 << op_count] = False
     reachable[0, 0] = True
@@ -108,7 +122,7 @@ def find_first_violation(call, ret, class_of, event_count, table, reachable):  #
         if returning < 0:
             continue
         has_configuration = False
-        for linearized in range(1 << op_count):  # a set comes after all that it is made from
+        for linearized in range(1 << op_count):  # Ascending order visits subsets first.
             for s in range(states):
                 if not reachable[linearized, s]:
                     continue
@@ -124,7 +138,7 @@ def find_first_violation(call, ret, class_of, event_count, table, reachable):  #
 
 
 def generate_case(buffers, loss_probability):  # type: ignore[no-untyped-def]
-    """A key laid out, and the rank of the return that ends its first violating prefix, or VALID."""
+    """Generate a case, and return its search tables and first violating rank (or VALID)."""
     op_count = np.random.randint(2, MAX_OPS + 1)
     states, classes = np.random.randint(2, MAX_STATES + 1), np.random.randint(2, MAX_CLASSES + 1)
     kinds, resulting_states = buffers.kinds[:classes], buffers.resulting_states[:classes]
@@ -134,7 +148,7 @@ def generate_case(buffers, loss_probability):  # type: ignore[no-untyped-def]
         buffers.ops[1, :op_count],
         buffers.ops[2, :op_count],
     )
-    buffers.ops[:, op_count:] = -1  # what is shown is this key
+    buffers.ops[:, op_count:] = -1  # Clear stale entries, which `format_case` would print.
     _fill_random_model(kinds, resulting_states, table)
     event_count = fill_random_intervals(call, ret, class_of, classes, loss_probability)
     key, kept = layout_kernel(
@@ -146,10 +160,9 @@ def generate_case(buffers, loss_probability):  # type: ignore[no-untyped-def]
 
 
 def return_rank_at(buffers, key, step):  # type: ignore[no-untyped-def]
-    """The rank of the return at a step."""
+    """Return the event rank of the return that the search processes at `step`."""
     return buffers.ops[1, buffers.kept_ops[key.returns[step]]]
 
 
 def format_case(buffers: CaseBuffers, key: SearchTables) -> str:
-    """The key, to be read."""
     return f"call, return, class:\n{buffers.ops.T}\nkinds {key.kinds}, table:\n{key.next}"

@@ -1,9 +1,10 @@
-"""What a level of isolation allows, by trying every order of small histories of registers.
+"""A brute-force oracle for isolation levels, on small histories of register transactions.
 
-Said another way than the engine says it, by what each transaction sees: of the transactions that
-come before it in one order of all, some are visible to it, and each read gives the newest visible
-version (Cerone, Bernardi and Gotsman, CONCUR 2015). Under snapshots a transaction starts and ends,
-and sees all that had ended when it started.
+It uses visibility, so that its formulation differs from the checker's (Cerone, Bernardi and
+Gotsman, CONCUR 2015). Transactions have a total commit order, each one sees a subset of its
+predecessors, and each read returns the newest visible version. For prefix consistency and snapshot
+isolation, a transaction has separate start and commit events, and sees exactly the transactions
+that committed before it started.
 """
 
 from __future__ import annotations
@@ -39,8 +40,11 @@ CommitOrder = tuple[int, ...]
 
 
 class OracleTransaction(Struct, frozen=True):
-    """What a client asked of registers and was told: `micro_ops` are ("r", key, value) and ("w",
-    key, value), a key's first value being None. One without an answer returns FOREVER."""
+    """A transaction on registers whose initial value is None.
+
+    Each micro-operation is ("r", key, value) or ("w", key, value). If the transaction has no
+    response, `ret` is FOREVER.
+    """
 
     process: int
     call: int
@@ -50,7 +54,6 @@ class OracleTransaction(Struct, frozen=True):
 
 
 def to_history(txns: Sequence[OracleTransaction]) -> History:
-    """The history of these transactions."""
     rows = []
     for txn in txns:
         invoked = [[f, key, None if f == "r" else value] for f, key, value in txn.micro_ops]
@@ -64,7 +67,7 @@ def to_history(txns: Sequence[OracleTransaction]) -> History:
 
 
 def from_history(history: History) -> list[OracleTransaction]:
-    """The transactions of a history, with its lines as times."""
+    """Extract the transactions of a history, using event indices as times."""
     txns = []
     for i, op in enumerate(history.ops):
         if op.type == "invoke":
@@ -79,12 +82,11 @@ def from_history(history: History) -> list[OracleTransaction]:
 
 
 def to_reads_from(txns: Sequence[OracleTransaction]) -> ReadsFrom:
-    """What came of these transactions."""
     return build_reads_from(parse_transactions(to_history(txns)))
 
 
 class VisibilityOracle:
-    """Transactions that happened, and whether each may come next."""
+    """The visibility rules of an isolation level, for one set of committed transactions."""
 
     def __init__(
         self, txns: Sequence[OracleTransaction], committed: frozenset[int], level: IsolationLevel
@@ -104,7 +106,7 @@ class VisibilityOracle:
         return is_session_order or (self.level.order == REAL_TIME_ORDER and first.ret < second.call)
 
     def reads_match(self, t: int, latest_writer: dict[Any, int]) -> bool:
-        """Whether the reads of t, and those of its own writes, are of these versions."""
+        """Return whether the reads of `t` match `latest_writer` and its own earlier writes."""
         if self.txns[t].outcome != "ok":
             return True
         values = {key: self.writes[writer][key] for key, writer in latest_writer.items()}
@@ -118,8 +120,10 @@ class VisibilityOracle:
     def visible_set(
         self, t: int, order: CommitOrder, visible_sets: dict[int, set[int]]
     ) -> set[int] | None:
-        """What t sees if it comes after all of `order`, the least that is allowed; None where its
-        reads cannot be explained."""
+        """Return the smallest legal set of transactions visible to `t` if it follows `order`.
+
+        Returns None if `t` cannot come next, or if no such set explains its reads.
+        """
         isolation = self.level.isolation
         if not self.predecessors[t] <= set(order):
             return None
@@ -145,8 +149,10 @@ class VisibilityOracle:
         return visible if self.reads_match(t, latest_writer) else None
 
     def _visible_set_per_read(self, t: int, order: CommitOrder) -> set[int] | None:
-        """Whom t read if each read may see more than the one before; for monotonic atomic view
-        never less."""
+        """Return the writers that `t` read from if each read has its own view, or None.
+
+        Under monotonic atomic view, the view may only grow from one read to the next.
+        """
         visible: set[int] = set()
         own_writes: dict[Any, list[Any]] = {}
         for f, key, value in self.txns[t].micro_ops:
@@ -174,7 +180,10 @@ class VisibilityOracle:
 
 
 def has_garbage_read(txns: Sequence[OracleTransaction]) -> bool:
-    """Whether a read gives what nobody had asked to be written yet."""
+    """Return whether a read returns a value that it could not have got from any write.
+
+    The value must be initial, written by another transaction, or written earlier in the same one.
+    """
     for t, txn in enumerate(txns):
         written = {
             (k, v)
@@ -192,7 +201,7 @@ def has_garbage_read(txns: Sequence[OracleTransaction]) -> bool:
 
 
 def satisfies_level(txns: Sequence[OracleTransaction], level: IsolationLevel) -> bool:
-    """Whether some order explains all that is ok, with some of what is not known."""
+    """Return whether a legal schedule has all ok transactions and any indeterminate subset."""
     if level.isolation == READ_UNCOMMITTED:
         return not has_garbage_read(txns)
     definite = [t for t, txn in enumerate(txns) if txn.outcome == "ok"]
@@ -268,7 +277,7 @@ def can_start(
     latest_writer: dict[Any, int],
     finished: frozenset[int],
 ) -> bool:
-    """Whether t may start now: with snapshot isolation nobody is writing its keys."""
+    """Return whether `t` can start now. Snapshot isolation forbids concurrent writers."""
     has_no_conflict = not any(oracle.writes[t].keys() & oracle.writes[u].keys() for u in running)
     is_allowed = has_no_conflict or oracle.level.isolation == PREFIX
     return (
@@ -279,7 +288,7 @@ def can_start(
 def is_valid_schedule(
     txns: Sequence[OracleTransaction], level: IsolationLevel, order: Sequence[int]
 ) -> bool:
-    """Whether an order of starts (2t) and ends (2t + 1) explains all reads."""
+    """Return whether an order of start (2t) and commit (2t + 1) events explains all reads."""
     oracle = VisibilityOracle(txns, frozenset(event // 2 for event in order), level)
     if sorted(order) != sorted(2 * t + half for t in oracle.committed for half in (0, 1)):
         return False
@@ -307,11 +316,11 @@ def is_valid_schedule(
     return True
 
 
-# Random histories: transactions run under snapshots that may overlap, then some reads are changed.
+# Random histories: transactions run on overlapping snapshots, and then some reads are corrupted.
 
 
 def generate_txns(seed: int, max_txns: int = 6) -> list[OracleTransaction]:
-    """2 to 6 transactions on up to 3 keys, of up to 4 sessions."""
+    """Generate 2 to `max_txns` transactions on up to 3 keys, from up to 4 sessions."""
     rng = Random(seed)
     count, keys = rng.randint(2, max_txns), rng.randint(1, 3)
     corruption_probability = rng.choice([0, 0.1, 0.3, 1])
@@ -382,8 +391,10 @@ def _corrupt_reads(
 
 
 def generate_unconstrained_txns(seed: int) -> list[OracleTransaction]:
-    """8 writers of several keys, and readers of any of their versions, each a session of its own:
-    little is forced, so that orders have to be tried."""
+    """Generate 8 multi-key writers and readers of arbitrary versions, one per session.
+
+    Few orderings are forced, so the checker has to search.
+    """
     rng = Random(seed)
     writers = rng.randint(3, 5)
     versions: dict[str, list[int]] = {key: [] for key in "wxyz"[: rng.randint(2, 4)]}
@@ -397,8 +408,10 @@ def generate_unconstrained_txns(seed: int) -> list[OracleTransaction]:
 
 
 def generate_nearly_serial_txns(seed: int) -> list[OracleTransaction]:
-    """Up to 26 transactions one after the other, of which up to three read something else, and
-    whose times say nothing."""
+    """Generate up to 26 serial transactions, and corrupt the reads of up to three.
+
+    They are shuffled, so their timestamps do not reveal the serial order.
+    """
     rng = Random(seed)
     versions: dict[str, list[int]] = {key: [] for key in "uvwxyz"[: rng.randint(3, 6)]}
     kinds = ["w"] * rng.randint(4, 12) + ["r"] * rng.randint(4, 14)

@@ -1,6 +1,6 @@
-"""The slow, obvious twin of the checker: every order is tried, on the ops as they are recorded.
+"""A brute-force linearizability oracle that tries every order of the recorded operations.
 
-No order is tried twice that has done the same operations and come to the same state.
+Its only optimization is to skip configurations (remaining operations, state) that already failed.
 """
 
 from __future__ import annotations
@@ -28,11 +28,12 @@ GENERATED_MODELS = (
 )
 GROWING_MODEL_OPS = {"append-list": "append", "counter": "increment"}
 
-OracleOp = tuple[str, Any, Any, float, float, bool]  # f, argument, result, call, return, must
+# (f, argument, result, call, return, is definite)
+OracleOp = tuple[str, Any, Any, float, float, bool]
 
 
 def to_oracle_ops(history: History, model: Any = None) -> list[OracleOp]:
-    """What has to be put in order, by the rules of histories and what the model asks for."""
+    """Return the operations to linearize, omitting those that carry no information."""
     operations: list[OracleOp] = []
     multi_key, takes_process = (
         getattr(model, "multi_key", False),
@@ -69,8 +70,11 @@ def to_oracle_ops(history: History, model: Any = None) -> list[OracleOp]:
 
 
 def _rank_events(history: History) -> dict[int, int]:
-    """The place of each op among all, by its identity: of one time first the calls, then what is in
-    turn, then the other returns."""
+    """Return each event's rank in time order, keyed by `id(op)`.
+
+    Among equal timestamps, calls come first, then events that are known to be sequential, and then
+    the remaining returns.
+    """
     sequential_ties = find_sequential_ties(
         (i, op.time, None, op.process, op.type == INVOKE)
         for i, op in enumerate(history.ops)
@@ -84,13 +88,16 @@ def _rank_events(history: History) -> dict[int, int]:
 
 
 def _interpret_failed_cas(f: str, value: Any, observed: Any) -> Any:
-    """What a compare-and-set that was refused says."""
+    """Return the model operation for a failed compare-and-set, and None for others."""
     return ("refused", value, observed) if f == "cas" else None
 
 
 def is_linearizable(model: Any, history: History, last: Op | None = None) -> bool:
-    """Whether some order of the history's operations is legal; of those until `last` returned, if
-    it is given: what returned later may have happened or not."""
+    """Return whether some order of the operations is legal and respects real time.
+
+    If `last` is given, check only the prefix that ends with that completion. Operations that are
+    still pending at that point are indeterminate.
+    """
     ops = to_oracle_ops(history, model)
     if last is not None:
         end = _rank_events(history)[id(last)]
@@ -101,7 +108,7 @@ def is_linearizable(model: Any, history: History, last: Op | None = None) -> boo
 
 
 def are_ops_linearizable(model: Any, ops: Iterable[Operation], state: Any = UNSET) -> bool:
-    """Whether some order of the tasks is legal from this state; none given: from the first one."""
+    """Return whether `ops` are linearizable from `state` (default: the initial state)."""
     oracle_ops: list[OracleOp] = [
         (op.f, op.value, op.result, op.call, op.ret, op.is_certain) for op in ops
     ]
@@ -109,15 +116,17 @@ def are_ops_linearizable(model: Any, ops: Iterable[Operation], state: Any = UNSE
 
 
 def has_linearization(model: Any, state: Any, ops: list[OracleOp]) -> bool:
-    """Whether what is left can be done from here; what is not `must` may stay undone."""
+    """Return whether `ops` are linearizable from `state`. Indeterminate ops are optional."""
     return _search(model, state, tuple(range(len(ops))), ops, set())
 
 
 def _search(
     model: Any, state: Any, remaining: tuple[int, ...], ops: list[OracleOp], dead_ends: set[Any]
 ) -> bool:
-    """The same of the items at some places. `dead_ends` are those places and states from which it
-    has been tried: what can be done depends on nothing else."""
+    """Search the operations with indices `remaining`, caching failures in `dead_ends`.
+
+    The cache is sound because the result depends only on `remaining` and `state`.
+    """
     if not any(ops[i][5] for i in remaining):
         return True
     configuration = remaining, strict_key(state)
@@ -127,7 +136,7 @@ def _search(
     for i in remaining:
         f, value, result, call, _, _ = ops[i]
         if call > earliest_return:
-            continue  # something that must be done had returned before this was called
+            continue  # A definite operation returned before this one was called.
         next_state = model.step(state, f, value, result)
         if next_state is not None:
             rest = tuple(j for j in remaining if j != i)
@@ -138,7 +147,7 @@ def _search(
 
 
 class SmallHistoryGenerator:
-    """Random small histories of one object, valid and invalid, with many equal times."""
+    """A generator of small valid and invalid histories of one object, with many time ties."""
 
     def __init__(self, rng: random.Random, model: Any, model_name: str) -> None:
         self.rng = rng
@@ -149,7 +158,7 @@ class SmallHistoryGenerator:
         self.has_unique_values = rng.random() < 0.4
 
     def generate(self, max_ops: int = 8) -> History:
-        """One history of up to `max_ops` operations."""
+        """Generate a history of up to `max_ops` operations."""
         rng = self.rng
         count = rng.randint(1, max_ops)
         time_range = rng.choice((3, 6, 12, 25))
@@ -173,7 +182,7 @@ class SmallHistoryGenerator:
     def _random_intervals(
         self, count: int, processes: int, time_range: int
     ) -> list[tuple[int, int, int]]:
-        """(process, call, return) with each process's operations one after the other, and ties."""
+        """Return (process, call, return) triples that are sequential within each process."""
         rng = self.rng
         free_at = {p: rng.randint(0, time_range // 2) for p in range(processes)}
         intervals = []
@@ -188,7 +197,7 @@ class SmallHistoryGenerator:
     def _interleave(
         self, intervals: list[tuple[int, int, int]], op_pairs: dict[int, tuple[Op, Op | None]]
     ) -> History:
-        """In the file by time; at equal times in a random order that keeps each process's own."""
+        """Merge events by time, breaking ties at random but preserving process order."""
         rng = self.rng
         queues: dict[int, list[Op]] = {}
         for i in range(len(intervals)):
@@ -294,7 +303,7 @@ class SmallHistoryGenerator:
             return self._complete_increment(state, invocation, ret, is_wrong)
         next_state = self.model.step(state, f, freeze(value), None)
         if is_wrong and next_state is None and (self.model_name == "mutex" or rng.random() < 0.5):
-            next_state = state  # answered ok though it could not be done
+            next_state = state  # Report success for an illegal operation.
         if next_state is not None:
             return next_state, (invocation, Op(-1, ret, process, OK, f, value))
         if f != "cas":
@@ -308,7 +317,7 @@ class SmallHistoryGenerator:
     def _complete_growing_read(
         self, state: Any, invocation: Op, ret: int, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
-        """A read of a list or a counter; a wrong one is older, or has what nobody did."""
+        """Complete a read of a list or counter. A wrong result is stale or fabricated."""
         rng = self.rng
         observed = list(state) if isinstance(state, tuple) else state
         if is_wrong and isinstance(observed, list):
@@ -327,7 +336,7 @@ class SmallHistoryGenerator:
     def _complete_increment(
         self, state: Any, invocation: Op, ret: int, is_wrong: bool
     ) -> tuple[Any, tuple[Op, Op | None]]:
-        """An increment; a wrong one is answered another number, or done twice."""
+        """Complete an increment. A wrong one returns another number, or is applied twice."""
         rng, value, process = self.rng, invocation.value, invocation.process
         next_state = self.model.step(state, "increment", value, UNKNOWN)
         number = next_state[0] if isinstance(next_state, tuple) else next_state

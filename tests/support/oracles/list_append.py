@@ -1,4 +1,4 @@
-"""What the checker `transactions` should say of a small history, by trying every order."""
+"""Brute-force oracles for serializability and snapshot isolation of list-append histories."""
 
 from __future__ import annotations
 
@@ -11,7 +11,11 @@ from weaklink.harness.history.history import Call, History
 
 
 class AppendTransaction(Struct, frozen=True):
-    """A transaction: its parts (a read with None where nobody knows), and when it was."""
+    """A list-append transaction.
+
+    `call` and `ret` are (time, position in the history). An indeterminate transaction has no `ret`,
+    and its reads have the value None.
+    """
 
     micro_ops: Sequence[Any]
     call: tuple[int, int]
@@ -21,7 +25,7 @@ class AppendTransaction(Struct, frozen=True):
 
 
 def extract_txns(history: History) -> list[AppendTransaction]:
-    """What happened or may have."""
+    """Return the transactions that committed or may have committed."""
     position_by_index = {op.index: i for i, op in enumerate(history.ops)}
     return [txn for call in history.calls if (txn := _to_txn(call, position_by_index)) is not None]
 
@@ -43,9 +47,12 @@ def _to_txn(call: Call, position_by_index: dict[int, int]) -> AppendTransaction 
 
 
 def is_serializable(history: History, *, real_time: bool = False, process: bool = False) -> bool:
-    """Whether one order of all that is ok, and of some of what is not known, explains every read,
-    each on the state that those before it left. With `process` each process's own order is kept;
-    with `real_time` that, and what returned before another was called comes first."""
+    """Return whether some serial order explains every read.
+
+    The order contains all ok transactions and any subset of the indeterminate ones. With `process`,
+    it must preserve each process's order. With `real_time`, it must preserve both process order and
+    real-time order.
+    """
     txns = extract_txns(history)
     precedence = {
         (i, j)
@@ -101,9 +108,12 @@ def _apply_txn(
 
 
 def is_snapshot_isolated(history: History) -> bool:
-    """Whether some choice of what happened and some order of all starts and ends explains every
-    read under snapshot isolation: reads are of the start, and of two that append to one key one
-    ends before the other starts."""
+    """Return whether some schedule of starts and commits satisfies snapshot isolation.
+
+    The schedule contains all ok transactions and any subset of the indeterminate ones. Reads see
+    the state at the start of their transaction, and transactions that append to the same key must
+    not overlap.
+    """
     txns = extract_txns(history)
     return any(
         _search_snapshot_schedules(txns, committed) for committed in _possible_commit_sets(txns)

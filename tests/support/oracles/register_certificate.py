@@ -1,25 +1,25 @@
-"""Why a generated history is legal, or is not: proofs that use no checker.
+"""Prove the verdict of a generated register history without using a checker.
 
-Legal: its operations, in the order in which they took effect, are done again one by one to a plain
-value; each answer must fit, and none may have returned before one that stands earlier was called.
+To prove a history valid, replay its linearization on a plain value. Every result must match, and no
+operation may return before an operation earlier in the order is called.
 
-Not legal: without the last operation of its window it is legal as above, and with it one of
+An invalid history must be valid without the last operation of its window. With that operation, one
+of these arguments must apply:
 
-quiet    Everything else had returned before the window's first call or was called after its last
-         return, and nothing is without an answer. So what happens inside begins with the state that
-         the window's first write leaves: no order of its few operations is legal from there.
-stale    a is written by one operation, w; w returned before a write of b was called, which returned
-         before the read of a was called. So the last write before the read is not w.
-order    a and b have one writer each, that of a returned before that of b was called, and the read
-         of b returned before the read of a was called. So b was written by then, and after a.
-refused  a has one writer, which had returned before the compare-and-set of a was called, and a read
-         called after that one had returned sees a. So the value was a all the time in between:
-         had it changed, nobody could have made it a again.
-twice    a has one writer, and two compare-and-sets of a to something else succeeded. The first of
-         them ends a, which nobody could have made again.
+- quiet: No operation is indeterminate, and every other operation returns before the window or is
+  called after it. The rest of the window therefore starts from the state left by its first write,
+  and no permutation of it is legal from there.
+- stale: Only w writes a. w precedes a write of b, which precedes the read of a. So w is not the
+  last write before the read.
+- order: a and b each have one writer, the write of a precedes the write of b, and the read of b
+  precedes the read of a. So b had overwritten a before a was read.
+- refused: a has one writer, which precedes the failed compare-and-set from a, which precedes a read
+  of a. No operation could have restored a, so the value was a throughout.
+- twice: a has one writer, and two compare-and-sets from a to other values succeed. The first one
+  overwrites a, and no operation could have restored it.
 
-A writer is whatever may have written a value, also without an answer. None of the last four says
-anything of the other operations, so these may do what they like meanwhile.
+"Precedes" means "returns before the other is called". Writers include indeterminate operations. The
+last four arguments hold whatever other operations run concurrently.
 """
 
 from __future__ import annotations
@@ -40,21 +40,23 @@ from tests.support.generators.registers import (
 )
 from weaklink.harness.history.op import FAIL, INFO
 
-ILLEGAL = object()  # no state: the answer does not fit
+ILLEGAL = object()  # Returned instead of a state if the result is impossible.
 
 
 def verify_certificate(generated: GeneratedHistory) -> None:
-    """Raise AssertionError where the history is not what its shape says."""
+    """Assert that the history is valid or invalid, as its shape specifies."""
     violating_index = generated.window[-1] if generated.shape.bad else -1
     replay_linearization(generated.operations, generated.linearization, violating_index)
     if generated.shape.bad:
-        assert has_violation_proof(generated), f"{generated.shape}: not proved to be wrong"
+        assert has_violation_proof(generated), (
+            f"{generated.shape}: no proof of the violation applies"
+        )
 
 
 def replay_linearization(
     operations: Sequence[GeneratedOp], order: Iterable[int], excluded: int = -1
 ) -> None:
-    """Do the operations again; raise AssertionError at the first that does not fit."""
+    """Assert that `order` is a linearization of all operations except `excluded`."""
     states: dict[int, Any] = {}
     replayed: set[int] = set()
     latest_call = -1
@@ -63,11 +65,11 @@ def replay_linearization(
         assert i not in replayed and i != excluded
         replayed.add(i)
         assert op.type == INFO or _ms_to_ns(op.ret) >= latest_call, (
-            f"operation {i} had returned by then"
+            f"operation {i} violates real-time order"
         )
         latest_call = max(latest_call, _ms_to_ns(op.call))
         states[op.key] = apply_op(states.get(op.key), op)
-        assert states[op.key] is not ILLEGAL, f"operation {i} does not fit"
+        assert states[op.key] is not ILLEGAL, f"operation {i} has an illegal result"
     for i, op in enumerate(operations):
         assert i in replayed or i == excluded or op.type == INFO, f"operation {i} was left out"
 
@@ -77,7 +79,7 @@ def _ms_to_ns(ms: float) -> int:
 
 
 def apply_op(state: Any, op: GeneratedOp) -> Any:
-    """The register after an operation that was answered so; REFUSES if it cannot have been."""
+    """Return the register's value after `op`, or ILLEGAL if its result is impossible."""
     if op.f == "write":
         return op.value
     if op.f == "read":
@@ -90,7 +92,7 @@ def apply_op(state: Any, op: GeneratedOp) -> Any:
 
 
 def has_violation_proof(generated: GeneratedHistory) -> bool:
-    """Whether one of the module's proofs holds for the window."""
+    """Return whether one of the arguments in the module docstring applies to the window."""
     return (
         _prove_quiet_window(generated) if generated.shape.quiet else _prove_busy_window(generated)
     )
@@ -128,7 +130,7 @@ def _prove_busy_window(generated: GeneratedHistory) -> bool:
     a = first.value
     writers = _find_writers(generated, a)
     if a is None or first.f != "write" or writers != [generated.window[0]]:
-        return False  # None is there before anything is written
+        return False  # None is the initial value, so it has no unique writer.
     if generated.shape.bad == STALE_READ:
         _, b, read = window
         is_overwritten = (
@@ -168,7 +170,7 @@ def _precedes(first: GeneratedOp, second: GeneratedOp) -> bool:
 
 
 def _find_writers(generated: GeneratedHistory, value: Any) -> list[int]:
-    """The operations that may have written a value of the window's key."""
+    """Return the indices of the operations that may have written `value` to key 0."""
     return [
         i
         for i, op in enumerate(generated.operations)

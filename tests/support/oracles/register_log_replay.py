@@ -1,7 +1,8 @@
-"""A judge that needs no search: every reply has its position, and the log says what stood there.
+"""An oracle that checks register responses against a node's log, without any search.
 
-It replays the log of a node and holds the replies against it: each value, each refusal, and that
-positions refine real time. Independent of the systems' own code and of the checkers.
+Each response carries a log position. The oracle replays the log, and checks each value, each failed
+compare-and-set, and that positions respect real-time order. It is independent of the systems and
+the checkers.
 """
 
 from __future__ import annotations
@@ -13,11 +14,11 @@ from typing import Any
 from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
 
-VersionsByKey = dict[Any, tuple[list[int], list[Any]]]  # key: positions of its changes, values
+VersionsByKey = dict[Any, tuple[list[int], list[Any]]]  # key -> (log positions, values)
 
 
 def replay_log(node_state: NodeState) -> VersionsByKey:
-    """What each key was, from which position on."""
+    """Return the versions of each key, with the log position that created each one."""
     versions: VersionsByKey = {}
     applied: set[tuple[Any, Any]] = set()
     for entry in node_state.log:
@@ -38,7 +39,7 @@ def replay_log(node_state: NodeState) -> VersionsByKey:
 
 
 def value_at(versions: VersionsByKey, key: Any, position: int) -> Any:
-    """The value of a key in the state at a position."""
+    """Return the value of a key after the log entry at `position`."""
     positions, values = versions.get(key, ([], []))
     index = bisect_right(positions, position)
     return values[index - 1] if index else None
@@ -47,11 +48,13 @@ def value_at(versions: VersionsByKey, key: Any, position: int) -> Any:
 def find_log_mismatches(
     history: Iterable[Op], node_state: NodeState, *, fresh_reads: bool
 ) -> list[str]:
-    """All that is wrong with a history of register operations; `fresh_reads` where reads must see
-    what was acknowledged before them."""
+    """Describe each mismatch between a register history and the log.
+
+    With `fresh_reads`, a read must see every operation that completed before it was invoked.
+    """
     versions = replay_log(node_state)
     problems: list[str] = []
-    floors: dict[int, tuple[int, int]] = {}  # at the call: highest position of all, of the session
+    floors: dict[int, tuple[int, int]] = {}  # Highest (global, session) position at invocation.
     max_position = 0
     session_positions: dict[Any, int] = {}
     for op in history:
@@ -79,7 +82,7 @@ def find_log_mismatches(
         elif op.f == "read" and value_at(versions, key, position) != op.value:
             problems.append(prefix + f"the value there was {value_at(versions, key, position)}")
         elif op.f == "cas" and op.value[1] in versions.get(key, ([], []))[1]:
-            problems.append(prefix + "refused, yet done")
+            problems.append(prefix + "it failed, but its write is in the log")
         elif op.error == "precondition-failed" and value_at(versions, key, position) != op.observed:
             problems.append(prefix + f"the value there was {value_at(versions, key, position)}")
         global_floor, session_floor = floors[op.process]

@@ -1,5 +1,4 @@
-"""Checks a verdict against the history alone: its order is replayed, its proof
-checked edge by edge."""
+"""Verify a transaction verdict independently, by replaying its order or checking its proof."""
 
 from __future__ import annotations
 
@@ -28,7 +27,7 @@ from weaklink.checker.transactions.solver import LevelResult, check_level
 from weaklink.harness.contracts.checker import Verdict
 
 OBSERVED_EDGE_KINDS = {"wr", "session", "time"}
-TxnEvent = tuple[int, int]  # a transaction, 0 for its start or 1 for its end
+TxnEvent = tuple[int, int]  # (transaction, 0 for its start or 1 for its commit)
 
 
 def check_and_verify(
@@ -37,7 +36,7 @@ def check_and_verify(
     level: IsolationLevel,
     keys: Sequence[Any] = (),
 ) -> LevelResult:
-    """The engine's verdict, which is shown to be right by itself."""
+    """Run the checker, verify its schedule or proof, and return its result."""
     result = check_level(reads_from, level, UnlimitedBudget())
     if result.verdict == Verdict.VALID:
         assert is_valid_schedule(txns, level, result.order.tolist())
@@ -50,22 +49,25 @@ def check_and_verify(
 
 
 class RegisterProofVerifier:
-    """The history of registers that a proof is about."""
+    """A verifier of cycle proofs over register transactions."""
 
     def __init__(
         self, txns: Sequence[OracleTransaction], level: IsolationLevel, keys: Sequence[Any] = ()
     ) -> None:
-        """`keys` are those of the keys, if these are not numbered as they come."""
+        """Initialize the verifier.
+
+        `keys` maps the proof's key numbers to keys. The default is the order of first appearance.
+        """
         self.txns, self.level = txns, level
         self.keys = list(keys or dict.fromkeys(key for txn in txns for _, key, _ in txn.micro_ops))
         self.has_start_and_commit = level.isolation in (PREFIX, SNAPSHOT)
 
     def verify(self, proof: CycleProof) -> None:
-        """Raises AssertionError where a step does not follow, or is only assumed."""
+        """Assert that every step follows, and that no assumption is left undischarged."""
         assert self.verify_steps(proof) == set()
 
     def verify_steps(self, proof: CycleProof) -> set[tuple[int, int]]:
-        """Check all steps; what the proof assumes."""
+        """Verify the steps and the cycle, and return the edges that the proof assumes."""
         assumptions = set()
         for i, step in enumerate(proof.steps):
             assert {*map(id, step.premises)} <= {*map(id, proof.steps[:i])}
@@ -81,11 +83,11 @@ class RegisterProofVerifier:
         self.assert_cycle(proof.cycle)
         return assumptions
 
-    # what the history says
+    # Facts from the history
 
     def final_write(self, t: int, key: Any) -> Any:
         values = [v for f, k, v in self.txns[t].micro_ops if (f, k) == ("w", key)]
-        assert values, "it wrote nothing there"
+        assert values, f"transaction {t} did not write {key!r}"
         return values[-1]
 
     def assert_read(self, t: int, key: Any, value: Any) -> None:
@@ -110,7 +112,7 @@ class RegisterProofVerifier:
         else:
             assert step.kind == "time" and self.level.order == REAL_TIME_ORDER and a.ret < b.call
 
-    # what follows
+    # Inference rules
 
     def order(self, step: ProofStep, premises: Sequence[ProofStep]) -> None:
         key = self.keys[step.key]
@@ -147,7 +149,7 @@ class RegisterProofVerifier:
     def assert_visibility_premise(
         self, reader: int, premises: Sequence[ProofStep], key: Any, value: Any
     ) -> None:
-        """Weak levels see less: what counts for the order of writers."""
+        """Assert that the premises make a writer visible to `reader` at this level."""
         kinds = {step.kind for step in premises}
         isolation = self.level.isolation
         assert isolation not in (READ_UNCOMMITTED, READ_COMMITTED)
@@ -165,7 +167,7 @@ class RegisterProofVerifier:
         if isolation == PARALLEL_SNAPSHOT:
             assert "rw" not in kinds
 
-    # paths and cycles
+    # Paths and cycles
 
     def edge_endpoints(self, step: ProofStep) -> tuple[TxnEvent, TxnEvent]:
         source, target = (0, 1) if step.kind == "rw" else (1, 0)
@@ -200,13 +202,13 @@ class RegisterProofVerifier:
 
 
 class ListProofVerifier(RegisterProofVerifier):
-    """The history of lists that a proof is about. Its lists tell the order of writers, too."""
+    """A verifier for list-append transactions, whose reads also reveal the version order."""
 
     def appended_values(self, t: int, key: Any) -> list[Any]:
         return [value for f, k, value in self.txns[t].micro_ops if (f, k) == ("append", key)]
 
     def external_reads(self, t: int, key: Any) -> list[list[Any]]:
-        """What a transaction read of a key that others had appended."""
+        """Return the lists that `t` read from `key`, without its own appends."""
         own_appends: list[Any] = []
         reads = []
         for f, k, value in self.txns[t].micro_ops:
@@ -217,7 +219,7 @@ class ListProofVerifier(RegisterProofVerifier):
         return reads
 
     def final_write(self, t: int, key: Any) -> Any:
-        assert self.appended_values(t, key), "it appended nothing there"
+        assert self.appended_values(t, key), f"transaction {t} did not append to {key!r}"
         return self.appended_values(t, key)[-1]
 
     def assert_read(self, t: int, key: Any, value: Any) -> None:
@@ -238,7 +240,7 @@ class ListProofVerifier(RegisterProofVerifier):
         longest_read = max(reads, key=len, default=[])
         a, b = self.appended_values(step.source, key), self.appended_values(step.target, key)
         source_positions = [longest_read.index(element) for element in a if element in longest_read]
-        # what no read shows came after all that one does
+        # Elements that were never read come after all elements that were.
         target_positions = [
             longest_read.index(element) if element in longest_read else len(longest_read)
             for element in b
@@ -250,4 +252,4 @@ class ListProofVerifier(RegisterProofVerifier):
     def assert_visibility_premise(
         self, reader: int, premises: Sequence[ProofStep], key: Any, value: Any
     ) -> None:
-        """What a reader saw before is checked on registers."""
+        """Do nothing: the register tests cover the visibility premises."""

@@ -1,4 +1,4 @@
-"""A slow and obvious judge of one counter's history, for tests: it tries every order."""
+"""A brute-force oracle for the history of one ZooKeeper counter."""
 
 from __future__ import annotations
 
@@ -10,8 +10,11 @@ from weaklink.harness.history.op import FAIL, OK
 
 
 def is_counter_history_valid(history: History) -> bool:
-    """Whether there is an order of all that came out ok and some of what is unknown, in which zxids
-    and real time agree, and every increment makes one more than what was there."""
+    """Return whether some order is consistent with the results, real time and zxids.
+
+    The order contains all ok operations and any subset of the indeterminate ones. Each increment
+    must return the previous value plus one.
+    """
     calls = [call for call in history.calls if not _has_outcome(call, FAIL)]
     definite = [call for call in calls if _has_outcome(call, OK)]
     indeterminate = [call for call in calls if not _has_outcome(call, OK)]
@@ -47,8 +50,11 @@ def _respects_real_time(order: Sequence[Call]) -> bool:
 
 
 def _respects_zxid_order(order: Sequence[Call]) -> bool:
-    """Zxids grow with each increment; what is read after it may be read at its own. Reads between
-    two increments see the same, whatever their order."""
+    """Return whether the order is consistent with the zxids.
+
+    An increment has a higher zxid than everything before it, and later reads have at least its
+    zxid. Reads between two increments may be in any zxid order.
+    """
     for i, earlier in enumerate(order):
         is_increment = earlier.invoke.f == "increment"
         for j in range(i + 1, len(order)):

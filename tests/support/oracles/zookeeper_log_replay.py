@@ -1,8 +1,8 @@
-"""A judge of registers in the tree that needs no search: the log says what stood at each zxid.
+"""An oracle that checks ZooKeeper register responses against a server's log.
 
-It replays the log of a server and holds the history against it: each line's error, each answer at
-its position, that nothing was done twice, and that positions refine real time and each session's
-order. Independent of the service's own code and of the checkers.
+It replays the log, without any search. It checks each entry's error, each response at its zxid,
+that no request is applied twice, and that zxids respect real-time and session order. It is
+independent of the service and the checkers.
 """
 
 from __future__ import annotations
@@ -14,19 +14,19 @@ from typing import Any
 from weaklink.harness.history.op import FAIL, INVOKE, OK, Op
 
 ZkLogRecord = Mapping[str, Any]
-# why, only requests say: they are not in the log
+# The cause of these errors is in the request, which the log does not contain.
 UNVERIFIABLE_ERRORS = ("session-moved", "out-of-order")
 
 
 class ReplayedZkLog:
-    """A log, replayed: `problems` is what is wrong with it, `entries` are its lines by position."""
+    """A replayed log, with its inconsistencies in `problems` and its `entries` by zxid."""
 
     def __init__(self, log: Iterable[ZkLogRecord]) -> None:
         self.problems: list[str] = []
         self.entries: dict[int, ZkLogRecord] = {}
         self._values: dict[str, tuple[list[int], list[Any]]] = {}  # by path: positions, values
         self._versions: dict[str, int] = {}
-        self._last_seq: dict[str, int] = {}  # of each open session: its last request in the log
+        self._last_seq: dict[str, int] = {}  # The last logged request of each open session.
         for entry in log:
             self.entries[entry["position"]] = entry
             expected = self._apply_entry(entry)
@@ -34,13 +34,13 @@ class ReplayedZkLog:
                 self.problems.append(f"{entry}: expected error {expected}")
 
     def value_at(self, path: str, position: int) -> Any:
-        """A register's value in the state at a position; None where there was none."""
+        """Return a register's value at a zxid, or None if it did not exist."""
         positions, values = self._values.get(path, ([], []))
         index = bisect_right(positions, position)
         return values[index - 1] if index else None
 
     def _apply_entry(self, entry: ZkLogRecord) -> str | None:
-        """Carry out a line; returns the error that it should have."""
+        """Apply a log entry, and return the error that it should have, if any."""
         kind, session, value = entry["type"], entry["session"], entry["value"]
         if kind == "createSession":
             self._last_seq[value["session"]] = 0
@@ -81,11 +81,14 @@ class ReplayedZkLog:
 def find_zxid_mismatches(
     history: Iterable[Op], log: Iterable[ZkLogRecord], *, fresh_reads: bool
 ) -> list[str]:
-    """All that is wrong with a history of register operations; `fresh_reads` where reads must see
-    what was acknowledged before them."""
+    """Describe each mismatch between a register history and the log.
+
+    With `fresh_reads`, a read must see every operation that completed before it was invoked.
+    """
     replayed = ReplayedZkLog(log)
     problems = list(replayed.problems)
-    floors: dict[Any, tuple[int, dict[Any, int]]] = {}  # at the call: highest position, by session
+    # Highest zxid at invocation: overall, and per session.
+    floors: dict[Any, tuple[int, dict[Any, int]]] = {}
     max_position, session_positions = 0, dict[Any, int]()
     for op in history:
         if not op.is_client:
@@ -94,9 +97,9 @@ def find_zxid_mismatches(
             floors[op.process] = (max_position, dict(session_positions))
             continue
         if op.type == FAIL and not isinstance(op.position, int):
-            continue  # it was not even asked, or no answer came to a read
+            continue  # The request was never sent, or a read timed out.
         if not isinstance(op.position, int):
-            continue  # of unknown outcome
+            continue  # Indeterminate.
         if problem := _check_response(op, replayed):
             problems.append(f"{op}: {problem}")
         is_write = op.type == OK and op.f != "read"
@@ -113,7 +116,7 @@ def find_zxid_mismatches(
 
 
 def _check_response(op: Op, replayed: ReplayedZkLog) -> str | None:
-    """What the log has against an answer, or None."""
+    """Describe how a response contradicts the log, or return None."""
     path, zxid = f"/k{op.key}", op.position
     value = replayed.value_at(path, zxid)
     entry = replayed.entries.get(zxid, {})
@@ -123,7 +126,7 @@ def _check_response(op: Op, replayed: ReplayedZkLog) -> str | None:
         return None if value == op.observed else f"the value there was {value}"
     if op.type == FAIL:
         if op.error == "bad-version" and entry.get("error") != "bad-version":
-            return "its refusal is not in the log"
+            return "its rejection is not in the log"
         return None
     if (entry.get("session"), entry.get("seq"), entry.get("error")) != (op.session, op.seq, None):
         return "its write is not in the log"

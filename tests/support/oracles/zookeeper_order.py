@@ -1,7 +1,7 @@
-"""Ordered sequential consistency by trying every order: slow, and obviously what it says.
+"""A brute-force oracle for ordered sequential consistency, and histories to test it on.
 
-Also random histories to try it on, made by a small service that keeps the guarantee, or breaks it
-in one of several ways. Nothing of the checker is used here.
+The histories come from a small service that either provides the guarantee or violates it in one of
+several ways. This module is independent of the checker.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ NO_RETURN = 10**9
 
 
 class ZkOracleOp(Struct):
-    """One operation, as the oracle takes it. `outcome`: ok, fail, info or open."""
+    """An operation in the oracle's format. `outcome` is ok, fail, info or open."""
 
     f: str
     value: Any
@@ -33,7 +33,7 @@ class ZkOracleOp(Struct):
     result: Any = None
     error: Any = None
     history_index: int = 0
-    has_session_info: bool = False  # whether the completion named session and seq
+    has_session_info: bool = False  # Whether the completion included the session.
 
     @property
     def client(self) -> Hashable:
@@ -46,11 +46,15 @@ class ZkOracleOp(Struct):
         )
 
 
-# --- the brute force
+# --- brute-force search
 
 
 def has_legal_order(all_ops: Sequence[ZkOracleOp], model: Any, real_time: bool) -> bool:
-    """Whether some order of all that was done, and some of what may have been, is legal."""
+    """Return whether all definite and some indeterminate operations have a legal order.
+
+    The order must preserve each client's order. With `real_time`, an operation other than a read
+    must also follow every operation that returned before it was called.
+    """
     ops = [op for op in all_ops if _is_informative(op)] + list(_possible_expirations(all_ops)) * (
         model is TreeOracleModel
     )
@@ -69,8 +73,11 @@ INFORMATIVE_ERRORS = ("precondition-failed", "no-node", "node-exists", "bad-vers
 
 
 def _possible_expirations(ops: Sequence[ZkOracleOp]) -> Iterator[ZkOracleOp]:
-    """A session that may have made an ephemeral may end: after all that it certainly did; at any
-    time, and as often as it may have made some, where nobody knows which session it was."""
+    """Yield an optional expiry for each session that may own an ephemeral znode.
+
+    A known session expires after all its definite operations. If the session is unknown, an expiry
+    may happen at any time, once per ephemeral create.
+    """
     for client in {op.client: None for op in ops}:
         creates = [
             op
@@ -125,13 +132,13 @@ def _search(
 
 
 class RegisterOracleModel:
-    """Values by key."""
+    """A model whose state maps keys to values."""
 
     initial: ClassVar[Any] = {}
 
     @staticmethod
     def apply(state: dict[Any, Any], op: ZkOracleOp) -> tuple[Any, Any, dict[Any, Any]]:
-        """(result, error, state after)"""
+        """Return (result, error, next state)."""
         current = state.get(op.key)
         if op.f == "write":
             return op.value, None, {**state, op.key: op.value}
@@ -152,7 +159,7 @@ class RegisterOracleModel:
 
 
 class TreeOracleModel:
-    """Znodes as [data, version, cversion, owner] by path."""
+    """A model whose state maps paths to [data, version, cversion, owner]."""
 
     initial: ClassVar[Any] = {"/": [None, 0, 0, None]}
 
@@ -237,7 +244,7 @@ class TreeOracleModel:
 
 
 def _results_match(actual: Any, expected: Any) -> bool:
-    """The same, but that an ephemeral of an unknown session may be anybody's."""
+    """Compare results, accepting any owner for an ephemeral of an unknown session."""
     if isinstance(actual, dict) and isinstance(expected, dict) and expected["ephemeralOwner"] == 1:
         return actual["ephemeralOwner"] is not None and _results_match(
             {**actual, "ephemeralOwner": None}, {**expected, "ephemeralOwner": None}
@@ -255,8 +262,10 @@ def _parent_path(path: str) -> str:
 
 
 class OrderedFakeService:
-    """Sessions that read at places of one log. `bug_probability` is the share of steps that go
-    wrong."""
+    """A service whose sessions read from monotonic positions in one log.
+
+    Each operation misbehaves with probability `bug_probability`.
+    """
 
     def __init__(self, model: Any, rng: Random, bug_probability: float) -> None:
         self.model, self.rng, self.bug_probability = model, rng, bug_probability
@@ -264,7 +273,7 @@ class OrderedFakeService:
         self.read_positions: dict[Hashable, int] = {}
 
     def execute(self, op: ZkOracleOp) -> tuple[Any, Any]:
-        """Carry it out: (result, error)."""
+        """Execute an operation, and return (result, error)."""
         is_buggy = self.rng.random() < self.bug_probability
         low, high = self.read_positions.get(op.client, 0), len(self.states) - 1
         if op.f in ("sync", "expire") or not (op.is_read or op.f == "cas"):
@@ -286,7 +295,7 @@ class OrderedFakeService:
 
 
 def random_history(rng: Random, tree: bool) -> tuple[list[ZkOracleOp], History]:
-    """At most 8 operations of up to 4 processes, with or without sessions, with equal times."""
+    """Generate up to 8 operations from up to 4 threads, with time ties and optional sessions."""
     model = TreeOracleModel if tree else RegisterOracleModel
     bug_probability = rng.choice((0, 0.6, 1, 1) if tree else (0, 0.3, 0.6, 1))
     service = OrderedFakeService(model, rng, bug_probability)
@@ -303,7 +312,7 @@ def random_history(rng: Random, tree: bool) -> tuple[list[ZkOracleOp], History]:
     now = 0
 
     def execute_through(op: ZkOracleOp) -> None:
-        """Carry out what its session asked for, up to this."""
+        """Execute the session's queued operations up to and including `op`."""
         queue = queues[op.client]
         while op in queue:
             next_op = queue.pop(0 if rng.random() >= bug_probability else -1)
@@ -397,7 +406,7 @@ CORRUPTIBLE_OPS = ("exists", "getData", "getChildren", "setData", "create", "mul
 
 
 def _corrupt_result(result: Any, rng: Random) -> Any:
-    """Another answer, that might just be right at another moment."""
+    """Return a different result that could be correct in another state."""
     if isinstance(result, list):
         first = rng.choice((1, 2, 3)) if isinstance(result[0], int) else result[0]
         return [first, _corrupt_result(result[1], rng)]

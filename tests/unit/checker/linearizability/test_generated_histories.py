@@ -98,7 +98,7 @@ def test_certificate_is_rejected_once_wrong_response_is_corrected(kind: str, qui
     else:
         other = generated.operations[generated.window[1]].value[1] if kind == DOUBLE_CAS else -7
         right.value = right.result = [other, right.value[1]]
-    with pytest.raises(AssertionError, match="not proved to be wrong"):
+    with pytest.raises(AssertionError, match="no proof of the violation"):
         verify_certificate(generated)
 
 

@@ -38,7 +38,7 @@ def test_node_that_is_added_catches_up_before_it_votes() -> None:
     leader = net.elect()
     net.write(50)
     net.isolated = {"n4"}
-    with pytest.raises(AssertionError, match="does not come about"):
+    with pytest.raises(AssertionError, match="timed out"):
         net.administer("add-node", "n4", 1 * SECOND)
     members = net.up[leader].raft.config
     assert sorted(members.voters) == ["n1", "n2", "n3"] and members.learners == ("n4",)
@@ -51,7 +51,7 @@ def test_learner_is_made_a_voter_by_the_next_leader() -> None:
     net = RaftTestCluster(nodes=4, spares=1)
     leader = net.elect()
     net.isolated = {"n4"}
-    with pytest.raises(AssertionError, match="does not come about"):
+    with pytest.raises(AssertionError, match="timed out"):
         net.administer("add-node", "n4", 1 * SECOND)
     net.kill(leader)
     net.elect()
