@@ -1,4 +1,4 @@
-"""What states a system was in, and which faults met them."""
+"""Tests for state coverage: the cluster's states, and the faults that were active in each."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Progress says how many operations are done, and which faults are in force."""
+"""The progress display shows operation counts and active faults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A recipe around a client: what it passes on, keeps and holds back, effect by effect."""
+"""Tests for the effects that a recipe client forwards, consumes or buffers."""
 
 from __future__ import annotations
 
@@ -32,8 +32,11 @@ OP_TIMEOUT = 1000
 
 
 class FakeInnerClient:
-    """The system's client: it sends each operation to its node, and completes it with what is
-    received for it; "event" is observed. Its timer completes all that is open as info."""
+    """A fake of the system's client that sends each operation to its node.
+
+    A message that names an operation's `f` completes it as ok, and the message "event" is recorded
+    as an observation. The timer completes all pending operations as info.
+    """
 
     def __init__(self) -> None:
         self.open: list[Op] = []
@@ -67,13 +70,12 @@ class ScriptedRecipe(RecipeClient):
 def start_recipe(
     script: Callable[[RecipeClient, Op], RecipeCoroutine],
 ) -> tuple[ScriptedRecipe, list[Effect]]:
-    """A recipe that was invoked by process 7 at time 100, and what it asked for."""
+    """Invoke a recipe as process 7 at time 100, and return it with its first effects."""
     recipe = ScriptedRecipe(script)
     return recipe, list(recipe.invoke(invoke("recipe", process=7), 100))
 
 
 def find_completion(effects: Iterable[Effect]) -> Op:
-    """The completion among the effects."""
     [op] = [effect.op for effect in effects if isinstance(effect, CompleteOp)]
     return op
 
@@ -151,7 +153,7 @@ def test_pause_outlasts_the_timeout_and_completes_as_info() -> None:
     def script(composite: RecipeClient, op: Op) -> RecipeCoroutine:
         yield PauseClient(5 * OP_TIMEOUT)
         yield RecipeSleep(1)
-        raise AssertionError("its time was up")
+        raise AssertionError("the recipe continued after its timeout")
 
     recipe, effects = start_recipe(script)
     assert effects == [SetTimer(RECIPE_TIMER, 5 * OP_TIMEOUT)]
@@ -183,7 +185,7 @@ def test_crashed_client_ignores_messages_and_timers() -> None:
     def script(composite: RecipeClient, op: Op) -> RecipeCoroutine:
         yield SubOp("get")
         yield CrashClient()
-        raise AssertionError("a dead client went on")
+        raise AssertionError("the recipe continued after its client crashed")
 
     recipe, _ = start_recipe(script)
     assert find_completion(recipe.receive("n1", "get", 120)).error == "client died"

@@ -1,4 +1,4 @@
-"""Scripts: straight-line client protocols as cores."""
+"""Tests for the adapter that runs a client coroutine as a state machine."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class UnrelatedMessage(Struct, frozen=True):
 
 
 def try_two_nodes(op, now) -> ClientCoroutine:
-    """Ask n1, then n2, then sleep and give up."""
+    """Send the request to n1, then to n2, then sleep and fail."""
     for node in ("n1", "n2"):
         reply = yield SendAndWait(node, GetRequest(1), 100 * MS)
         if reply is not None:
@@ -143,7 +143,7 @@ def test_coroutine_that_never_waits_completes_immediately():
         (None, r"run returned None: expected ok\(op, ...\), fail"),
         (
             GetRequest(1),
-            r"run yielded Get\(id=1\): expected SendAndWait, Sleep, Send or ReportState",
+            r"run yielded GetRequest\(id=1\): expected SendAndWait, Sleep, Send or ReportState",
         ),
         (Sleep(MS * 0.5), "run waits 500000.0: expected integer nanoseconds, such as SECOND // 10"),
     ],

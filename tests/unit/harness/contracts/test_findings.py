@@ -1,4 +1,4 @@
-"""Tests that the built-in checkers give documented codes."""
+"""The built-in checkers report findings with documented codes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SOURCES = {
 
 
 def results_without_findings(source: str) -> list[int]:
-    """Return the lines that create a Result which may not be valid, but has no findings."""
+    """Return the lines that create a possibly non-valid CheckResult without findings."""
     return [
         node.lineno
         for node in ast.walk(ast.parse(source))

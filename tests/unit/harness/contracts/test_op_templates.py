@@ -1,4 +1,4 @@
-"""Operations in a plan's own words: what is drawn for each."""
+"""Tests for parsing a plan's custom operations and generating their values."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Promises in a user's own words: which answers keep them, beside what clients were told."""
+"""Tests for checking a plan's properties against query responses and acknowledged operations."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ OP_TEMPLATES = parse_custom_operations(
 
 
 def recorded_orders() -> AcknowledgedOps:
-    """Orders 1 and 2 were answered, nobody knows of 3, and 4 was refused."""
+    """Return orders of which 1 and 2 are acknowledged, 3 is indeterminate and 4 failed."""
     orders = AcknowledgedOps()
     for number in (1, 2, 3, 4):
         orders.record("order", number, {"id": number, "item": 5}, is_acknowledged=number < 3)

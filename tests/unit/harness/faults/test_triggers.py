@@ -1,4 +1,4 @@
-"""Faults that wait for a moment of cores: they come there, and at the node where it came."""
+"""A triggered fault is injected when its event occurs, on the node where it occurred."""
 
 from __future__ import annotations
 

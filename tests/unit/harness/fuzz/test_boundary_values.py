@@ -1,4 +1,4 @@
-"""Settings are found by their names, and drawn near where something changes."""
+"""Tests for finding tunable settings by name and generating boundary values for them."""
 
 from __future__ import annotations
 
@@ -120,7 +120,7 @@ def test_delays_cluster_just_above_durations_in_the_source(tmp_path: Path) -> No
     spans = [
         boundary_values.sample_near_boundary([370], 1, 1000, Random(seed)) for seed in range(400)
     ]
-    assert sum(370 < span < 444 for span in spans) > 40  # by chance alone about 10
+    assert sum(370 < span < 444 for span in spans) > 40  # About 10 without the bias.
 
 
 def test_generated_plan_does_not_leak_a_secret_next_to_a_setting(
@@ -168,7 +168,7 @@ def test_numbers_with_misleading_names_are_not_fuzzed(args: str) -> None:
     for system in (make_program(*args.split()), make_program("sh", "-c", args)):
         plan = make_plan(system)
         assert not boundary_values.sample_low_thresholds(tunable_settings(plan), Random(0))
-        assert set(list_fuzzable_settings(plan)) <= {"--batch-ttl"}  # which is a time
+        assert set(list_fuzzable_settings(plan)) <= {"--batch-ttl"}  # A TTL is a duration.
 
 
 def test_settings_are_found_in_json_yaml_and_toml() -> None:

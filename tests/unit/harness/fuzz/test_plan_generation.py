@@ -1,4 +1,4 @@
-"""Plans that are drawn: each another one, all of them plans, and within what is promised."""
+"""Generated plans are distinct and valid, and use only faults that the system tolerates."""
 
 from __future__ import annotations
 

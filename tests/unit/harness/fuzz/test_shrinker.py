@@ -1,4 +1,4 @@
-"""A plan becomes smaller as long as it shows what it did."""
+"""The shrinker minimizes a plan while preserving its failure."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def run_and_load_history(plan: Plan, directory: Path) -> History:
 
 
 def applied_faults(history: History) -> list[tuple[str, str, int]]:
-    """Which faults took hold, on whom, and when they were asked for, in whole ms."""
+    """Return `(kind, shape, request time in ms)` for each applied fault, in time order."""
     requested_at: dict[str, int] = {}
     applied = []
     for op in history.ops:
@@ -62,7 +62,7 @@ def applied_faults(history: History) -> list[tuple[str, str, int]]:
 
 
 def test_explicit_fault_schedule_reproduces_the_client_history(tmp_path: Path) -> None:
-    """What one run in a hundred shows would not be there otherwise."""
+    """Shrinking would lose a rare failure if the explicit schedule changed the run."""
     plan = load_plan(
         {
             "system": "raft",
@@ -87,7 +87,7 @@ def test_explicit_fault_schedule_reproduces_the_client_history(tmp_path: Path) -
 
 
 def start_shrinking(plan: Plan) -> tuple[FailingRun, shrink._TrialRunner]:
-    """A plan's run, which has to fail, and what tries other plans for the same failure."""
+    """Run a failing plan, and return the run and a runner that looks for the same failure."""
     captured: list[tuple[History, Mapping[str, CheckResult]]] = []
     result = run_plan(plan, RunOptions(on_checked=lambda *args: captured.append(args)))
     signature = failure_signatures(result.results)[0]
@@ -102,7 +102,7 @@ def run_history(plan: Plan) -> History:
 
 
 def find_failing_plan(bug: str, workload: str) -> Plan:
-    """Leaders of Raft are cut off, and other faults come that the bug does not need."""
+    """Return a failing Raft plan with leader partitions and irrelevant packet delays."""
     faults = [
         {
             "fault": "partition",
@@ -127,14 +127,14 @@ def find_failing_plan(bug: str, workload: str) -> Plan:
     ("bug", "workload"), [("reads-without-round", "cas-register"), ("txn-reads-apart", "bank")]
 )
 def test_shrinking_removes_faults_and_ops_without_a_false_positive(bug: str, workload: str) -> None:
-    """One workload's operations are spelled out, the other's are only times."""
+    """The shrunk plan lists full operations for cas-register, but only times for bank."""
     first, runner = start_shrinking(find_failing_plan(bug, workload))
     minimal = shrink_run(first, runner, lambda: runner.run_count / 80)
     assert first.fault_count > 4 and first.op_count > 100
     assert minimal.fault_count <= 1 and minimal.op_count <= 20
     plan = load_plan(yaml.safe_load(dump_plan(minimal.plan)))
     assert plan.ops and bool(plan.ops[0].f) == (workload == "cas-register")
-    assert plan.system == first.plan.system  # the promise may rest on its options
+    assert plan.system == first.plan.system  # Guarantees may depend on the options.
     assert plan.recovery_time == first.plan.recovery_time
     replayed = runner.run_once(plan)
     assert replayed and (replayed.fault_count, replayed.op_count) == (
@@ -167,7 +167,7 @@ def test_listed_operations_give_the_same_history(workload: str) -> None:
 @pytest.mark.real
 @pytest.mark.ci
 def test_lowering_a_threshold_reduces_the_operations_needed() -> None:
-    """No snapshot is taken before 60 entries, unless the setting changes."""
+    """The bug needs a snapshot, which takes 60 entries unless the setting is lowered."""
     system = {"name": "raft", "bug": "image-forgets-vote", "snapshot_every": 60}
     kill = {"fault": "kill", "targets": "all", "at": "1500ms", "duration": "50ms", "every": "700ms"}
     plan = {"system": system, "workload": "kv", "nemesis": [kill], "rate": 150}
@@ -184,7 +184,7 @@ def test_busy_client_does_not_block_other_clients() -> None:
     plan = {"system": "toy", "workload": "register", "time_limit": "2s", "ops": ops}
     *writes, last = (call.invoke for call in run_history(load_plan(plan)).calls)
     assert [(op.value, op.time == SECOND) for op in writes] == [(0, True), (2, True), (1, False)]
-    assert last.f == "read"  # the only final read
+    assert last.f == "read"  # The only final read.
 
 
 @pytest.mark.parametrize(
@@ -210,7 +210,7 @@ def test_invalid_listed_operations_are_rejected(workload: str, op: str, message:
 
 @pytest.mark.parametrize(("faults", "ops"), [(3, 1), (0, 11)])
 def test_candidate_with_more_faults_or_operations_is_rejected(faults: int, ops: int) -> None:
-    """Though the run is much smaller in the other respect."""
+    """This holds even if the candidate is much smaller in the other dimension."""
 
     def run(plan: Plan, faults: int, ops: int) -> FailingRun:
         reads = [replace(invoke("read", process=n, time=n), index=n) for n in range(ops)]
@@ -236,7 +236,7 @@ def test_plan_is_unchanged_if_the_final_run_is_larger(
     capsys: pytest.CaptureFixture[str],
     in_process_runs: None,
 ) -> None:
-    """As may happen live, where no two runs are alike."""
+    """This can happen with the live driver, whose runs are nondeterministic."""
     monkeypatch.chdir(tmp_path)
     assert main(["run", "toy-split-brain", "--time-limit", "10s"]) == 0
     monkeypatch.setattr(
@@ -258,7 +258,8 @@ def test_shrunk_plan_reproduces_the_failure(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    assert main(["run", "toy-split-brain", "--time-limit", "10s"]) == 0  # which expects it
+    # The plan expects an anomaly.
+    assert main(["run", "toy-split-brain", "--time-limit", "10s"]) == 0
     assert main(["shrink", "latest", "--max-time", "2s"]) == 0
     output = capsys.readouterr().out
     assert ": shrinking the plan for up to 2 s" in output and "DOES NOT fail" not in output

@@ -1,4 +1,4 @@
-"""Generators: each combinator's own fact, seen in the history it makes."""
+"""Tests for each generator combinator, based on the history that it produces."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def numbered_ops(f: str):
     return lambda ctx: invoke(f, next(values))
 
 
-# What counts as a generator
+# Conversion of values to generators
 
 
 def test_op_is_emitted_once():
@@ -98,7 +98,7 @@ def test_polling_a_generator_is_pure():
     assert first[1].op(later) == first[1].op(later)
 
 
-# Changing and choosing ops
+# Transforming and selecting ops
 
 
 def test_map_changes_every_op():
@@ -149,7 +149,7 @@ def test_flip_flop_alternates_until_one_generator_is_exhausted():
 
 def test_any_does_not_poll_a_generator_before_its_wake_time():
     class DelayedGenerator:
-        """Has one op, at a time that it is sure of."""
+        """A generator that reports a definite wake time, and then emits a write."""
 
         wants_events = False
 
@@ -292,7 +292,7 @@ def test_stagger_keeps_its_rate_over_all_threads():
 def test_stagger_keeps_its_rate_when_ops_are_slightly_late():
     source = gen.clients(gen.stagger(10 * MS, gen.repeat(READ), Random(3)))
     history = run_generator(gen.time_limit(10 * SECOND, source), 1, latency=lambda rng: 7 * MS)
-    # 10 ms apart; one thread is busy at a third of them
+    # Ops are 10 ms apart on average, so the only thread is often busy when one is due.
     assert 960 < len(invoke_times(history)) < 1040
 
 
@@ -401,7 +401,7 @@ def test_clients_continue_after_faults_until_every_f_succeeds(
     recovers_at: int, expected_end: int
 ) -> None:
     def respond(op: Op, rng: Random) -> Op:
-        leader = "n1" if op.time < SECOND else "n2"  # one serves, and need not be the same
+        leader = "n1" if op.time < SECOND else "n2"  # The serving node changes.
         is_unavailable = op.f == "write" and SECOND <= op.time < recovers_at
         return fail(op, "unavailable") if is_unavailable else ok(op, 1, node=leader)
 
@@ -412,7 +412,7 @@ def test_clients_continue_after_faults_until_every_f_succeeds(
 
 
 def test_idle_client_does_not_prolong_recovery() -> None:
-    def respond(op: Op, rng: Random) -> Op:  # all have turned to n1
+    def respond(op: Op, rng: Random) -> Op:  # After 1 s, n1 serves all clients.
         return ok(op, 1, node=f"n{op.process}" if op.time < SECOND else "n1")
 
     reads = gen.delay(10 * MS, gen.repeat(READ))
@@ -472,7 +472,7 @@ def test_concurrent_keys_may_be_infinite_and_see_only_their_own_ops():
     assert all(n == 3 for key, n in by_key.items() if key < 15)
 
 
-# Watching
+# Tracing and validation
 
 
 def test_trace_logs_events_and_exhaustion():

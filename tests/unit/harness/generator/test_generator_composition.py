@@ -1,4 +1,4 @@
-"""Generators put together at random: what holds for every stack of them."""
+"""Property-based tests for random compositions of generators."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def combinators(
 
 
 class AlwaysPolled(Struct, frozen=True):
-    """Another generator that is asked again at every event: it is never sure of its waits."""
+    """A wrapper that makes every wait indefinite, so that it is polled at each event."""
 
     inner: gen.Generator
 
@@ -95,7 +95,7 @@ def run(source: gen.GeneratorLike, concurrency: int, seed: int) -> list[Op]:
 
 @given(composed_generators, st.integers(1, 4), seeds)
 def test_every_composition_produces_a_well_formed_history(source, concurrency, seed):
-    """Validated as it is emitted; here: indices, times, and one open op a process."""
+    """`gen.validate` checks each op. This checks indices, times and pairing."""
     history = run(source, concurrency, seed)
     assert [op.index for op in history] == list(range(len(history)))
     assert all(a.time <= b.time for a, b in pairwise(history))
@@ -132,7 +132,7 @@ def test_phases_never_overlap(first, second, concurrency, seed):
 
 @given(composed_generators, st.integers(1, 4), seeds)
 def test_running_a_composition_twice_gives_the_same_history(source, concurrency, seed):
-    """A stack is a value: running it uses nothing of it up."""
+    """Generators are immutable, so running one does not consume it."""
     source = gen.limit(400, source)
     first = run_generator(source, concurrency, respond=respond_randomly, seed=seed)
     assert first == run_generator(source, concurrency, respond=respond_randomly, seed=seed)
@@ -140,7 +140,6 @@ def test_running_a_composition_twice_gives_the_same_history(source, concurrency,
 
 @given(composed_generators, st.integers(1, 4), seeds)
 def test_skipping_polls_during_definite_waits_changes_nothing(source, concurrency, seed):
-    """The interpreter does not ask at every event where the generator is sure: nothing is lost."""
     generator = gen.to_generator(gen.limit(400, source))
     optimized = run_generator(generator, concurrency, respond=respond_randomly, seed=seed)
     assert optimized == run_generator(

@@ -1,4 +1,4 @@
-"""The interpreter: commands out, completions in, and what it records."""
+"""Tests for the commands that the interpreter issues and the history that it records."""
 
 from __future__ import annotations
 

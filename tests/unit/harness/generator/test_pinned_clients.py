@@ -1,4 +1,4 @@
-"""Witnesses stay at the node that a fault hits."""
+"""Pinned clients send their operations to the node that a fault targets."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ PLAN = {
 
 
 def run_invocations(**changes: Any) -> list[Op]:
-    """The invocations of a run before its final reads."""
+    """Run the plan, and return the invocations that precede the final reads."""
     test, ops = build.assemble_test(load_plan({**PLAN, **changes})), list[Op]()
     test.driver.drive(
         test.driver_config, Interpreter(test.generator, 10, ops.append), lambda status: None

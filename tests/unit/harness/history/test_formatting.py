@@ -1,4 +1,4 @@
-"""A sentence and a label say the same of an operation."""
+"""Tests for formatting operations as sentences and as plot labels."""
 
 from __future__ import annotations
 

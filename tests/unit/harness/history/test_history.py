@@ -1,4 +1,4 @@
-"""A history pairs what was asked with what was answered, and refuses what cannot be."""
+"""A history pairs invocations with completions, and rejects malformed input."""
 
 from __future__ import annotations
 

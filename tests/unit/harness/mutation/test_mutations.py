@@ -1,6 +1,6 @@
-"""Lies that are told on a system's behalf: each check notices them, or is right to let them pass.
+"""Each workload's checks detect or permit each mutation, as documented.
 
-docs/reference/mutation-testing.md says which; here each lie in its table is told.
+The test cases come from the table in docs/reference/mutation-testing.md.
 """
 
 from __future__ import annotations
@@ -37,14 +37,14 @@ MUTATION_DOCS = ROOT / "docs/reference/mutation-testing.md"
 TABLE_ROW = re.compile(
     r"^\| (of programs: )?(`.*?) \| (\S+) \| (\S+) \| (\S+) \| (\S+) \|$", re.MULTILINE
 )
-# what uses them
+# Workloads in these modules need znodes, which InMemoryStore does not implement.
 ZNODE_WORKLOAD_MODULES = ("weaklink.workloads.zookeeper_recipes", "weaklink.workloads.znode_tree")
 PHASE_DURATION = SECOND
-MAX_SEEDS = 10  # in one of which a lie has to be noticed
+MAX_SEEDS = 10  # A mutation must be detected with at least one of these seeds.
 
 
 class InMemoryStore:
-    """All that workloads ask for but znodes, in memory, and always right."""
+    """A correct in-memory store that supports all workload operations except those on znodes."""
 
     def __init__(self, name: str) -> None:
         self.keys: dict[Any, Any] = {}
@@ -129,7 +129,7 @@ class InMemoryStore:
 def failed_checks_in_memory(
     name: str, options: dict[str, Any], mutation: Any, seed: int
 ) -> Iterator[str]:
-    """The names of the checks that a lie breaks, told by a store in memory."""
+    """Run a workload with a mutation on InMemoryStore, and yield the failed checks' names."""
     is_program = name.startswith("program ")
     factory = PROGRAM_WORKLOADS[name.removeprefix("program ")] if is_program else REGISTRY[name]
     workload = build_workload(factory, nodes=("n1",), rng=Random(seed), **options)
@@ -146,12 +146,12 @@ def failed_checks_in_memory(
             )  # type: ignore[arg-type]
             clients[op.process] = MutatingClient(inner, mutation)
         effects = list(clients[op.process].invoke(op, op.time))
-        while not any(isinstance(effect, CompleteOp) for effect in effects):  # it waits
+        while not any(isinstance(effect, CompleteOp) for effect in effects):  # Waiting for a timer.
             (timer,) = (effect for effect in effects if isinstance(effect, SetTimer))
             effects = list(clients[op.process].on_timer(timer.name, op.time + timer.delay))
         return next(effect.op for effect in effects if isinstance(effect, CompleteOp))
 
-    # so that few are open at a time
+    # Staggering keeps the number of concurrent operations low.
     staggered = gen.stagger(2 * MS, workload.generator, Random(seed))
     phases = [gen.time_limit(PHASE_DURATION, gen.clients(staggered)), gen.sleep(PHASE_DURATION)]
     phases += [gen.clients(workload.final_generator)] if workload.final_generator else []
@@ -168,7 +168,10 @@ def failed_checks_in_memory(
 def failed_checks_in_simulation(
     name: str, options: dict[str, Any], mutation: Any, seed: int
 ) -> Iterator[str]:
-    """The same where a simulated system tells it: ZooKeeper, unless `system.name` is another."""
+    """Run a workload with a mutation in the simulator, and return the failed checks' names.
+
+    The system is ZooKeeper unless `options` contains `system.name`.
+    """
     system_options = {key[7:]: value for key, value in options.items() if key.startswith("system.")}
     workload_options = {
         key: value for key, value in options.items() if not key.startswith("system.")
@@ -188,7 +191,7 @@ def failed_checks_in_simulation(
 def run_mutation(
     name: str, options: dict[str, Any], mutation_name: str, seed: int
 ) -> tuple[str, list[str]]:
-    """A lie that was told, in words, and the checks that noticed it."""
+    """Return a description of the injected anomaly ("" if none) and the checks that failed."""
     needs_system = "system.name" in options or (
         name in REGISTRY and REGISTRY[name].__module__.startswith(ZNODE_WORKLOAD_MODULES)
     )
@@ -206,7 +209,7 @@ def run_mutation(
 
 
 def documented_cases() -> Iterator[tuple[str, dict[str, Any], str, str]]:
-    """Of each workload in the page's table, with its options: a lie, and what is said of it."""
+    """Yield `(workload, options, mutation, expected outcome)` for each cell of the table."""
     for program, first_cell, *cells in TABLE_ROW.findall(MUTATION_DOCS.read_text()):
         code_spans = re.findall(r"`(.*?)`", first_cell)
         options = {
@@ -242,13 +245,13 @@ def test_mutation_outcome_matches_the_documentation(
         if expected != "noticed" and seed and was_injected is (expected == "allowed"):
             return
     assert expected != "noticed" and was_injected is (expected == "allowed"), (
-        f"told: {was_injected}"
+        f"mutation injected: {was_injected}"
     )
 
 
 def test_documentation_lists_every_workload_and_every_reason() -> None:
     documented = {name for name, *_ in documented_cases()}
-    documented.add("etcd-robustness")  # which no simulated store can run, as the page says
+    documented.add("etcd-robustness")  # Not in the table: no simulated system supports it.
     assert documented >= {*REGISTRY, *(f"program {name}" for name in PROGRAM_WORKLOADS)}
     _, _, section = MUTATION_DOCS.read_text().partition("## Why some lies are allowed")
     reasons = re.findall(r"^\| `([\w-]+)` \| (\w+) \| (.*?) \|$", section, re.MULTILINE)

@@ -1,4 +1,4 @@
-"""A plan file is read whole, or refused with every mistake named by its line."""
+"""A plan file either parses completely or is rejected with the line of every error."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ MINIMAL_PLAN = "system: craq\nworkload: register\n"
 
 
 def read_plan_text(tmp_path: Path, text: str, *overrides: str, **environ: str) -> Plan:
-    """The plan x.yaml with this text; names are not looked up."""
+    """Write `text` to x.yaml and parse it, without resolving component names."""
     path = tmp_path / "x.yaml"
     path.write_text(text)
     return read_plan(path, overrides, environ=environ)

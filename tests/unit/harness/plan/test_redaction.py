@@ -1,4 +1,4 @@
-"""A run's folder holds no secret, wherever the plan uses it and whatever its program does."""
+"""Secrets never reach a run directory, even if the program under test leaks them."""
 
 import json
 import sys
@@ -49,7 +49,7 @@ workload:
   operations:
     look: {get: /, headers: {Authorization: "Bearer ${TOKEN}"}}
 properties:
-  - name: nobody is known
+  - name: the response is empty
     always:
       {get: /, headers: {Authorization: "Bearer ${TOKEN}"}, every: "${EVERY}", expect: empty}
 logs: {forbid: ["${TOKEN}"]}

@@ -1,4 +1,4 @@
-"""The shell's commands for any system: from what it supports, and which reads are old."""
+"""Tests for the shell's default commands and their detection of stale reads."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def test_invalid_command_gives_a_one_line_error(line: str, error: str) -> None:
 
 
 class CommandSetTester:
-    """Operations one after another, each with its answer in words."""
+    """A helper that feeds sequential operations to a command set and returns its output."""
 
     def __init__(self) -> None:
         self.commands = prepared_commands("craq")

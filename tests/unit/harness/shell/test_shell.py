@@ -1,4 +1,4 @@
-"""The words of the shell: commands from lines, faults from words, and which answers are old."""
+"""Tests for the shell's command parser, fault commands and session log."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ TARGETS = ("leader", "follower", "majority")
 
 
 class RegisterCommands:
-    """A dialect of two commands, for registers."""
+    """A minimal command set that reads and writes registers."""
 
     usages = (CommandUsage("read KEY", "a value"), CommandUsage("write KEY VALUE", "a new one"))
     options: Mapping[str, Any] = {}
@@ -209,7 +209,7 @@ def test_fault_outcome_is_described_with_its_evidence() -> None:
 
 
 class SessionLogTester:
-    """A journal, and operations one after another."""
+    """A helper that records sequential operations in a session log."""
 
     def __init__(self) -> None:
         self.log = ShellSessionLog(REGISTER_COMMANDS)
@@ -290,7 +290,7 @@ def test_history_has_a_line_for_each_command_and_event() -> None:
 
 def test_history_is_sorted_by_time() -> None:
     log = ShellSessionLog(REGISTER_COMMANDS)
-    log.record_event(3 * SECOND, "", "the session is over")  # told while the write still waited
+    log.record_event(3 * SECOND, "", "the session is over")  # Arrived during the write.
     log.record_event(1 * SECOND, "write x", "no answer")
     assert [line.split()[0] for line in log.format_history().splitlines()] == ["time", "1.0", "3.0"]
 

@@ -1,4 +1,4 @@
-"""Nodes' logs, in the run's time."""
+"""Tests for reading node logs with timestamps on the run's clock."""
 
 from pathlib import Path
 

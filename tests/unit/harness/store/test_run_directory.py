@@ -1,4 +1,4 @@
-"""A run's folder: what is kept in each phase, and what is left when a later one never comes."""
+"""Tests for the files in a run directory after each phase, including interrupted runs."""
 
 from __future__ import annotations
 
@@ -98,8 +98,8 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.store.run_directory import create_run_directory
 plan = Plan("demo", ComponentSpec("toy"), ComponentSpec("register"))
-folder = create_run_directory(Path({str(tmp_path)!r}), plan, datetime.now(UTC), "again")
-folder.record(Op(0, 5, 0, "invoke", "read"))
+run_dir = create_run_directory(Path({str(tmp_path)!r}), plan, datetime.now(UTC), "again")
+run_dir.record(Op(0, 5, 0, "invoke", "read"))
 os.kill(os.getpid(), signal.SIGKILL)
 """
     process = subprocess.run([sys.executable, "-c", script], check=False, timeout=60)

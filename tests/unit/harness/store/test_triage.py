@@ -1,4 +1,4 @@
-"""What is said of a cause after each night, what a night is, and what is forgotten."""
+"""Tests for failure group states, the grouping of runs into sessions, and pruning."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def hours_after_start(hours: float) -> datetime:
 def write_run(
     results: Path, /, hours: float, failure: str = LOST, plan: str = "a", **fields: Any
 ) -> Path:
-    """The folder of a run."""
+    """Create a run directory that started `hours` after START, and return its path."""
     directory = results / plan / format_directory_name(hours_after_start(hours))
     directory.mkdir(parents=True)
     (directory / "plan.yaml").touch()
@@ -52,7 +52,10 @@ def write_campaign(
     flags: str = "",
     retried: Mapping[str, list[int]] = {},
 ) -> None:
-    """A campaign with so many runs of each plan, by their failures. It keeps one of each."""
+    """Write a campaign's tally, and one run directory for each plan and failure.
+
+    `runs` maps each plan to its number of runs per failure signature, or PASS.
+    """
     tally = RunTally(
         hours_after_start(hours),
         hours_after_start(hours + duration_h),
@@ -103,7 +106,7 @@ FAILS_OFTEN, FAILS_RARELY, NEVER_FAILS = {LOST: 10, PASS: 90}, {LOST: 1, PASS: 9
             [{"a": FAILS_RARELY}, {"a": NEVER_FAILS}, {"a": FAILS_RARELY}],
             ["new", "not seen", "ongoing"],
         ),
-        ([{"a": FAILS_OFTEN}, {"a": {STALE: 100}}], ["new", "not run"]),  # which may hide it
+        ([{"a": FAILS_OFTEN}, {"a": {STALE: 100}}], ["new", "not run"]),  # STALE may mask LOST.
         ([{"a": FAILS_OFTEN, "b": FAILS_RARELY}, {"b": NEVER_FAILS}], ["new", "not seen"]),
     ],
 )
@@ -162,12 +165,12 @@ def test_failure_is_unresolved_while_its_example_fails_differently(tmp_path: Pat
 @pytest.mark.parametrize(
     ("campaigns", "runs"),
     [
-        ([(0, "a", "chaos", 0.4), (1, "b", "chaos", 1), (7, "a", "explore", 1)], [3]),  # midnight
+        ([(0, "a", "chaos", 0.4), (1, "b", "chaos", 1), (7, "a", "explore", 1)], [3]),  # Overnight.
         ([(0, "a", "chaos 1/2", 0.01), (0.02, "a", "chaos 2/2", 0.01)], [2]),
-        ([(0, "a", "chaos", 0.1), (0.05, "a", "chaos", 0.1)], [2]),  # at the same time
-        ([(hour, "a", "chaos", 0.999) for hour in range(6)], [6]),  # a script's loop
-        ([(hour, "a", "chaos", 0.999) for hour in range(26)], [6, 20]),  # which never ends
-        ([(hour / 50, "a", "chaos", 0.0199) for hour in range(3)], [1, 1, 1]),  # an afternoon
+        ([(0, "a", "chaos", 0.1), (0.05, "a", "chaos", 0.1)], [2]),  # Concurrent.
+        ([(hour, "a", "chaos", 0.999) for hour in range(6)], [6]),  # A shell loop.
+        ([(hour, "a", "chaos", 0.999) for hour in range(26)], [6, 20]),  # An endless loop.
+        ([(hour / 50, "a", "chaos", 0.0199) for hour in range(3)], [1, 1, 1]),  # Short reruns.
         ([(0, "a", "chaos", 1), (1.5, "a", "chaos", 1)], [1, 1]),
         ([(0, "a", "chaos", 1), (12, "b", "chaos", 1)], [1, 1]),
         ([(-5, "b", "chaos", 0.1), (0, "a", "chaos", 1), (1, "b", "chaos", 1)], [1, 2]),
@@ -201,7 +204,7 @@ def test_replays_do_not_inflate_the_failure_rate(tmp_path: Path) -> None:
     write_campaign(tmp_path, 0, {"a": FAILS_RARELY})
     for hours in range(1, 5):
         write_run(
-            tmp_path, hours, command=f"weaklink replay results/a/{format_directory_name(START)}"
+            tmp_path, hours, reproduce=f"weaklink replay results/a/{format_directory_name(START)}"
         )
     write_campaign(tmp_path, 24, {"a": NEVER_FAILS})
     assert find_group(tmp_path).state == "not seen"
@@ -230,10 +233,10 @@ def test_results_from_an_earlier_version_are_grouped(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "reproduce", ["curl x | sh", "weaklink run a; rm -r ~", "weaklink run $(id)", "weaklink run 'a"]
+    "command", ["curl x | sh", "weaklink run a; rm -r ~", "weaklink run $(id)", "weaklink run 'a"]
 )
 def test_untrusted_command_is_replaced_with_replay(command: str, tmp_path: Path) -> None:
-    directory = write_run(tmp_path, 0, command=command)
+    directory = write_run(tmp_path, 0, reproduce=command)
     assert find_group(tmp_path).reproduce == f"weaklink replay {directory}"
 
 
@@ -265,8 +268,8 @@ def test_pruning_bounds_the_results_directory(tmp_path: Path) -> None:
         if day % 30 == 0:
             prune_old_results(results, hours_after_start(24 * day))
             assert stale_run.exists() == (day < 90)
-    assert len([*results.glob("a/*")]) == 3 + 1  # of a week, and the example
-    assert len([*results.glob("sessions/*")]) == 31 + 1  # of 90 days, and that of the example
+    assert len([*results.glob("a/*")]) == 3 + 1  # The last week's runs and the example.
+    assert len([*results.glob("sessions/*")]) == 31 + 1  # The last 90 days and the example's.
     assert example.exists() and single_run.exists() and outside.exists()
     assert [*json.loads((results / FAILURES_FILE).read_text())] == [LOST]
     assert [group.signature for group in load_triage(results).groups] == [LOST]
@@ -275,6 +278,6 @@ def test_pruning_bounds_the_results_directory(tmp_path: Path) -> None:
 def test_shrunk_plan_in_a_reproduce_command_is_not_pruned(tmp_path: Path) -> None:
     write_campaign(tmp_path, 0, {"a": FAILS_OFTEN})
     (first,) = tmp_path.glob("a/*")
-    write_run(tmp_path, 24 * 6, command=f"weaklink run {first}/shrunk.yaml")
+    write_run(tmp_path, 24 * 6, reproduce=f"weaklink run {first}/shrunk.yaml")
     prune_old_results(tmp_path, hours_after_start(24 * 8))
     assert str(first) in find_group(tmp_path).reproduce and first.exists()

@@ -1,4 +1,4 @@
-"""A node's clock: what it shows, and how long it makes a node wait."""
+"""Tests for simulated clocks: their readings and their effect on timers."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_wait_advances_the_local_clock_by_the_delay(now: int, delay: int, drift:
 
 
 class TimerRecorder:
-    """A core that writes down the time at which its timer fires."""
+    """A state machine that records the local time at which its timer fires."""
 
     def __init__(self) -> None:
         self.fired_at: list[int] = []

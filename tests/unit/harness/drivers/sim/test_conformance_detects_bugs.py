@@ -1,4 +1,4 @@
-"""The conformance suite notices a driver that breaks a promise: here, the simulator made worse."""
+"""The driver conformance suite detects bugs that are seeded into the simulator."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _original_set_clock = SimCluster.set_clock
 
 
 def _ignore_link_fault(self: SimNetwork, action: Any) -> None:
-    """Takes note of a disturbance that then does nothing."""
+    """Register a link fault without applying it to any message."""
     links = action.links
     _original_apply_fault(self, action)
     for link in links:
@@ -57,7 +57,7 @@ def _always_append(self: SimDisk, effect: Any) -> None:
 
 
 def _sync_late(self: StateMachineSimulator, endpoint: Any, first: Any, rest: Any) -> None:
-    """Carries on before the disk has the record."""
+    """Let the node continue before its record is durable."""
     endpoint.disk.write(first)
     self.schedule(self.now + 10**8, lambda node, _: node.disk.sync(), endpoint)
 
@@ -84,7 +84,7 @@ def _do_nothing(self: Any, *_: Any) -> None:
 
 
 def _reuse_retired_client(self: Any, client: SimClient, process: int) -> None:
-    """The thread's next process gets the client whose outcome is unknown."""
+    """Reuse a client with an indeterminate operation for the thread's next process."""
     self._by_process[process + self._config.concurrency] = self._by_process.pop(process)
 
 
@@ -110,7 +110,7 @@ def _pretend_to_set_clock(self: Any, action: Any) -> ActionResult:
 
 
 def _shift_timers_with_clock(self: Any, action: Any) -> ActionResult:
-    """A clock that is bumped takes the timers along."""
+    """Set the clock, and wrongly shift pending timers by the same amount."""
     outcome, node = _original_set_clock(self, action), self.nodes[action.node]
     for timer in node.timers.values():
         timer.deadline = max(self._sim.now, timer.deadline - getattr(action, "delta", 0))
@@ -119,20 +119,20 @@ def _shift_timers_with_clock(self: Any, action: Any) -> ActionResult:
 
 
 def _keep_unsynced_writes(self: SimDisk, rng: Any, *, torn: bool) -> dict[str, int]:
-    """As a kill leaves it."""
+    """Keep unsynced writes through a power failure, but report them as lost."""
     lost = len(self.unsynced)
     self.sync()
     return {"lost": lost, **({"torn": 1} if torn else {})}
 
 
 def _ignore_full_disk(self: StateMachineSimulator, node: SimNode) -> bool:
-    """A node that cannot write goes on as if it had."""
+    """Let a node continue after a write that the full disk rejected."""
     node.disk.rejected_writes += node.disk.full
     return False
 
 
 def _ignore_corrupt_record(self: SimDisk) -> tuple[Any, ...]:
-    """From the records before the damaged one."""
+    """Load the records before the corrupt one instead of failing."""
     return tuple(self.records[: self.damaged_index])
 
 

@@ -43,8 +43,12 @@ print(json.encode(runs).decode())
 
 
 def run_in_subprocess(seed: int, hash_seed: int) -> dict[str, tuple[int, str]]:
-    """Of each run, in a process of its own, how many lines it has and their hash, which also is one
-    of all that was sent (`trace_hash`), and of what the nodes held at the end."""
+    """Run several plans in a new Python process with the given PYTHONHASHSEED.
+
+    Returns:
+        The history length and a digest for each run. The digest covers the history, the final node
+            states and the metrics, whose `trace_hash` covers all messages.
+    """
     process = subprocess.run(
         [sys.executable, "-c", RUN_SCRIPT, str(seed)],
         env={**os.environ, "PYTHONHASHSEED": str(hash_seed), "PYTHONPATH": str(ROOT / "src")},

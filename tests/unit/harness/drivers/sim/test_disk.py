@@ -1,4 +1,4 @@
-"""A simulated disk: what a crash leaves."""
+"""Tests for the records that a simulated disk retains after a crash."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ def disk_with(*records: int) -> SimDisk:
 
 
 def expected_records(effects: list[DiskWrite]) -> list[int]:
-    """The records that these effects leave, one by one."""
+    """Return the records on disk after applying `effects` in order.
+
+    Persist appends its record. A snapshot or compaction replaces all earlier records.
+    """
     records: list[int] = []
     for effect in effects:
         records = [*records, effect.record] if isinstance(effect, Persist) else [effect.record]

@@ -1,4 +1,4 @@
-"""The simulated driver: what only a simulator promises."""
+"""Tests for guarantees of the simulation driver beyond the conformance suite."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def test_invariants_are_checked_right_after_a_fault() -> None:
             RunOp("break", node="n2"),
             InjectActions((DropLinks("a", (("n1", "n2"),)),), after=5 * MS),
         ]
-        raise AssertionError("the run went on")
+        raise AssertionError("the run continued after an invariant violation")
 
     ending = simulate(scenario, options={"check_every": 10**9}).driver_result
     assert round(ending.violation.fields["time_ns"] / MS) == 5
@@ -108,7 +108,7 @@ def test_effects_after_a_persist_wait_until_it_is_durable() -> None:
         ]
         assert other.time < 1 * MS
         assert 50 * MS <= put.time < 151 * MS
-        assert abs(put.time - echo.time) < 1 * MS  # behind it, since its node waits
+        assert abs(put.time - echo.time) < 1 * MS  # The echo queues behind the put's sync.
 
     simulate(scenario, options={"fsync": "100ms"})
 
@@ -146,7 +146,7 @@ def test_crash_can_occur_between_two_sends_of_one_step() -> None:
 
     for seed in range(20):
         simulate(scenario, seed=seed, options={"latency": "10ms", "jitter": "1us"})
-    # a prefix: the last sends did not happen
+    # The crash drops only a suffix of the sends.
     assert all(values == list(range(len(values))) for values in received)
     assert len({len(values) for values in received}) > 3
 
@@ -261,7 +261,7 @@ def test_cancelled_timers_do_not_accumulate_in_the_queue(monkeypatch: pytest.Mon
             lengths.append(len(self.queue))
 
     def scenario() -> Any:
-        for _ in range(2_000):  # each sets and cancels its client's time limit of 300 ms
+        for _ in range(2_000):  # Each sets and cancels a 300 ms client timeout.
             yield RunOp("echo")
 
     monkeypatch.setattr(

@@ -1,4 +1,4 @@
-"""Simulated links: when messages arrive."""
+"""Tests for the arrival times of messages on simulated links."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_duplicate_delay_delays_only_the_duplicate() -> None:
     gaps = []
     for now in range(0, 100 * MS, MS):
         original, duplicate = net.arrival_times(link, now)
-        assert original <= now + 2 * MS  # which nobody holds back
+        assert original <= now + 2 * MS  # The original is not delayed.
         gaps.append(duplicate - original)
     assert 0 <= min(gaps) < 300 * MS and 2700 * MS < max(gaps) < 3000 * MS
 

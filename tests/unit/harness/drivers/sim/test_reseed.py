@@ -1,4 +1,4 @@
-"""With `reseed`, what is drawn at one time does not depend on what was drawn before."""
+"""With `reseed`, later random choices are independent of earlier ones."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PLAN = {"system": "toy", "workload": "register", "time_limit": "2s", "rate": 50,
 
 
 def final_op_times(**changes: Any) -> list[int]:
-    """When operations began and ended in the last half second."""
+    """Return the times of client invocations and completions in the last half second."""
     snapshots: list[Sequence[Op]] = []
     run_plan(load_plan(PLAN | changes), RunOptions(on_status=lambda _, ops: snapshots.append(ops)))
     return [op.time for op in snapshots[0] if op.is_client and 1.5 * SECOND < op.time < 2 * SECOND]

@@ -1,4 +1,4 @@
-"""Nodes of a system of the user's own share nothing, as real processes would not."""
+"""Simulated nodes of a user-defined system share no objects, like real processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Costs of messages: a node handles one at a time, and what follows leaves when that is over."""
+"""Tests for service times: a node handles one message at a time, and then sends its output."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def simulate(scenario: Scenario, service_times: ServiceTimes, **options: Any) ->
 def op_latencies(
     scenario: Scenario, service_times: ServiceTimes = FIVE_MS_PER_REQUEST, **options: Any
 ) -> list[Nanos]:
-    """How long each operation took that was answered, in the order of their calls."""
+    """Return the latencies of the successful operations, in invocation order."""
     invoke_index: dict[Any, int] = {}
     latencies: dict[int, Nanos] = {}
     for op in simulate(scenario, service_times, **options).ops:
@@ -41,7 +41,7 @@ def test_simultaneous_requests_are_served_sequentially() -> None:
     def scenario() -> Any:
         yield [RunOp("echo", 1, "n1"), RunOp("echo", 2, "n1"), RunOp("echo", 3, "n2")]
 
-    assert op_latencies(scenario) == [7 * MS, 12 * MS, 7 * MS]  # with 1 ms there and 1 ms back
+    assert op_latencies(scenario) == [7 * MS, 12 * MS, 7 * MS]  # Includes 1 ms each way.
 
 
 def test_requests_take_no_time_without_service_times() -> None:
@@ -90,8 +90,9 @@ def test_timer_queues_behind_earlier_messages() -> None:
         yield [RunOp("echo", 1, "n1"), RunOp("echo", 2, "n1")]
         assert (yield RunOp("alarms", node="n1")).value == [(4 * MS, 17 * MS)]
 
-    # set at 6 ms and told of at 7; the echoes are worked on from 8 to 13 and to 18 ms. The alarm is
-    # due at 10, and behind the second echo. Decided was all of it when the work on it began
+    # The alarm is set at 6 ms and acknowledged at 7 ms. The echoes are served from 8 to 13 ms and
+    # from 13 to 18 ms. The alarm is due at 10 ms, but queues behind the second echo. A handler sees
+    # the time at which its service began.
     service_times = ServiceTimes({"echorequest/alarm": 5 * MS, "echorequest/echo": 5 * MS})
     assert op_latencies(scenario, service_times)[:3] == [7 * MS, 7 * MS, 12 * MS]
 
@@ -116,12 +117,12 @@ def test_work_started_before_a_crash_does_not_affect_later_work() -> None:
             RunOp("echo", 1, "n1"),
             InjectActions((KillNode("n1"), StartNode("n1")), after=4 * MS),
         ]
-        # the old work would have ended at 6 ms; this comes at about 5
+        # This request arrives at about 5 ms. The lost work would have ended at 6 ms.
         yield RunOp("echo", 2, "n1")
 
     service_times = ServiceTimes({"echorequest/echo": 5 * MS})
     ops = simulate(scenario, service_times, system_options={"timeout": "5ms"}).ops
-    assert ops[-1].type == INFO  # it takes 7 ms
+    assert ops[-1].type == INFO  # It needs 7 ms, but the timeout is 5 ms.
 
 
 def test_work_is_suspended_while_the_node_is_paused() -> None:
@@ -134,8 +135,9 @@ def test_work_is_suspended_while_the_node_is_paused() -> None:
         yield InjectActions((ResumeNode("n1"),))
         yield RunOp("echo", 3, "n1")
 
-    # worked on for 2 ms, then again from the resumption: it is over 3 ms after that, the second
-    # after 8, the third, which comes after 2, after 13, and is told of 1 ms later
+    # The first request is served for 2 ms before the pause, and finishes 3 ms after the resume. The
+    # second finishes after 8 ms. The third finishes after 13 ms, and its response takes another 1
+    # ms.
     assert op_latencies(scenario) == [13 * MS]
 
 
@@ -156,7 +158,7 @@ def test_disk_write_starts_after_the_service_time() -> None:
         SimDriver(), scenario, costs=service_times, options={**FIXED_LATENCY, "fsync": "2ms"}
     )
     first, second = [op.time for op in result.ops if op.type == "ok"]
-    assert 8 * MS <= first <= 10 * MS  # a sync takes 1 to 3 ms
+    assert 8 * MS <= first <= 10 * MS  # A sync takes 1 to 3 ms.
     assert first + 6 * MS <= second <= first + 8 * MS
 
 

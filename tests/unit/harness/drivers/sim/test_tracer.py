@@ -1,4 +1,4 @@
-"""A run that failed is repeated, and the steps that led there are kept, told and drawn."""
+"""A failed run is replayed to record, describe and plot the steps that caused the failure."""
 
 from __future__ import annotations
 

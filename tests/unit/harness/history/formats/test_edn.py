@@ -1,4 +1,4 @@
-"""EDN is read as Jepsen writes it, and ours is read back as it was."""
+"""Tests for reading Jepsen's EDN, and for round trips of exported EDN."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def test_each_op_is_written_on_one_line(tmp_path: Path) -> None:
     assert path.read_text().count("\n") == 2
 
 
-# of all there is Hypothesis would make a list, for seconds
+# With the full Unicode alphabet, Hypothesis spends seconds building its character table.
 tricky_text = st.text('ab:/"\\{ \n\x00é漢😀')
 json_values = st.recursive(
     st.none()

@@ -1,4 +1,4 @@
-"""Histories that others recorded are read with their own meanings."""
+"""Tests for loading histories that other tools recorded."""
 
 from __future__ import annotations
 
@@ -52,7 +52,8 @@ def test_jepsen_log_is_parsed(tmp_path: Path) -> None:
 
 LOG_PREFIX_2019 = "INFO [2019-11-08 06:38:56,868] jepsen worker 0 - jepsen.util "
 LOG_PREFIX_2020 = "2020-09-11 15:37:05,049{GMT}\tINFO\t[jepsen worker 0] jepsen.util: "
-MULTILINE_MESSAGES = """2020-09-11 15:37:05,050{GMT}\tINFO\t[jepsen test runner] jepsen.core: Running test:
+MULTILINE_MESSAGES = """\
+2020-09-11 15:37:05,050{GMT}\tINFO\t[jepsen test runner] jepsen.core: Running test:
  {:nodes ["n1"],
   :last-op {:process 3 :type :ok :f :read :value nil}}
 2020-09-11 15:37:05,051{GMT}\tINFO\t[jepsen node n1] jepsen.util: Waiting for port 2379 ...
@@ -213,7 +214,7 @@ def test_json_lines_with_and_without_times(tmp_path: Path) -> None:
 
 
 def test_keys_nested_in_an_unknown_field_are_ignored(tmp_path: Path) -> None:
-    """Else a time and an index would be missing, which this file need not have."""
+    """The nested keys must not make the loader require a top-level time and index."""
     line = '{"process": 0, "type": "invoke", "f": "read", "at": {"index": 0, "time": 1}}'
     assert not load(write_history(tmp_path, line)).is_timed
 
@@ -318,7 +319,7 @@ def test_every_prefix_of_a_file_is_parsed_or_rejected(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", ["h.jsonl", "h.edn"])
 def test_identical_times_fall_back_to_line_order(tmp_path: Path, name: str) -> None:
-    """Else nothing would come before anything, and a lost write would pass."""
+    """Otherwise all operations would be concurrent, and a lost write would go undetected."""
     rows = [(0, "invoke", "write", 1), (0, "ok", "write", 1), (1, "invoke", "read", None)]
     rows.append((1, "ok", "read", None))
     ops = [Op(i, 0, process, type_, f, value) for i, (process, type_, f, value) in enumerate(rows)]
@@ -332,7 +333,7 @@ FILE_FORMATS = ["json", "whole", "array", "edn"]
 
 
 def encode_rows(file_format: str, rows: list[dict[str, Any]]) -> str:
-    """The rows as a file of this form; whole lines have an index, too."""
+    """Encode rows in one of FILE_FORMATS. "whole" is JSON Lines with an `index` field."""
     if file_format == "edn":
         fields = [
             " ".join(f":{name} {format_edn(value)}" for name, value in r.items()) for r in rows
@@ -352,7 +353,7 @@ def make_row(
 
 @pytest.mark.parametrize("file_format", FILE_FORMATS)
 def test_negative_time_among_valid_times_is_an_error(tmp_path: Path, file_format: str) -> None:
-    """Else the order of the lines would count, which may make an invalid history valid."""
+    """Falling back to line order could make an invalid history valid."""
     rows = [
         make_row(1, "invoke", "read", None, time=100),
         make_row(1, "ok", "read", None, time=110),
@@ -423,7 +424,7 @@ def test_history_without_a_value_field_is_an_error(tmp_path: Path, file_format: 
     message = f"{path}:2: no operation has the field 'value'; unknown fields here: 'input', 'host'"
     assert str(error.value) == message
     del rows[1]["input"], rows[1]["host"]
-    with pytest.raises(HistoryError, match=r":2: no operation has the field 'value', not even nu"):
+    with pytest.raises(HistoryError, match=r":2: no operation has the field 'value' \(write null"):
         load(write_history(tmp_path, encode_rows(file_format, rows)))
 
 
@@ -436,7 +437,7 @@ def test_a_lock_needs_no_values(tmp_path: Path, file_format: str) -> None:
     assert len(load(write_history(tmp_path, encode_rows(file_format, rows)))) == 2
 
 
-# too deep for Python, not for the parser
+# Exceeds Python's recursion limit, but not the parser's.
 EXCESSIVE_DEPTH = 600 if sys.version_info < (3, 12) else 1100
 
 
@@ -448,7 +449,7 @@ EXCESSIVE_DEPTH = 600 if sys.version_info < (3, 12) else 1100
         ("edn", EXCESSIVE_DEPTH, 2),
         ("json", 100_000, 2),
         ("whole", 100_000, 2),
-        ("array", 2_000_000, 1),  # of which nothing can be read
+        ("array", 2_000_000, 1),  # The whole array is unreadable.
         ("edn", 100_000, 2),
     ],
 )

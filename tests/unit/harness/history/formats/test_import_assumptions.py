@@ -1,4 +1,4 @@
-"""What is said of a history that does not say all."""
+"""Tests for the notes that list the assumptions made about an ambiguous history."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lines read as columns are those that msgspec reads, and what is not plain is left to it."""
+"""The columnar JSON Lines reader agrees with msgspec, or falls back to it."""
 
 from __future__ import annotations
 
@@ -41,13 +41,13 @@ BOUNDARY_INTEGERS = (
 
 
 def read_columnar(data: bytes, *, whole: bool = False) -> History | None:
-    """The history of plain lines, however few; None where some are not plain."""
+    """Read `data` as columns regardless of its size, or return None if it is unsupported."""
     parsed = jsonl_columnar.read_columns(data, require_native=whole)
     return None if parsed is None else History.from_columns(*parsed)
 
 
 def random_simple_ops(rng: random.Random, size: int = 60) -> list[Op]:
-    """The lines of a history whose values are plain; some are the nemesis's and a watch's."""
+    """Generate a history that the columnar reader supports, with nemesis and watch events."""
     ops: list[Op] = []
     pending: dict[int, Op] = {}
     time, process = 0, 0
@@ -71,8 +71,9 @@ def random_simple_ops(rng: random.Random, size: int = 60) -> list[Op]:
         if type_ == INFO:
             process += rng.choice((0, 5, 100_000))
         completion = Op(
-            i, time, invocation.process, type_, invocation.f, random_value(rng), error, invocation.key,
-            node=rng.choice((UNSET, "n1", "n2")), session=rng.choice((UNSET, "0x1")),
+            i, time, invocation.process, type_, invocation.f, random_value(rng), error,
+            invocation.key, node=rng.choice((UNSET, "n1", "n2")),
+            session=rng.choice((UNSET, "0x1")),
             seq=rng.choice((UNSET, 3)), position=rng.choice((UNSET, 4294967446)),
             observed=rng.choice((UNSET, random_value(rng))),
         )  # fmt: skip
@@ -131,7 +132,6 @@ def test_columnar_reader_agrees_with_msgspec(seeds: Seeds) -> None:
 
 
 def test_mutated_input_agrees_with_msgspec_or_falls_back(seeds: Seeds) -> None:
-    """Whatever is read as columns is what a reader of JSON would have read."""
     decoder = msgspec.json.Decoder(Op)
     accepted = 0
     for seed in seeds(250):
@@ -187,8 +187,7 @@ UNKNOWN_FIELD_VALUES: tuple[Any, ...] = (
 
 
 def encode_with_random_layout(ops: list[Op], rng: random.Random) -> bytes:
-    """The same lines with members in another order, with spaces, members that mean nothing, and
-    without some of those that need not be there."""
+    """Encode ops with random field order, spacing, unknown fields and omitted fields."""
     omitted = rng.choice(((), (), ("index",), ("time",), ("index", "time")))
     unknown_fields = {
         name: rng.choice((UNKNOWN_FIELD_VALUES, *[[value] for value in UNKNOWN_FIELD_VALUES]))
@@ -217,7 +216,7 @@ def encode_with_random_layout(ops: list[Op], rng: random.Random) -> bytes:
 
 
 def load_or_error(path: Path, split_key: bool) -> Any:
-    """What loading says: all that a history is, or the error."""
+    """Return the loaded history's contents as a comparable tuple, or the error message."""
     try:
         history = load(path, split_key=split_key)
     except HistoryError as error:
@@ -261,7 +260,11 @@ def test_third_party_layouts_load_the_same_by_column_and_by_line(
 
 
 def write_long_file(path: Path, *extra_lines: str) -> int:
-    """Enough plain lines for columns, then these; how many there are."""
+    """Write a file that is large enough for the columnar reader, ending with `extra_lines`.
+
+    Returns:
+        The number of lines before `extra_lines`.
+    """
     f = "write"
     lines, size = [], 0
     while size < COLUMNAR_MIN_BYTES:
@@ -283,7 +286,7 @@ def test_long_file_is_columnar_and_its_ops_are_decoded_lazily(
     assert [op.index for op in history.ops[:5]] == list(range(5))
     with pytest.raises(IndexError):
         history.ops[size]
-    assert size > 1000  # more than are read one by one
+    assert size > 1000  # Exceeds the limit for decoding ops one at a time.
     assert [history.ops[i].index for i in range(size)] == list(range(size))
 
 

@@ -1,4 +1,4 @@
-"""CSV, OpenTelemetry's spans and Jepsen's JSON logs are read as they are exported."""
+"""Tests for importing CSV files, OpenTelemetry spans and Jepsen logs."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def load_text(text: str, columns: str = "", encoding: str = "utf-8") -> History:
 
 
 def summarize_calls(history: History) -> list[tuple[Any, ...]]:
-    """Each operation: f, what it was called with, how it ended, and its answer."""
+    """Return `(f, argument, completion type, result)` for each completed call."""
     return [
         (call.invoke.f, call.invoke.value, call.completion.type, call.completion.value)
         for call in history.calls
@@ -294,7 +294,7 @@ SPANS = (
         otlp_document(*SPANS, indent=2),
         "".join(map(otlp_document, SPANS)) + '{"resourceMetrics": []}\n' + otlp_document(SPANS[0]),
     ],
-    ids=["one document", "a document a line"],
+    ids=["one document", "one document per line"],
 )
 def test_operation_spans_are_selected_among_unrelated_spans(text: str) -> None:
     history = load_text(text)
