@@ -111,9 +111,9 @@ def test_property_detects_mutations_as_documented(
 
     def classify(orders: list[int]) -> str:
         response = len(orders) if "count" in expectation else orders
-        return "noticed" if prop.find_violation(response, recorded) else "allowed"
+        return "detected" if prop.find_violation(response, recorded) else "permitted"
 
-    assert classify([1, 2]) == "allowed"
+    assert classify([1, 2]) == "permitted"
     assert (classify([1]), classify([1, 2, 2])) == (dropped, duplicated)
 
 

@@ -35,7 +35,7 @@ from weaklink.workloads.external_program import PROGRAM_WORKLOADS
 
 MUTATION_DOCS = ROOT / "docs/reference/mutation-testing.md"
 TABLE_ROW = re.compile(
-    r"^\| (of programs: )?(`.*?) \| (\S+) \| (\S+) \| (\S+) \| (\S+) \|$", re.MULTILINE
+    r"^\| (For programs: )?(`.*?) \| (\S+) \| (\S+) \| (\S+) \| (\S+) \|$", re.MULTILINE
 )
 # Workloads in these modules need znodes, which InMemoryStore does not implement.
 ZNODE_WORKLOAD_MODULES = ("weaklink.workloads.zookeeper_recipes", "weaklink.workloads.znode_tree")
@@ -234,17 +234,17 @@ def test_mutation_outcome_matches_the_documentation(
     checks = build_workload(
         factory, nodes=("n1", "n2", "n3"), rng=Random(0), **workload_options
     ).checkers
-    assert bool(explain_why_permitted(checks, options, mutation)) is (expected == "allowed")
+    assert bool(explain_why_permitted(checks, options, mutation)) is (expected == "permitted")
     was_injected = False
     for seed in range(MAX_SEEDS):
         description, detected_by = run_mutation(name, options, mutation, seed)
         was_injected |= bool(description)
         if detected_by:
-            assert expected == "noticed", f"seed {seed}: {description}: {detected_by}"
+            assert expected == "detected", f"seed {seed}: {description}: {detected_by}"
             return
-        if expected != "noticed" and seed and was_injected is (expected == "allowed"):
+        if expected != "detected" and seed and was_injected is (expected == "permitted"):
             return
-    assert expected != "noticed" and was_injected is (expected == "allowed"), (
+    assert expected != "detected" and was_injected is (expected == "permitted"), (
         f"mutation injected: {was_injected}"
     )
 
@@ -253,6 +253,6 @@ def test_documentation_lists_every_workload_and_every_reason() -> None:
     documented = {name for name, *_ in documented_cases()}
     documented.add("etcd-robustness")  # Not in the table: no simulated system supports it.
     assert documented >= {*REGISTRY, *(f"program {name}" for name in PROGRAM_WORKLOADS)}
-    _, _, section = MUTATION_DOCS.read_text().partition("## Why some lies are allowed")
+    _, _, section = MUTATION_DOCS.read_text().partition("## Permitted mutations")
     reasons = re.findall(r"^\| `([\w-]+)` \| (\w+) \| (.*?) \|$", section, re.MULTILINE)
     assert reasons == [(rule.check, rule.mutation, rule.reason) for rule in PERMITTED_MUTATIONS]
