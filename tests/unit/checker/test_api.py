@@ -1,4 +1,4 @@
-"""What `check` is given that means nothing, and numbers and ids that are none: said so."""
+"""`check` reports invalid arguments, and malformed numbers and IDs in histories."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ def test_float_overflow_becomes_infinity(model: Any, sign: int) -> None:
 
 
 def write_then_read(process: object, value: object, time: object = 0) -> list[Op]:
-    """Somebody writes 1, and then somebody reads this; all at one time."""
+    """Build a write of 1 and then a read of `value`, with all events at the same time."""
     lines = [
         ("invoke", "write", 1),
         ("ok", "write", 1),

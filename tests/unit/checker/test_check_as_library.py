@@ -1,4 +1,4 @@
-"""The checker serves other projects: from a pytest of theirs, with types, and without the rest."""
+"""Other projects can use the checker from pytest, with types and without the harness."""
 
 from __future__ import annotations
 
@@ -28,26 +28,28 @@ class Light(Model):
         return state if result is UNKNOWN or result == state else None
 
 
-def judge(model: Model, ops: list[Op]) -> CheckResult:
+def check_ops(model: Model, ops: list[Op]) -> CheckResult:
     return check(History(ops), model, time_limit="2s", explain=False)
 
 
 def verdicts(path: str) -> list[str]:
     ops = [Op(0, 0, 1, "invoke", "switch"), Op(1, 5, 1, "ok", "switch")]
-    found = [judge(Light(), ops), check(path, CasRegisterModel), check(load(path), "cas-register")]
+    found = [
+        check_ops(Light(), ops), check(path, CasRegisterModel), check(load(path), "cas-register")
+    ]
     return [result.verdict for result in found]
 """
 
 
 @pytest.fixture
 def project(tmp_path: Path) -> Path:
-    """Another project's folder, from which this repository is not seen."""
+    """Create a project directory that does not inherit this repository's configuration."""
     (tmp_path / "pyproject.toml").write_text("[tool.pytest.ini_options]\n[tool.mypy]\n")
     return tmp_path
 
 
 def run_python(project: Path, *args: str) -> str:
-    """What a Python of that project prints; the packages are found on its path."""
+    """Run Python in `project` with Weaklink on its path, and return its stdout."""
     environment = {**os.environ, "PYTHONPATH": str(ROOT / "src"), "MYPYPATH": ""}
     completed = subprocess.run(
         [sys.executable, *args],
@@ -78,10 +80,10 @@ def test_doc_examples_pass_in_another_project(project: Path) -> None:
 @pytest.mark.real
 @pytest.mark.ci
 def test_user_code_type_checks_under_strict_mypy(project: Path) -> None:
-    """What mypy knows of the checker is kept: to find it out takes ten seconds."""
+    """The mypy cache is kept between runs, because analyzing the checker takes ten seconds."""
     (project / "user.py").write_text(USER_MODULE_SOURCE)
     (project / "test_store.py").write_text(extract_example())
-    (project / "wrong.py").write_text("import user\n\nit: int = user.judge(user.Light(), [])\n")
+    (project / "wrong.py").write_text("import user\n\nit: int = user.check_ops(user.Light(), [])\n")
     args = ("--strict", "--cache-dir", str(ROOT / ".mypy_cache" / "library"), ".")
     with pytest.raises(AssertionError) as raised:
         run_python(project, "-m", "mypy", *args)

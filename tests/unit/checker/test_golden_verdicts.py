@@ -1,11 +1,11 @@
-"""The verdicts of 10,000 histories, and the sizes of their explanations, stay as they were.
+"""The verdicts and counterexample sizes of 10,000 histories do not change.
 
-A line of `frozen.txt` has a sign for each history of a kind: `.` is valid, `?` unknown, and a digit
-or letter says how many operations explain why it is invalid (`a` is 10, `+` is 36 or more). Moving
-code changes no sign. Who means to change one has a proof that the new verdict is right, and writes
-the file anew: `pytest tests/unit/checker/test_golden_verdicts.py --real --rewrite`.
+Each line of `frozen.txt` has one symbol per history of a kind: `.` is valid, `?` is unknown, and a
+digit or letter is the size of the counterexample (`a` is 10, `+` is 36 or more). Refactoring must
+not change any symbol. To change one, prove that the new verdict is right, and regenerate the file
+with `pytest tests/unit/checker/test_golden_verdicts.py --real --rewrite`.
 
-Without `--real` (`make test`) a tenth of them are judged.
+Without `--real` (as in `make test`), a tenth of the histories are checked.
 """
 
 from __future__ import annotations
@@ -38,18 +38,18 @@ VERDICT_TABLE = ROOT.parent / "shared" / "histories" / "VERDICTS.tsv"
 
 
 def check_unlimited(model: Any, history: History) -> CheckResult:
-    """Without a limit of time, by which explanations would differ between machines."""
+    """Check without a time limit, which would make explanations depend on the machine."""
     return LinearizabilityChecker(model).check(history, UnlimitedBudget())
 
 
 def check_small_history(name: str, rng: Random) -> CheckResult:
-    """Up to 9 operations of any kind."""
+    """Check a history of up to 9 arbitrary operations."""
     model, history = random_small_case(name, rng)
     return check_unlimited(model, history)
 
 
 def check_medium_history(name: str, rng: Random) -> CheckResult:
-    """Up to 18 operations of an object that sometimes lied."""
+    """Check a history of up to 18 operations, some with corrupted responses."""
     if name in reference_objects.REFERENCE_OBJECTS:
         return check_unlimited(
             reference_objects.make_model(name),
@@ -67,7 +67,7 @@ def check_medium_history(name: str, rng: Random) -> CheckResult:
 
 
 def check_large_register_history(rng: Random) -> CheckResult:
-    """Hundreds of operations of a register, by 5 to 20 clients."""
+    """Check a register history of 250 to 400 operations by 5 to 20 clients."""
     bad = rng.choice((None, *registers.VIOLATION_KINDS))
     shape = registers.Shape(
         ops=rng.randrange(250, 400),
@@ -85,7 +85,7 @@ def check_large_register_history(rng: Random) -> CheckResult:
 
 
 def check_transactions_history(rng: Random) -> CheckResult:
-    """Up to 30 transactions of a database that is weak or not."""
+    """Check up to 30 transactions of a database with a random isolation level."""
     history = transactional_database.generate_history(
         rng.choice(transactional_database.STORE_TYPES), rng.randrange(10**9), rng.randrange(5, 30)
     )
@@ -93,13 +93,14 @@ def check_transactions_history(rng: Random) -> CheckResult:
 
 
 def check_zookeeper_history(rng: Random) -> CheckResult:
-    """Up to 8 operations of registers or of a tree."""
+    """Check up to 8 ZooKeeper operations on registers or on a tree."""
     real_time = rng.choice((True, False))
     _, history = zookeeper_order.random_history(rng, tree=rng.random() < 0.5)
     return check_by_search(ZooKeeperHistoryIndex(history), UnlimitedBudget(), real_time=real_time)
 
 
-GENERATED_CASES: dict[str, tuple[int, Callable[[Random], CheckResult]]] = {  # how many of each kind
+# Maps each kind to its number of histories, and a function that generates and checks one.
+GENERATED_CASES: dict[str, tuple[int, Callable[[Random], CheckResult]]] = {
     **{f"{name}, few": (200, partial(check_small_history, name)) for name in MODELS},
     **{f"{name}, more": (200, partial(check_medium_history, name)) for name in MODELS},
     "register, many": (100, check_large_register_history),
@@ -136,7 +137,7 @@ def test_recorded_histories_match_known_and_golden_verdicts(request: Any) -> Non
 def compare_with_golden(
     kind: str, results: Iterable[CheckResult], request: pytest.FixtureRequest
 ) -> None:
-    """The results of a kind with its line, or with as much of it as there are results."""
+    """Compare `results` with the start of the golden line for `kind`."""
     actual = "".join(map(result_symbol, results))
     lines = dict(line.rsplit(" ", 1) for line in GOLDEN_FILE.read_text().splitlines())
     if request.config.getoption("--rewrite"):
@@ -149,7 +150,7 @@ def compare_with_golden(
 
 
 def result_symbol(result: CheckResult) -> str:
-    """One character: the verdict, or how many operations explain why it is invalid."""
+    """Return "." for valid, "?" for unknown, or a symbol for the counterexample's size."""
     if result.verdict != Verdict.INVALID:
         return "." if result.verdict == Verdict.VALID else "?"
     size = len(result.anomalies[0].counterexample)

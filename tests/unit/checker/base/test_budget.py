@@ -1,4 +1,4 @@
-"""What a check may use: time, memory, and what does not count."""
+"""Time and memory limits of a check, and the work that is not charged to them."""
 
 from __future__ import annotations
 
@@ -119,9 +119,9 @@ def test_check_passes_memory_limit_to_budget(monkeypatch: pytest.MonkeyPatch) ->
     calls = []
 
     def fake_default_budget(
-        limit: int, memory_limit: int = 0, *, late: bool = False
+        limit: int, memory_limit: int = 0, *, lazy_baseline: bool = False
     ) -> UnlimitedBudget:
-        assert late  # the history is short
+        assert lazy_baseline  # The history is short.
         calls.append((limit, memory_limit))
         return UnlimitedBudget()
 

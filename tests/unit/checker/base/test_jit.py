@@ -1,4 +1,4 @@
-"""When kernels are compiled, and where their machine code is kept."""
+"""When kernels are compiled, and how the compiled code is cached."""
 
 from __future__ import annotations
 
@@ -42,7 +42,10 @@ SimulateRestart = Callable[[], None]
 
 @pytest.fixture
 def restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[SimulateRestart]:
-    """Forgets what a new process would not know. Code is kept in `tmp_path`, which has none."""
+    """Yield a function that resets the JIT state, as in a new process.
+
+    The cache directory is `tmp_path`, which starts empty.
+    """
 
     def reset_jit_state() -> None:
         monkeypatch.setattr(jit, "_interpreted_us", Counter())
@@ -66,7 +69,7 @@ def restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Simulat
 
 @pytest.fixture
 def compile_events() -> Iterator[list[bool]]:
-    """When compiling began and ended."""
+    """Yield a list that receives True when a compilation starts and False when it ends."""
     events: list[bool] = []
     set_compile_listener(events.append)
     yield events
@@ -120,7 +123,7 @@ def test_integers_overflow_alike_interpreted_and_compiled(
 
 
 def test_compile_time_is_not_charged_to_budget(restart: SimulateRestart) -> None:
-    compile_kernel(_second_item)(np.arange(2))  # Numba is imported
+    compile_kernel(_second_item)(np.arange(2))  # Import Numba before measuring.
     budget, start_ns = default_budget(), time.thread_time_ns()
     assert compile_kernel(_increment)(1) == 2
     assert budget.spent < (time.thread_time_ns() - start_ns) / 2
@@ -175,7 +178,7 @@ def test_truncated_cache_file_is_recompiled(
 def test_cache_uses_first_private_directory_or_none(
     restart: SimulateRestart, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It would be run."""
+    """Cached code is executed, so other users must not be able to write to the cache."""
     sources = tmp_path / "sources"
     sources.mkdir()
     (sources / "compiled.py").touch()
@@ -185,7 +188,7 @@ def test_cache_uses_first_private_directory_or_none(
         assert jit._find_cache_root() == parent / "weaklink-kernels"
         (parent / "weaklink-kernels").chmod(0o777)
         restart()
-    monkeypatch.setenv("NUMBA_CACHE_DIR", str(sources / "compiled.py"))  # cannot be written to
+    monkeypatch.setenv("NUMBA_CACHE_DIR", str(sources / "compiled.py"))  # Not a writable directory.
     assert compile_kernel(_increment)(1) == 2
     assert not list(tmp_path.rglob("*.nbc"))
 
@@ -216,7 +219,7 @@ def first(n):
 def second(some):
     return some[1]
 
-compile_kernel(first)(1)  # what all of them would spend most of the time on
+compile_kernel(first)(1)  # Initialize Numba once, before forking.
 for _ in range(2):
     for step in (1, 1, -1):
         if os.fork() == 0:
@@ -234,7 +237,7 @@ def test_easy_history_with_cold_cache_does_not_import_numba(
 import sys
 from weaklink import Op, check
 
-def judge(model, puts, values, count):
+def verdict(model, puts, values, count):
     ops = []
     for i in range(count):
         f = puts if i % 2 == 0 else {"push": "pop", "write": "read"}[puts]
@@ -243,15 +246,15 @@ def judge(model, puts, values, count):
             ops.append(Op(2 * i + at, 2 * i + at, i % 3, type_, f, value))
     return check(ops, model).verdict
 
-print(judge("stack", "push", 500, 1_000))
-print(judge("register", "write", 10_000, 20_000), judge("register", "write", 3, 20_000))
+print(verdict("stack", "push", 500, 1_000))
+print(verdict("register", "write", 10_000, 20_000), verdict("register", "write", 3, 20_000))
 print("numba" in sys.modules)
 """)
     assert run_python(tmp_path, "little.py") == "valid\nvalid valid\nFalse\n"
 
 
 def run_python(directory: Path, script: str) -> str:
-    """What a script prints in a Python of its own, which works and keeps its code in a folder."""
+    """Run `script` with `directory` as working and cache directory, and return its stdout."""
     path = os.pathsep.join(map(os.path.abspath, sys.path))
     env = {
         **os.environ,

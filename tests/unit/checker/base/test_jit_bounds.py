@@ -1,4 +1,4 @@
-"""Kernels stay within their arrays. Machine code does not check that unless it is asked to."""
+"""Kernels never index out of bounds. Numba checks this only when configured to."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ compile_kernel(last)(np.arange(3), 3)
 
 
 def run_with_bounds_checks(directory: Path, *args: str) -> subprocess.CompletedProcess[str]:
-    """Python with kernels that look at every index."""
+    """Run Python with Numba's bounds checking enabled."""
     env = {**os.environ, "NUMBA_BOUNDSCHECK": "1", "NUMBA_CACHE_DIR": str(directory)}
     return subprocess.run(
         [sys.executable, *args], env=env, cwd=ROOT, capture_output=True, text=True

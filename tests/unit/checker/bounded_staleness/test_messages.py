@@ -1,4 +1,4 @@
-"""What is said of reads that are too far behind, and what is counted."""
+"""Messages and metrics of the bounded-staleness checker."""
 
 from __future__ import annotations
 

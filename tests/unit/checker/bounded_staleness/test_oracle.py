@@ -1,4 +1,4 @@
-"""The checker says what trying every order, at every moment, says."""
+"""The bounded-staleness checker agrees with a brute-force oracle."""
 
 from __future__ import annotations
 

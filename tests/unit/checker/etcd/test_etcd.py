@@ -1,4 +1,4 @@
-"""Reports of etcd's robustness tests: read as they are, and judged as by trying every order."""
+"""Reading and checking the reports of etcd's robustness tests."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def check_ops(ops: list[Json], *watches: Json) -> CheckResult:
 
 
 def run_sequentially(*requests: Json) -> tuple[list[Json], etcd_reports.ReferenceEtcd]:
-    """What a correct store answers to a first read and to these requests, one after another."""
+    """Apply an initial read and then `requests` to a correct store; return the ops and store."""
     store = etcd_reports.ReferenceEtcd()
     ops = [
         {
@@ -78,7 +78,7 @@ def valid_scenario() -> tuple[list[Json], Json]:
         range_request("a", "z", limit=2),
         range_request("a", revision=2),
         compact_request(3),  # 7
-        range_request("a", revision=2),  # 8: refused
+        range_request("a", revision=2),  # 8: rejected as compacted
         revoke_request(7),  # 9: revision 5
         txn_request(
             txn_op(etcd_reports.DELETE, "a"),
@@ -147,7 +147,8 @@ SEEDED_VIOLATIONS: list[tuple[str, Callable[[list[Json], Json], object]]] = [
      lambda ops, _: ops.pop(7)),
     ("compaction: revision 3 was compacted twice", lambda ops, _: ops.append(ops[7])),
     ("durable: a write was persisted, but it cannot have created any of the revisions",
-     lambda ops, _: ops.append(ops[1] | {"Input": put_request("x", "9"), "Output": {"Persisted": True}})),
+     lambda ops, _: ops.append(
+         ops[1] | {"Input": put_request("x", "9"), "Output": {"Persisted": True}})),
     ('ordered: put "a" = "1" of revision 2 came after an event of revision 3',
      lambda _, watch: swap_responses(watch)),
     ('unique: put "a" = "1" of revision 2 was delivered twice',
@@ -281,11 +282,11 @@ def test_report_without_responses_is_unknown() -> None:
 
 def test_gap_search_timeout_is_unknown() -> None:
     class ExpiringBudget:
-        looks = 0
+        calls = 0
 
         def exceeded_limit(self) -> Finding | None:
-            self.looks += 1
-            return FindingCode.TIME_LIMIT.finding("time limit") if self.looks > 5 else None
+            self.calls += 1
+            return FindingCode.TIME_LIMIT.finding("time limit") if self.calls > 5 else None
 
     ops, _ = run_sequentially(
         *(put_request(key, "1") for key in "bcdefghijklm"), range_request("a")

@@ -1,4 +1,4 @@
-"""What makes a history linearizable, case by case, and what a check says when it cannot tell."""
+"""Linearizability case by case, and the messages for unknown verdicts."""
 
 from __future__ import annotations
 
@@ -239,7 +239,7 @@ def test_single_key_model_rejects_several_keys() -> None:
 
 def test_a_model_may_take_all_keys_at_once() -> None:
     class ExclusivePairModel:
-        """Writes of two keys that must never both hold 1."""
+        """Two keys that must never both hold 1."""
 
         multi_key = True
 
@@ -263,7 +263,7 @@ def test_a_model_may_take_all_keys_at_once() -> None:
 
 def test_a_users_model_needs_only_two_methods() -> None:
     class Counter:
-        """Adds up; an increment answers with the new count."""
+        """A counter whose increments return the new count."""
 
         def initial(self) -> int:
             return 0
@@ -351,7 +351,7 @@ def test_increment_applies_to_any_number_in_register(half: Any) -> None:
 
 
 def write_then_lost_increment(value: Any) -> list[Any]:
-    """An increment of what is no number; nobody heard what came of it."""
+    """Build a write of `value` followed by an increment that never completes."""
     return [*ok_op(0, 1, 0, "write", value), *pending_op(2, 1, "increment", 1)]
 
 
@@ -436,8 +436,12 @@ def test_more_than_64_pending_writes_are_supported() -> None:
 
 
 def hard_history(count: int = 14) -> History:
-    """Open compare-and-sets in every direction, of which one too few leads from one half of the
-    values to the other: no quick answer, since it takes all values together to see that."""
+    """Build a non-linearizable history that is slow to decide.
+
+    There is an indeterminate compare-and-set between every pair of values. The reads alternate
+    between the two halves of the values slightly more often than these allow, which a search can
+    see only by considering all values together.
+    """
     lost = [
         [(a + b / 99, 100 * a + b, "invoke", "cas", [a, b])]
         for a in range(count)
@@ -453,7 +457,7 @@ def hard_history(count: int = 14) -> History:
 
 
 def hard_and_easy_history() -> History:
-    """A key that is hard, and three that are not."""
+    """Build a history with one hard key and three easy ones."""
     easy = [ok_op(i, i + 0.5, 7777, "write", i, key=i) for i in range(3)]
     rows = [
         (op.time / 1e6, op.process, op.type, op.f, op.value, {"key": "x"}) for op in hard_history()
@@ -464,7 +468,7 @@ def hard_and_easy_history() -> History:
 def test_time_limit_gives_unknown_with_progress_and_hard_operations(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    class FrozenCompileTimer:  # in no time, whatever the clock of this test says
+    class FrozenCompileTimer:  # Keeps real compile time off the fake clock.
         spent = 0
         depth = 1
 
@@ -539,7 +543,8 @@ def test_empty_history_is_linearizable() -> None:
 
 def test_importing_the_checker_imports_nothing_heavy() -> None:
     code = (
-        "import sys, weaklink; from weaklink import check, CasRegisterModel; check([], CasRegisterModel)\n"
+        "import sys, weaklink; from weaklink import check, CasRegisterModel\n"
+        "check([], CasRegisterModel)\n"
         "heavy = {'numpy', 'networkx', 'matplotlib', 'numba'} & set(sys.modules)\n"
         "sys.exit(repr(heavy) if heavy else 0)"
     )

@@ -1,4 +1,4 @@
-"""Generated histories are what they are said to be, and the checker says the same."""
+"""Generated histories match their certificates, and the checker agrees with both."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from weaklink.harness.history.op import INFO, OK
 
 
 def all_shapes() -> list[Shape]:
-    """Every way to make a history, with values that come twice and with such that do not."""
+    """Return every meaningful combination of the generator's options."""
     found = [
         Shape(300, 8, cas, values, unknown, bad, quiet, observed, keys)
         for cas, values, unknown, bad, quiet, observed, keys in product(
@@ -63,7 +63,7 @@ def test_verdict_of_generated_history_matches_its_certificate(seeds: Seeds) -> N
         assert result.verdict == (Verdict.INVALID if shape.bad else Verdict.VALID), shape
 
 
-# Python alone gives up on these trials
+# Interpreted kernels would give up on the checks that minimization needs.
 @mock.patch("weaklink.checker.base.jit.COMPILE_MODE", "always")
 def test_stale_read_among_hundreds_is_explained_by_three_operations() -> None:
     generated = generate_register_history(Shape(3_000, 200, values=5, bad=STALE_READ))
@@ -73,7 +73,7 @@ def test_stale_read_among_hundreds_is_explained_by_three_operations() -> None:
         .anomalies
     )
     assert anomaly.verified
-    # the read, the write of its value, and the write after that
+    # The read, the write of its value, and the next write.
     assert len(anomaly.counterexample) == 3
 
 

@@ -1,4 +1,4 @@
-"""Objects that do not start empty."""
+"""Models with a non-empty initial state."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from weaklink.harness.cli.main import main
 
 
 def run_check(directory: Path, ops: list[tuple[str, Any, Any]], *options: str) -> int:
-    """The exit code for operations (f, value, answer), one after the other."""
+    """Run `weaklink check` on sequential `(f, value, result)` ops, and return the exit code."""
     lines = [
         json.dumps({"process": 0, "type": type_, "f": f, "value": payload})
         for f, value, result in ops

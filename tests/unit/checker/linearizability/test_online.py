@@ -1,4 +1,4 @@
-"""Checking while a run goes on: an alarm exactly where the history so far has no order."""
+"""The online checker raises an alarm exactly when the history so far is not linearizable."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ STALE_HISTORY = build_history(STALE_ROWS)
 
 @pytest.fixture(autouse=True)
 def check_after_every_completion(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keys are looked at after every completion, so that it is known where the alarm must be."""
+    """Check after every completion, so that the time of the alarm is predictable."""
     monkeypatch.setattr(online, "MIN_COMPLETIONS_PER_CHECK", 1)
 
 
 def feed_history(history: History, model: object) -> OnlineLinearizabilityChecker:
-    """What was fed the history, and then a line that comes later."""
+    """Feed `history` and one later event to a new online checker, and return the checker."""
     monitor = OnlineLinearizabilityChecker(model)
     for op in (*history, Op(-1, history.end_time + 1, "nemesis", INFO, "heal")):
         monitor.feed(op)
@@ -48,13 +48,12 @@ def feed_history(history: History, model: object) -> OnlineLinearizabilityChecke
 
 
 def check_offline(ops: Sequence[Op], model: Any) -> CheckResult:
-    """The verdict on a history of our own, in which an increment is answered the new number."""
+    """Check `ops` as a native history, in which an increment returns the new total."""
     return LinearizabilityChecker(model, explain=False).check(History(ops), UnlimitedBudget())
 
 
 def with_distinct_times(history: History) -> History:
-    """The same history with every line at a time of its own, in the order that the checker sees,
-    and every operation of a process of its own."""
+    """Give each event a distinct time, in the checker's order, and each op a distinct process."""
     renumbered = [replace(op, process=max(i, history.partner[i])) for i, op in enumerate(history)]
     ops = sorted(renumbered, key=lambda op: (op.time, op.type != INVOKE, op.index))
     return History([replace(op, index=i, time=i) for i, op in enumerate(ops)])

@@ -1,4 +1,4 @@
-"""Every algorithm, and check() as a whole, agrees with trying every order, for every model."""
+"""Every algorithm, and `check()` as a whole, agrees with brute force for every model."""
 
 from __future__ import annotations
 
@@ -25,8 +25,11 @@ COLLECTIONS = ("set", "fifo-queue", "stack", "priority-queue")
 
 
 def random_small_case(name: str, rng: random.Random) -> tuple[Any, History]:
-    """A model and a history of it: of any operations, of those that clients are likely to ask for,
-    or of what an object really did and sometimes lied about."""
+    """Return a model and a small history from a randomly chosen generator.
+
+    The generators produce arbitrary operations, typical client operations, or the operations of a
+    reference object with some corrupted responses.
+    """
     model: Any = MODELS[name]()
     generators = [
         lambda: (model, ModelHistoryGenerator(rng, model).generate(rng.choice((4, 6, 8, 8, 9))))
@@ -65,7 +68,7 @@ def test_every_algorithm_agrees_with_brute_force(name: str, seeds: Seeds) -> Non
 
 
 def format_disagreement(model: Any, history: History, disagreement: str) -> str:
-    """What is wrong, and the smallest history that shows it, as a file that can be checked."""
+    """Return the disagreement followed by a minimized history, as JSON lines."""
     shrunk = minimize_history(
         history, lambda shrunk: compare_algorithms(model, shrunk).disagreement is not None
     )
@@ -86,12 +89,12 @@ def test_generator_covers_every_operation_of_every_model() -> None:
 
 
 class MisclassifyingRegister(RegisterModel):
-    """A register of which the checker is told the wrong kinds."""
+    """A register that reports wrong operation kinds to the checker."""
 
     name = "wrong"
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        return 1  # even writes only look
+        return 1  # Classifies even writes as observers.
 
 
 def test_faulty_model_is_detected_with_a_small_history() -> None:

@@ -1,4 +1,4 @@
-"""What must hold of any history: what was really done is accepted, and doubt never accuses."""
+"""Correct histories are accepted, and removing information never makes one invalid."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ MODEL_NAMES = ("register", "cas-register", "kv-append", "mutex", "append-list", 
 def valid_histories(
     seeds: Iterator[int], seed_prefix: str
 ) -> Iterator[tuple[random.Random, Any, History]]:
-    """Of the histories that are drawn those that are valid, with dice and model."""
+    """Yield `(rng, model, history)` for each seed whose random history is valid."""
     for seed in seeds:
         rng = random.Random(f"{seed_prefix}/{seed}")
         name = rng.choice(MODEL_NAMES)
@@ -40,7 +40,7 @@ def test_dropping_a_response_keeps_history_valid(seeds: Seeds) -> None:
         lost = rng.choice(done)
         invocation = history.ops[history.partner[lost]]
         if history.ops[lost].type == FAIL and invocation.f not in ("read", "get"):
-            continue  # a refusal that is forgotten may have happened: that is another history
+            continue  # A failed update would become indeterminate, which changes the history.
         ops = [
             replace(op, process=10_000) if i > lost and op.process == invocation.process else op
             for i, op in enumerate(history.ops)
@@ -71,7 +71,7 @@ def test_read_may_see_write_with_same_time_later_in_file() -> None:
 def test_delaying_responses_keeps_history_valid(seeds: Seeds) -> None:
     tried = 0
     for _, model, history in valid_histories(seeds(150), "later"):
-        # every process its own, so that operations of one may overlap when they are stretched
+        # Use one process per operation, because the stretched operations may overlap.
         process = {}
         for i, op in enumerate(history.ops):
             process[i] = i if op.type == INVOKE else process[history.partner[i]]
@@ -87,7 +87,7 @@ def test_delaying_responses_keeps_history_valid(seeds: Seeds) -> None:
 def simulate_correct_register(
     rng: random.Random, clients: int, count: int, unknown: float
 ) -> History:
-    """What a correct register with compare-and-set would have answered, with lost answers."""
+    """Simulate a correct CAS register that loses a fraction `unknown` of its responses."""
     free = [0] * clients
     incarnations = [0] * clients
     plan = []

@@ -1,4 +1,4 @@
-"""Small histories of others that once came out wrong: what `weaklink check` says of each."""
+"""Regression tests of `weaklink check` on small external histories."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def test_terminal_escapes_in_node_names_are_sanitized(capsys: pytest.CaptureFixt
     assert text.replace("\n", "").isprintable()
 
 
-@pytest.mark.real  # compiles for half a minute
+@pytest.mark.real  # Compiles for half a minute.
 def test_compile_time_does_not_count_towards_time_limit(
     tmp_path: Path,
 ) -> None:
@@ -103,7 +103,7 @@ def test_compile_time_does_not_count_towards_time_limit(
 
 
 def test_the_anomaly_that_rules_a_level_out_is_named(capsys: pytest.CaptureFixture[str]) -> None:
-    """Snapshot isolation allows a G2."""
+    """Snapshot isolation allows G2, so the report must name G-single."""
     flags = "--model", "list-append", "--consistency-models", "snapshot-isolation"
     code, text = run_check(capsys, "g-single-called-g2.jsonl", *flags)
     assert code == 1 and ": not snapshot isolation, but strong prefix\n" in text

@@ -1,4 +1,4 @@
-"""Every model: what a real object did is accepted, and all algorithms agree about liars."""
+"""Tests of all models, with histories from reference objects and written by hand."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from weaklink.harness.contracts.checker import Verdict
 
 
 class NoMutationRandom(random.Random):
-    """Dice for a history without lies."""
+    """A random generator that always chooses a corruption probability of zero."""
 
     def choice(self, seq: Any) -> Any:
         return 0.0 if seq == (0.0, 0.15, 0.4, 0.6) else super().choice(seq)

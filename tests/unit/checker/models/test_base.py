@@ -1,5 +1,4 @@
-"""The models: docs/reference/models.md has each, and the example of docs/how-to/custom-model.md
-works."""
+"""The model interface, and its documentation in the reference and the how-to guide."""
 
 from __future__ import annotations
 
@@ -27,7 +26,7 @@ DOCS_DIR = ROOT / "docs"
 
 @pytest.fixture
 def account_module_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """The example as a module that can be imported, as a reader would have it."""
+    """Write the guide's example to an importable `account.py`, and yield its directory."""
     parts = re.findall(
         r"<!-- example: account.py -->\n```python\n(.*?)```",
         (DOCS_DIR / "how-to/custom-model.md").read_text(),
@@ -151,7 +150,7 @@ def test_model_that_raises_is_unknown_with_source_location(
     dump_jsonl(build_history(*DEPOSIT_AND_WITHDRAW), path)
     assert main.main(["check", str(path), "--model", "broken:Broken"]) == 2
     out = capsys.readouterr().out
-    assert message in out.replace("'list')", "'list'")  # Python 3.14 puts its reason in brackets
+    assert message in out.replace("'list')", "'list'")  # Python 3.14 parenthesizes the reason.
     assert ("broken.py:5)" in out) == ("amount" in step)
 
 
@@ -169,7 +168,7 @@ def test_model_that_raises_is_unknown_with_source_location(
 def test_step_that_returns_legal_and_state_pair_is_reported(
     first: Any, after: Any, verdict: str
 ) -> None:
-    """Its every operation would be legal otherwise. States may be such pairs all the same."""
+    """Otherwise every operation would be legal. A state may still be a pair of this form."""
 
     class PairStateModel:
         def initial(self) -> Any:
@@ -186,7 +185,7 @@ def test_step_that_returns_legal_and_state_pair_is_reported(
 
 
 class FourAccountBankModel:
-    """Accounts, of which it does not say what only reads them."""
+    """Four accounts. The model does not declare which operations are read-only."""
 
     def initial(self) -> Any:
         return (10,) * 4
@@ -203,7 +202,7 @@ class FourAccountBankModel:
 
 @pytest.mark.parametrize("seed", range(4))
 def test_one_wrong_read_has_a_small_counterexample(seed: int) -> None:
-    """Though the object can be in thousands of states."""
+    """This holds although the model has thousands of states."""
     rng = random.Random(seed)
     state, rows = FourAccountBankModel().initial(), []
     for i in range(200):

@@ -1,4 +1,4 @@
-"""What the models of collections allow, and what they do not."""
+"""Legal and illegal steps of the collection models."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ EMPTY: Any = None
 
 
 def apply_steps(model: Any, *steps: tuple[str, Any, Any]) -> Any:
-    """The state after these steps, None where one is not legal."""
+    """Return the state after `steps`, or None if a step is illegal."""
     state = model.initial()
     for step in steps:
         state = model.step(state, *step)

@@ -1,4 +1,4 @@
-"""A key of a store that is incremented, and written too."""
+"""Keys of the `kv` models that are both incremented and written."""
 
 from __future__ import annotations
 

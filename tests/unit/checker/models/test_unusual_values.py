@@ -1,4 +1,4 @@
-"""Whatever value or answer stands in a history, a model comes to a verdict."""
+"""No value or response in a history crashes a model."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ KEYS = (None, "x", 1, [1], {"x": 1})
 
 
 def random_unusual_ops(rng: random.Random, model: Any) -> list[list[Any]]:
-    """A few operations that the model knows, of any values and answers."""
+    """Generate a few of the model's operations with arbitrary arguments and results."""
     rows = []
     for i in range(rng.randint(1, 3)):
         f = rng.choice(sorted({*model.operations, *model.aliases}))

@@ -1,4 +1,4 @@
-"""The checker `availability`: the longest wait, and how soon clients are served after a fault."""
+"""The `availability` checker: the longest outage, and the recovery time after a fault."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ def test_system_that_never_recovers_is_invalid() -> None:
             ).verdict
             == Verdict.VALID
         )
-    # somebody's own
+    # Operations of a custom workload.
     custom_ops = [ok_op(0, 1, 0, "txn", 7), failed_op(6000, 6001, 0, "txn", "timeout")]
     assert run_checker(AvailabilityChecker(), build_history(*custom_ops)).verdict == Verdict.VALID
     early_reads = [
@@ -140,7 +140,7 @@ def test_system_that_never_recovers_is_invalid() -> None:
         [(at, 0, "invoke", "read", None, {"node": "n1"}), (at + 9, 0, "fail", "read", None)]
         for at in range(1000, 9000, 100)
     ]
-    # n2 was not asked
+    # No request was sent to n2.
     assert (
         run_checker(AvailabilityChecker(), build_history(*early_reads, *failures_at_n1)).verdict
         == Verdict.VALID

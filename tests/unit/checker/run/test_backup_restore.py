@@ -1,4 +1,4 @@
-"""Runs in which a backup was restored: what it undid is no loss, and all else is."""
+"""Restoring a backup may undo the writes after the backup, and no others."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ def check_verdict(history: History) -> str:
 @pytest.mark.parametrize(
     ("written", "read", "expected"),
     [
-        ((14, 15), 1, Verdict.VALID),  # after the backup, and lost
-        ((14, 15), 2, Verdict.INVALID),  # after the backup, and still there
-        ((11, 15), 1, Verdict.VALID),  # while it was taken: either way
+        ((14, 15), 1, Verdict.VALID),  # After the backup, and undone.
+        ((14, 15), 2, Verdict.INVALID),  # After the backup, but not undone.
+        ((11, 15), 1, Verdict.VALID),  # During the backup: either value is legal.
         ((11, 15), 2, Verdict.VALID),
-        ((5, 6), 1, Verdict.INVALID),  # before it
+        ((5, 6), 1, Verdict.INVALID),  # Before the backup.
         ((5, 6), 2, Verdict.VALID),
-        ((18, 21), 2, Verdict.VALID),  # while it was restored: perhaps by those who came after
-        ((25, 26), 1, Verdict.INVALID),  # after all
+        ((18, 21), 2, Verdict.VALID),  # During the restore: it may have taken effect afterwards.
+        ((25, 26), 1, Verdict.INVALID),  # After the restore.
     ],
 )
 def test_restore_undoes_only_writes_after_the_backup(
@@ -86,10 +86,12 @@ def test_final_reads_need_only_what_the_backup_had() -> None:
 
 
 def simulate_restored_register(rng: Random, *, stale_backup: bool) -> History:
-    """What clients see of a register that is backed up and restored twice; of one that
-    `stale_backup`, a backup is 20 ms old when it is taken."""
+    """Simulate a register that is backed up and restored twice.
+
+    With `stale_backup`, each backup holds the value from 20 ms before it was taken.
+    """
     rows: list[tuple[Any, ...]] = []
-    values: list[int | None] = []  # by time
+    values: list[int | None] = []  # Indexed by time.
     value = saved = None
     pending: dict[int, tuple[str, Any]] = {}
     for time in range(300):

@@ -1,4 +1,4 @@
-"""The checker `convergence`: nodes that differ, and nodes that are only behind."""
+"""The `convergence` checker distinguishes diverged nodes from lagging ones."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_convergence(dumps: dict[str, str], verdict: str, cause: str | None) -> 
 
 
 def test_lagging_node_is_unknown_and_diverged_node_is_invalid() -> None:
-    """A slow node may yet get there; one whose log or state contradicts the others' cannot."""
+    """A lagging node may still catch up, but one with a conflicting log or state cannot."""
     full = NodeState([1, 2, 3], None, "a")
 
     def verdict(third: NodeState) -> tuple[str, str | None]:
@@ -60,7 +60,7 @@ def test_lagging_node_is_unknown_and_diverged_node_is_invalid() -> None:
     )
     assert verdict(NodeState([2], None, "b"))[0] == Verdict.INVALID
     assert verdict(NodeState([1, 2, 3], None, "b"))[0] == Verdict.INVALID
-    # the last one changed nothing
+    # The last entry did not change the state.
     assert verdict(NodeState([1, 2], None, "a")) == (Verdict.VALID, None)
 
 
@@ -95,7 +95,7 @@ def log_entries(first: int, last: int) -> list[dict[str, int]]:
 
 
 def test_lag_is_measured_by_log_index_after_snapshot() -> None:
-    """Its log may be the longer one."""
+    """After compaction, the lagging node may have the longer log."""
 
     def verdict(third: list[dict[str, int]]) -> tuple[str, str | None]:
         full = NodeState(log_entries(100, 102), None, "a")

@@ -1,4 +1,4 @@
-"""The checker `faults-applied`: whether each fault took hold."""
+"""The `faults-applied` checker: whether each fault had an effect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checker `lost-writes`: elements that were acknowledged and are not there at the end."""
+"""The `lost-writes` checker: acknowledged elements that are missing at the end."""
 
 from __future__ import annotations
 
@@ -12,8 +12,7 @@ from weaklink.harness.history.op import Op
 
 
 def check_lost_writes(*lines: tuple[Any, ...], duplicates: bool = False) -> CheckResult:
-    """Of operations one after another: f, how it ended, its value (a read's answer), and perhaps
-    the node that answered."""
+    """Check sequential operations, each given as `(f, completion type, value[, node])`."""
     ops = []
     for i, (f, type_, value, *node) in enumerate(lines):
         argument = value if f == "add" else None

@@ -1,4 +1,4 @@
-"""What nodes say of themselves: roles, forbidden lines of logs, assertions."""
+"""Checks of what nodes report: roles, forbidden log lines and assertions."""
 
 from pathlib import Path
 from typing import Any
@@ -20,7 +20,7 @@ from weaklink.harness.store.run_result import compare_with_expected, failure_sig
 
 
 def build_history(*ops: Op) -> History:
-    """A line a second, from 1 s on."""
+    """Build a history with one event per second, starting at 1 s."""
     return History([replace(op, index=i, time=(i + 1) * SECOND) for i, op in enumerate(ops)])
 
 

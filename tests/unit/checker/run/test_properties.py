@@ -1,4 +1,4 @@
-"""Promises judged from a history alone: by the answers in it, and what clients had been told."""
+"""Properties are checked from the query results and acknowledgments in a history."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ ALWAYS_PROPERTY = {
 
 
 def order_ops(process: int, number: int, at: int, complete: Any, duration_s: int = 1) -> list[Op]:
-    """An order that begins at this second, and its end."""
+    """Return the invocation, at second `at`, and the completion of an order."""
     invocation = invoke("order", {"id": number}, process=process, time=at * SECOND)
     completion = (
         complete(invocation, {"id": number}) if complete is ok else complete(invocation, "timeout")
@@ -39,7 +39,7 @@ def order_ops(process: int, number: int, at: int, complete: Any, duration_s: int
 
 
 def query_result(at: int, rows: Any, sent_at: int | None = None, **fields: Any) -> Op:
-    """The answer to a question that was asked a second before."""
+    """Return a query's result at second `at`. By default it was sent one second earlier."""
     line = {"promise": "each order is there", "asked": (sent_at or at - 1) * SECOND, **fields}
     return replace(
         observation(PROPERTY_F, line if fields else {**line, "answer": rows}), time=at * SECOND

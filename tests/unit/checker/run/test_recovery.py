@@ -1,4 +1,4 @@
-"""Whether all that had worked works again after the faults, and who is never blamed for it."""
+"""Operations that succeeded before the faults must succeed again after them."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.recovery import ClientPlacement
 
 NODES = ("n1", "n2", "n3")
-KILL_MS, RESTART_MS, END_MS = 3000, 4000, 15_000  # ms: n2 is killed, is up again, and all is over
+KILL_MS, RESTART_MS, END_MS = 3000, 4000, 15_000  # n2 is killed, n2 restarts, the run ends.
 CAUSE_SUFFIX = "though the last fault ended at 4 s"
-Responder = Callable[[int, str, str], Any]  # at a time, a node, an f: None for an ok, else an error
+Responder = Callable[[int, str, str], Any]  # Maps (time, node, f) to an error, or None for ok.
 
 
 def availability_cause(
     respond: Responder, *extra_rows: list[Any], end: int = END_MS, step: int = 100, leader: str = ""
 ) -> str | None:
-    """What is wrong with a run in which the client at each node asks for each f in turn."""
+    """Return the checker's message for a run in which each node's client cycles through ops."""
     rows: list[list[Any]] = [
         fault_op(KILL_MS - 1, "kill", fault="kill", state="installed", targets=["n2"]),
         fault_op(RESTART_MS - 1, "start", fault="kill", state="healed"),
@@ -57,7 +57,7 @@ def test_permanently_failing_writes_are_reported(error: Any) -> None:
     assert message == f"no write succeeded after 2.909 s, {CAUSE_SUFFIX}"
 
 
-@pytest.mark.parametrize("leader", ["", "n1"])  # to whom each node may send its clients on
+@pytest.mark.parametrize("leader", ["", "n1"])  # The node that clients are redirected to.
 def test_permanently_unresponsive_node_is_reported(leader: str) -> None:
     def n2_times_out(at: int, node: str, f: str) -> Any:
         return "timeout" if node == "n2" and at > KILL_MS else None
@@ -79,12 +79,12 @@ def test_node_that_rejects_writes_after_restart_is_reported() -> None:
 
     assert (
         availability_cause(read_only)
-        == f"clients at n2 got no write done after 2.909 s, {CAUSE_SUFFIX}"
+        == f"clients at n2 got no successful write after 2.909 s, {CAUSE_SUFFIX}"
     )
 
 
 def test_former_leader_need_not_serve() -> None:
-    """Where only the leader serves, one node serves at a time, also where it changes early."""
+    """If only the leader serves, one node serves at a time, even after an early leader change."""
 
     def leader_at(at: int) -> str:
         return "n1" if at < 1000 else "n2" if at < KILL_MS else "n3"

@@ -1,4 +1,4 @@
-"""The checker `stats`: counts by operation, node and error."""
+"""The `stats` checker: counts by operation, node and error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Required evidence: a valid verdict on too little is unknown."""
+"""Thresholds turn a valid verdict with too little evidence into unknown."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def failed_op(start: float, end: float, process: int, f: str, error: Any) -> lis
 
 
 def ok_ops(writes: int, reads: dict[str, int]) -> list[list[Any]]:
-    """That many ok operations, one after the other, 1 ms each."""
+    """Build sequential ok operations, one per ms: the writes, then the reads of each node."""
     parts = [ok_op(i, i + 0.5, 0, "write", 1, node="n1") for i in range(writes)]
     start = writes
     for node, count in reads.items():

@@ -1,4 +1,4 @@
-"""Keys that are laid out together are decided as each is by itself."""
+"""Checking keys in a batch gives the same verdicts as checking them one at a time."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from weaklink.harness.history.history import History
 
 
 def multi_key_history(name: str, rng: random.Random, keys: int) -> History:
-    """Random histories of a model, each of a key of its own, all at the same time."""
+    """Combine one random history per key into a history in which all keys run concurrently."""
     ops = []
     for key in range(keys):
         for op in linearizability.SmallHistoryGenerator(rng, MODELS[name](), name).generate().ops:
@@ -32,7 +32,7 @@ def multi_key_history(name: str, rng: random.Random, keys: int) -> History:
 def test_batched_verdicts_match_per_key_verdicts(
     monkeypatch: pytest.MonkeyPatch, seeds: Seeds
 ) -> None:
-    monkeypatch.setattr(jit, "COMPILE_MODE", "always")  # all by the kernel, though there are few
+    monkeypatch.setattr(jit, "COMPILE_MODE", "always")  # Compile even for small inputs.
     name = "kv-append"
     model: Any = MODELS[name]()
     valid = decided = 0

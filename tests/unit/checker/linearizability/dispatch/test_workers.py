@@ -1,4 +1,4 @@
-"""Keys that are decided in processes of their own: the same verdicts, and nothing left behind."""
+"""Checking keys in worker processes: verdicts, limits and cleanup."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ MEMORY_LIMIT_BYTES = 1 << 30
 
 
 class UnimportableModel(CasRegisterModel):
-    """A model that no other process can make: its class is inside a function."""
+    """A model that a test moves to `__main__`, where workers cannot import it."""
 
 
 class CompilingModel(CasRegisterModel):
-    """A model for which something has to be compiled first."""
+    """A model that reports compilation whenever it creates an initial state."""
 
     def initial(self) -> Any:
         with exclude_compile_time():
@@ -43,7 +43,7 @@ class CompilingModel(CasRegisterModel):
 
 
 class StallingModel(CasRegisterModel):
-    """A model whose process stands still for a second, as on a busy machine."""
+    """A model that sleeps once for a second, like a process on a busy machine."""
 
     has_slept = False
 
@@ -57,7 +57,7 @@ class StallingModel(CasRegisterModel):
 def run_workers(
     model: Any, encoded: EncodedHistory, budget: Any, memory: int = MEMORY_LIMIT_BYTES
 ) -> Any:
-    """What the workers found, and the workers."""
+    """Check all keys with two workers, and return the verdicts by key index and the pool."""
     verdicts: dict[int, KeyVerdict] = {}
     keys = dict(enumerate(encoded.ops_by_key))
     workers = CheckWorkerPool(2, verdicts.__setitem__, dict.fromkeys(keys, KeyProgress(-1, ())))
@@ -88,7 +88,8 @@ def test_workers_decide_each_key_correctly() -> None:
 
 def test_workers_stop_at_memory_limit_and_report_progress() -> None:
     history = hard_and_easy_history()
-    check(history, CasRegisterModel(), time_limit="100ms")  # compiles what takes memory, too
+    # Compilation uses memory, so do it first.
+    check(history, CasRegisterModel(), time_limit="100ms")
     encoded = encode_history(history, CasRegisterModel(), "key")
     verdicts, workers = run_workers(
         CasRegisterModel(), encoded, default_budget(60 * SECOND), 128 << 20

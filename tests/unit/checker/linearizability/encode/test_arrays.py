@@ -1,4 +1,4 @@
-"""The hash table of machine code."""
+"""The hash table used by compiled kernels."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The tasks of a history are what its lines say, at both speeds and however it was read."""
+"""Encoded operations match the history, in both JIT modes and however it was loaded."""
 
 from __future__ import annotations
 
@@ -52,14 +52,14 @@ VALUES: tuple[Any, ...] = (0, 1, 1.0, True, None, "a", [1], [True], [[1], {"b": 
 
 
 class KeyedKvModel(KvModel):
-    """A model that takes the operations of all keys at once."""
+    """A model that treats all keys as one object."""
 
     multi_key = True
     echo_ops = frozenset()
 
 
 def random_history(rng: random.Random, *, keys: int = 1, plain: bool = False) -> History:
-    """Operations that mean nothing, with equal times, unknown outcomes and refusals."""
+    """Generate arbitrary operations, with equal times, indeterminate outcomes and failures."""
     values = VALUES[:2] if plain else VALUES
     ops: list[Op] = [Op(0, 0, NEMESIS, INFO, "kill")]
     pending: dict[int, Op] = {}
@@ -96,7 +96,7 @@ def random_history(rng: random.Random, *, keys: int = 1, plain: bool = False) ->
 
 
 def expected_op_class(call: Call, model: Any, split: str | None) -> Any:
-    """What an operation is to a model; None if it certainly did nothing."""
+    """Return the `(f, value, result)` that the model should see, or None for an ignored call."""
     op, completion = call.invoke, call.last_op
     f = model.aliases.get(op.f, op.f)
     op_class: Any = f, freeze(op.value), freeze(completion.value) if call.is_ok else UNKNOWN
@@ -120,7 +120,7 @@ def expected_op_class(call: Call, model: Any, split: str | None) -> Any:
 def assert_encoded_correctly(
     history: History, model: Any, split: str | None, early: int = 0
 ) -> None:
-    """Each key has the operations that it should, and their ranks are in the order of time."""
+    """Assert that each key has the expected operations, with ranks in time order."""
     encoded = encode_history(history, model, split, early)
     calls = dict(zip(history.invocation_indices, history.calls, strict=True))
     key = {at: strict_key(freeze(call.invoke.key)) if split else None for at, call in calls.items()}
@@ -191,7 +191,7 @@ SMALL_VALUES: tuple[Any, ...] = (0, 1, -7, None)
 
 
 class NonEchoingRegister(CasRegisterModel):
-    """A register whose operations may be answered with anything."""
+    """A register whose responses need not echo their arguments."""
 
     echo_ops = frozenset()
     aliases = {"read": "look"}  # noqa: RUF012
@@ -199,7 +199,7 @@ class NonEchoingRegister(CasRegisterModel):
 
 
 def small_value_history(rng: random.Random, *, keys: int, pairs: bool) -> History:
-    """The same with null and small numbers only, and pairs of them."""
+    """Generate a random history of None, small integers and, optionally, pairs of them."""
     source = random_history(rng, keys=keys, plain=True)
     values = [*SMALL_VALUES, [1, None], [0, 1]] if pairs else SMALL_VALUES
     ops = []
@@ -215,7 +215,7 @@ def small_value_history(rng: random.Random, *, keys: int, pairs: bool) -> Histor
 
 
 def reload_as_columns(history: History) -> History:
-    """The same history, read from a file as columns."""
+    """Serialize `history` as JSON lines, and read it back with the columnar reader."""
     ops = [replace(op, error=op.error[0]) if type(op.error) is list else op for op in history.ops]
     found = read_columns(b"".join(map(line, ops)))
     assert found is not None
@@ -252,7 +252,7 @@ def test_columnar_history_raises_same_malformed_errors(seeds: Seeds) -> None:
 
 
 def test_values_share_an_id_only_if_equal(seeds: Seeds) -> None:
-    """A list of two has two codes where it is written, but one where a compare-and-set names it."""
+    """A two-element list takes two codes as a written value, but one as a CAS argument."""
     for seed in seeds(200):
         rng = random.Random(seed)
         values = rng.sample([*VALUES, [0, 1], [0, 1], 10**30], 4)
@@ -281,7 +281,7 @@ def test_values_share_an_id_only_if_equal(seeds: Seeds) -> None:
 
 
 def test_initial_value_is_looked_up_once_for_all_keys() -> None:
-    """There may be as many objects as operations, and as many keys as that."""
+    """There can be as many objects and keys as operations, so a scan per key is quadratic."""
     scans = 0
 
     class ScanCountingObjects(InternedObjects):
@@ -299,7 +299,7 @@ def test_initial_value_is_looked_up_once_for_all_keys() -> None:
 
 
 class OwnedRegister(CasRegisterModel):
-    """A register that asks whose an operation is, and knows other words for some."""
+    """A register that uses `takes_process`, aliases and a custom informative error."""
 
     takes_process = True
     echo_ops = frozenset()
@@ -332,7 +332,7 @@ def test_encoded_operations_match_history_for_every_model(name: str, seeds: Seed
 
 
 def long_history(*extra_ops: Op) -> History:
-    """Many operations, then these."""
+    """Return a history of 2,500 writes followed by `extra_ops`."""
     writes = [Op(i, i, 0, OK if i % 2 else INVOKE, "write", i // 2, key="x") for i in range(5000)]
     return History([*writes, *extra_ops])
 
@@ -367,7 +367,7 @@ def test_malformed_long_history_is_rejected_with_message() -> None:
 
 @pytest.mark.parametrize("process", [-1, -5, 1 << 70])
 def test_negative_and_huge_process_ids_are_kept(process: int) -> None:
-    rows = [("write", 1), ("write", 2), ("read", 1)]  # the last is stale
+    rows = [("write", 1), ("write", 2), ("read", 1)]  # The read is stale.
     ops = [
         Op(2 * i + k, 2 * i + k, process, type_, f, value)
         for i, (f, value) in enumerate(rows)
@@ -384,10 +384,10 @@ def test_times_may_exceed_64_bits() -> None:
 
 
 def test_fractional_times_are_not_truncated() -> None:
-    """Those of one second would all be equal, and then nothing would come before anything."""
+    """Truncation would make these times equal, and so all operations concurrent."""
     history = random_history(random.Random(1))
-    times = [replace(op, time=i / 100) for i, op in enumerate(history.ops)]  # type: ignore[arg-type]
-    assert_encoded_correctly(History(times), CasRegisterModel(), "key")
+    ops = [replace(op, time=i / 100) for i, op in enumerate(history.ops)]  # type: ignore[arg-type]
+    assert_encoded_correctly(History(ops), CasRegisterModel(), "key")
 
 
 def test_nan_equals_itself() -> None:
@@ -400,7 +400,7 @@ def test_nan_equals_itself() -> None:
     encoded = encode_history(History(ops), CasRegisterModel(), "key")
     (_, written, _), (_, _, read) = encoded.ops_by_key[0].classes
     assert strict_equal(written, read)
-    assert strict_equal(written, pickle.loads(pickle.dumps(read)))  # as other processes have it
+    assert strict_equal(written, pickle.loads(pickle.dumps(read)))  # As sent to a worker.
     assert not strict_equal(written, 1.0)
 
 

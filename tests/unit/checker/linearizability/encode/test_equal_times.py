@@ -1,4 +1,4 @@
-"""Equal times: what a process did keeps its order, and nobody is accused by a coarse clock."""
+"""Equal timestamps preserve process order, and a coarse clock causes no false positive."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from weaklink.harness.history.op import INVOKE, OK, Op
 
 
 def build_history(*lines: tuple[int, int, str, str, int | None]) -> History:
-    """Time, process, type, f and value of each line."""
+    """Build a history from `(time, process, type, f, value)` tuples."""
     return History([Op(i, *line) for i, line in enumerate(lines)])
 
 
@@ -39,7 +39,7 @@ def test_operations_of_different_processes_overlap_at_equal_times() -> None:
 
 
 def test_per_key_check_keeps_more_process_order_at_equal_times() -> None:
-    """Both processes go on at 5: as one object only the first keeps its order there."""
+    """Both processes continue at time 5. Without partitioning, only one keeps its order."""
     x, y = {"key": "x"}, {"key": "y"}
     lines = [
         Op(0, 3, 1, INVOKE, "write", 1, **x), Op(1, 4, 0, INVOKE, "write", 2, **y),
@@ -52,7 +52,7 @@ def test_per_key_check_keeps_more_process_order_at_equal_times() -> None:
 
 
 def test_coarse_clock_causes_no_false_positive(seeds: Seeds) -> None:
-    """Whatever the order of the lines within a tick."""
+    """This holds for any order of the events within a clock tick."""
     coarser = 0
     for seed in seeds(1000):
         rng = random.Random(f"coarse/{seed}")

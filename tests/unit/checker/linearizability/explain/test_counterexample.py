@@ -1,4 +1,4 @@
-"""Cores of random violations: small, of the same kind, and contradictions by themselves."""
+"""Counterexamples for random violations are small, and are not linearizable in isolation."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from weaklink.harness.history.op import INVOKE, OK, Op
 
 
 def find_anomalies(name: str, histories: Iterable[History]) -> Iterator[tuple[History, Anomaly]]:
-    """Those that are not linearizable, and why."""
+    """Yield each non-linearizable history with its first anomaly."""
     for history in histories:
         result = check(history, MODELS[name]())
         if result.verdict == Verdict.INVALID:
@@ -39,7 +39,7 @@ def random_collection_history(name: str, seed: int) -> History:
 
 
 def to_history(records: list[unique_collections.TimedOp]) -> History:
-    """As a history, an operation a process."""
+    """Convert timed operations to a history with one process per operation."""
     lines: list[tuple[float, int, Op]] = []
     for process, (call, ret, f, value, result) in enumerate(records):
         lines.append((call, 0, Op(-1, int(call * 1e6), process, INVOKE, f, value)))
@@ -52,7 +52,7 @@ def to_history(records: list[unique_collections.TimedOp]) -> History:
 
 
 def counterexample_history(history: History, anomaly: Anomaly) -> History:
-    """The core, its chains with it, as a history of its own."""
+    """Return the history restricted to the counterexample and its folded chains."""
     kept = {
         *anomaly.counterexample,
         anomaly.violating_op,
@@ -83,7 +83,7 @@ def test_register_counterexample_has_at_most_six_ops_besides_chains(
         name, (random_history(name, seed) for seed in seeds(100))
     ):
         if anomaly.start_states:
-            continue  # it begins in the middle: the oracle knows only the beginning
+            continue  # It starts mid-history, which the oracle does not support.
         checked += 1
         model = MODELS[name]()
         assert len(anomaly.counterexample) <= 6, (anomaly, history.ops)
@@ -104,7 +104,7 @@ def test_collection_counterexamples_are_not_linearizable(name: str, seeds: Seeds
     ):
         invalid_count += 1
         kinds.add(anomaly.kind)
-        # Any number of takes may be named: without its answer, each could have taken the element.
+        # Any number of takes may be cited: without its response, each could have taken the element.
         takes = {at for at in anomaly.counterexample if history.ops[at].value is None}
         shown = {*anomaly.counterexample} - takes | {
             at for e in anomaly.edges for at in (e.source, e.target)

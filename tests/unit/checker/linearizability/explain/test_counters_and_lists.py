@@ -1,4 +1,4 @@
-"""Lists and counters in words: what is said of each way in which one can be wrong."""
+"""Explanations of each kind of violation in append-only lists and counters."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def test_two_increments_with_same_result_are_explained() -> None:
 
 
 def echoed_adds(*amounts: int) -> list[list[Any]]:
-    """As Jepsen records it: the answer is what was added."""
+    """Build adds whose responses echo the amount, as Jepsen records them."""
     return [ok_op(2 * i, 2 * i + 1, i, "add", amount) for i, amount in enumerate(amounts)]
 
 
@@ -94,15 +94,15 @@ def test_echoed_amounts_are_not_treated_as_totals() -> None:
     ):
         history = build_history(*echoed_adds(*amounts), ok_op(9, 10, 7, "read", seen))
         assert check(history, "counter").verdict == verdict
-    for early in ([], ok_op(0, 0.5, 7, "read", 0)):  # which tells as little as no read at all
+    for early in ([], ok_op(0, 0.5, 7, "read", 0)):  # This read reveals nothing.
         assert check(build_history(early, *echoed_adds(1, 1)), "counter").verdict == Verdict.UNKNOWN
     third = [(8, 7, "invoke", "add", 1), (9, 7, "ok", "add", 3)]
-    # new numbers
+    # The third response is not an echo, so all responses are taken as totals.
     assert check(build_history(*echoed_adds(1, 1), third), "counter").verdict == Verdict.INVALID
 
 
 def test_counter_that_echoes_amounts_causes_no_false_positive(seeds: Seeds) -> None:
-    """However few the answers are, and also where some are null."""
+    """This holds even with very few responses, or with null responses."""
     valid = 0
     for seed in seeds(200):
         rng, rows, total = random.Random(f"repeats/{seed}"), [], 0

@@ -1,4 +1,4 @@
-"""An invalid key is explained: a small core, the edges that force it, and one sentence."""
+"""An invalid key is explained by a small counterexample, its edges and one sentence."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ PARTITION = {"fault": "partition", "state": "installed", "shape": "[n1] | [n2 n3
 
 
 def stale_read_history(*extra: list[Any]) -> History:
-    """Write 4, write 7, then a read of 4: ops 0, 2 and the last."""
+    """Build a history that writes 4, writes 7 and then reads 4 (ops 0, 2 and 4)."""
     return build_history(
         ok_op(1, 2, 0, "write", 4, node="n1"),
         ok_op(3, 12_000, 1, "write", 7, node="n1"),
@@ -167,7 +167,7 @@ def indeterminate_op(start: float, process: int, f: str, value: Any) -> list[Any
 
 
 def test_reader_of_indeterminate_cas_is_in_counterexample() -> None:
-    """Without the read the first of the two may never have happened, and nothing is wrong."""
+    """Without the read, the indeterminate CAS may not have happened, so there is no violation."""
     twice = first_anomaly(
         build_history(
             indeterminate_op(0, 0, "cas", [None, 5]),
@@ -214,7 +214,7 @@ def test_repeated_values_are_explained_by_possible_values() -> None:
 
 
 def test_long_read_lists_all_possible_values() -> None:
-    """Also what was overwritten before it returned, and what nobody else could have told."""
+    """The list includes values overwritten during the read, and values that no client saw."""
     anomaly = first_anomaly(
         build_history(
             ok_op(0, 1, 0, "write", 1),
@@ -229,7 +229,7 @@ def test_long_read_lists_all_possible_values() -> None:
 
 
 def test_read_late_in_long_history_lists_all_possible_values() -> None:
-    """The write of 3 makes no difference to the contradiction."""
+    """The value 3 is listed although its write is irrelevant to the violation."""
     writes = [ok_op(2 * i, 2 * i + 1, 0, "write", i % 2) for i in range(400)]
     late = ok_op(800, 803, 1, "read", 0), ok_op(801, 802, 2, "write", 3)
     assert first_anomaly(build_history(*writes, *late)).description.endswith(
@@ -241,7 +241,7 @@ def test_read_late_in_long_history_lists_all_possible_values() -> None:
 def test_listed_values_are_exactly_the_readable_ones(name: str, seeds: Seeds) -> None:
     model = MODELS[name]()
     checked = 0
-    default_seeds = [*range(200), 451613924]  # the last: two reads return at one time
+    default_seeds = [*range(200), 451613924]  # In the last, two reads return at the same time.
     for seed in seeds(default_seeds):
         history = linearizability.SmallHistoryGenerator(
             random.Random(f"possible/{name}/{seed}"), model, name
@@ -296,7 +296,7 @@ def test_other_models_are_explained_too() -> None:
 
 
 def appends_with_reads(texts: list[str]) -> list[list[Any]]:
-    """Each is appended, and all that there is then is read."""
+    """Build operations that append each string and read the whole value after each append."""
     rows = []
     for i, text in enumerate(texts):
         rows.append(ok_op(4 * i, 4 * i + 1, 0, "append", text))
@@ -332,7 +332,7 @@ def test_long_strings_are_shortened_to_their_differing_ends() -> None:
 
 
 class TwoAccountBankModel:
-    """Accounts a and b, between which money is moved."""
+    """Two accounts, "a" and "b", with transfers between them."""
 
     def initial(self) -> Any:
         return (("a", 10), ("b", 10))
@@ -357,7 +357,7 @@ def test_custom_model_explanation_includes_the_result() -> None:
 
 
 def test_lost_append_counterexample_omits_irrelevant_appends() -> None:
-    """Others were under way all the time, and may have been done or not."""
+    """Three indeterminate appends are pending throughout, and may or may not take effect."""
     late = [indeterminate_op(1 + i / 10, 9 - i, "append", text) for i, text in enumerate("abc")]
     texts = appends_with_reads(list("abcdefgh"))
     extra = (ok_op(40, 41, 0, "append", "z"), ok_op(39, 43, 2, "append", "d"))
@@ -376,7 +376,7 @@ def test_untimed_history_is_explained_without_times() -> None:
 
 @pytest.mark.parametrize("name", ["register", "cas-register"])
 def test_unique_value_counterexamples_are_small_and_correct(name: str, seeds: Seeds) -> None:
-    """The core alone has no order; its edges are a cycle wherever two orders exclude each other."""
+    """The counterexample alone is not linearizable, and an order conflict forms a cycle."""
     import networkx as nx
 
     checked = 0
@@ -412,8 +412,8 @@ def test_unique_value_counterexamples_are_small_and_correct(name: str, seeds: Se
     assert checked > seeds.case_count / 15
 
 
-def _is_in_counterexample(history: History, i: int, core: tuple[int, ...]) -> bool:
-    return i in core or history.partner[i] in core
+def _is_in_counterexample(history: History, i: int, counterexample: tuple[int, ...]) -> bool:
+    return i in counterexample or history.partner[i] in counterexample
 
 
 @pytest.mark.parametrize(
@@ -476,8 +476,9 @@ def test_concurrent_epoch_change_is_named() -> None:
 
 def test_leaders_are_reported_per_group() -> None:
     lines = [
-        *role_event(0, "n1", "leader", 1), *role_event(5, "n2", "follower", 2), *role_event(7, "n2", "leader", 2),
-        *role_event(8, "n1", "leader", 1), *role_event(9, "n4", "head", 1, 2),
+        *role_event(0, "n1", "leader", 1), *role_event(5, "n2", "follower", 2),
+        *role_event(7, "n2", "leader", 2), *role_event(8, "n1", "leader", 1),
+        *role_event(9, "n4", "head", 1, 2),
     ]  # fmt: skip
     history = build_history(lines, ok_op(10, 11, 0, "read", None))
     assert [
@@ -508,12 +509,14 @@ def ok_with_result(
     [
         ("set", [FAILED_ADD, ok_with_result(2, 3, 0, "read", None, [1])],
          "with 1, which only the failed add by process 0 tried to write"),
-        ("cas-register", [ok_op(0, 9, 0, "write", 2), FAILED_CAS_WITH_MATCH, ok_op(10, 11, 0, "write", 2)],
+        ("cas-register",
+         [ok_op(0, 9, 0, "write", 2), FAILED_CAS_WITH_MATCH, ok_op(10, 11, 0, "write", 2)],
          "though that is the value it compared with"),
         ("multi-register", [ok_with_result(0, 1, 0, "txn", [["w", "x", 3], ["r", "x", None]],
                                      [["w", "x", 3], ["r", "x", 2]])],
          "though it had written 3 and then read 2"),
-        ("counter", [ok_with_result(0, 1, 0, "increment", 3, 3), ok_with_result(2, 9, 1, "increment", 1, 6),
+        ("counter", [ok_with_result(0, 1, 0, "increment", 3, 3),
+                     ok_with_result(2, 9, 1, "increment", 1, 6),
                      ok_with_result(3, 10, 2, "increment", 2, 6)], "both returned 6"),
         ("counter", [ok_with_result(0, 1, 0, "increment", 1, 0)], "which is less than was added"),
         ("versioned-register", [ok_with_result(0, 1, 0, "write", "a", 2)],
@@ -528,7 +531,7 @@ def test_explanation_names_the_cause(model: str, parts: list[Any], expected: str
 
 
 def test_counterexample_reports_its_start_states() -> None:
-    """Where it rests on too many answers to list them."""
+    """The violation depends on too many earlier responses to list them all."""
     early = [(f, "a") for _ in range(30) for f in ("enqueue", "dequeue")]
     first = [*early, ("enqueue", "a"), ("enqueue", "b"), ("dequeue", "a")]
     takes = [*first, ("enqueue", "a"), ("dequeue", "a")]

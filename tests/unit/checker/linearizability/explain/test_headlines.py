@@ -1,4 +1,4 @@
-"""Headlines say what happened to the user's data, and blame the operation that is to blame."""
+"""Headlines say what happened to the user's data, and blame the right operation."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def check_invalid(model: str, *parts: list[Any]) -> CheckResult:
 
 
 def sequential_ops(*ops: tuple[Any, ...]) -> list[list[Any]]:
-    """Operations (f, value, answer) one after the other, each by its own process, through n1."""
+    """Build sequential `(f, value[, result])` operations through n1, one process each."""
     return [
         [
             (10 * i, i, "invoke", f, value),
@@ -109,7 +109,7 @@ HEADLINES = [
     ),
     ("unique-ids", [("generate", None, 5)] * 2, "the id 5 was given out twice"),
     (
-        "set",  # from which elements may be removed: nothing simple can be said
+        "set",  # With removes, there is no specific headline.
         [("add", 1), ("remove", 1), read([1])],
         "a read through n1 returned [1], though no order of the operations allows it",
     ),
@@ -170,7 +170,7 @@ def test_counter_says_how_many_increments_were_possible() -> None:
 
 def test_lost_element_message_uses_the_times_of_its_add() -> None:
     history = build_history(
-        keyed_op(1_000, 1_100, 0, "add", 7, 7, node="n1"),  # which n1 still has: it is not lost
+        keyed_op(1_000, 1_100, 0, "add", 7, 7, node="n1"),  # Not lost: n1 still has it.
         fault_op(8_999, "start-partition", state="installed", shape="[n2]"),
         keyed_op(10_000, 10_100, 0, "add", 353, 353, node="n2"),
         fault_op(11_999, "kill", state="installed", shape="n2"),
@@ -200,8 +200,8 @@ def test_lost_element_message_uses_the_times_of_its_add() -> None:
         ),
         (
             "all is paid",
-            CheckOutcome(Verdict.UNKNOWN, Verdict.VALID, "nobody asked", is_property=True),
-            'No verdict from the property "all is paid": nobody asked',
+            CheckOutcome(Verdict.UNKNOWN, Verdict.VALID, "the query never ran", is_property=True),
+            'No verdict from the property "all is paid": the query never ran',
         ),
         (
             "node-crashes",

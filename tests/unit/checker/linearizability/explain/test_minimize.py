@@ -1,4 +1,4 @@
-"""What makes a core smaller never makes a legal history illegal."""
+"""Counterexample minimization never makes a linearizable history non-linearizable."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def encode_first_key(history: History, model: Any) -> list[Operation]:
 def random_cases(
     name: str, seeds: Iterator[int], max_ops: int = 8
 ) -> Iterator[tuple[random.Random, Any, list[Operation]]]:
-    """A small history of each seed, unless it is empty, with dice and model."""
+    """Yield `(rng, model, ops)` for each seed whose random history is not empty."""
     for seed in seeds:
         rng, model = random.Random(f"shrink/{name}/{seed}"), MODELS[name]()
         ops = encode_first_key(
@@ -111,7 +111,7 @@ def test_bounded_check_tries_every_start_state(name: str, seeds: Seeds) -> None:
 def is_linearizable_without_optional_ops(
     model: Any, start: Any, counterexample: Counterexample
 ) -> bool:
-    """By the oracle, for every choice of the operations that may be left out."""
+    """Return whether the oracle finds a linearization after omitting some optional ops."""
     out = [t.op_id for t in counterexample.ops if t.op_id in counterexample.optional_ids]
     for size in range(len(out) + 1):
         for omitted in itertools.combinations(out, size):
@@ -127,7 +127,7 @@ def is_linearizable_without_optional_ops(
     "minimizer", [minimize.minimize_counterexample, minimize.minimize_by_rechecking]
 )
 def test_every_counterexample_is_non_linearizable(name: str, minimizer: Any, seeds: Seeds) -> None:
-    """The oracle finds no order of the core, from any state that it may begin in."""
+    """The oracle finds no linearization from any of the counterexample's start states."""
     counterexamples = 0
     for _, model, ops in random_cases(name, seeds(200), 10):
         if are_ops_linearizable(model, ops):
@@ -147,7 +147,7 @@ def test_every_counterexample_is_non_linearizable(name: str, minimizer: Any, see
 
 @pytest.mark.parametrize("name", ["register", "cas-register", "mutex"])
 def test_relaxed_search_linearizes_any_subset_of_valid_history(name: str, seeds: Seeds) -> None:
-    """No legal history has a contradiction, from any moment on, whatever is kept."""
+    """This holds from any cut point, whichever responses are kept."""
     tried = 0
     for rng, model, ops in random_cases(name, seeds(100)):
         if not are_ops_linearizable(model, ops) or not any(t.is_certain for t in ops):
@@ -200,7 +200,7 @@ def test_anchored_string_counterexample_is_non_linearizable(seeds: Seeds) -> Non
 
 
 def return_rank(op: Operation) -> int:
-    """When a task returned; before all others if it never did."""
+    """Return the rank at which `op` returned, or -1 if it is indeterminate."""
     return op.ret if op.is_certain else -1
 
 

@@ -1,4 +1,4 @@
-"""Attempts: every order that is told is one, and stops for the reasons that are told."""
+"""Each reported partial linearization is legal, and ends for the reported reasons."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def partial_linearizations(history: History, model: Any) -> tuple[PartialLineari
 
 
 def describe_linearization(partial: PartialLinearization) -> list[str]:
-    """An order in one list: the states, then why each that could come next cannot."""
+    """Return a line of the states, then a line with the reason for each illegal next op."""
     states = [partial.start, *(step.after for step in partial.steps)]
     return [
         " ".join(states),
@@ -73,7 +73,8 @@ def test_long_read_lists_every_position_where_it_is_illegal() -> None:
         (MutexModel, [("acquire", None), ("acquire", None)], "not possible: the lock is held"),
         (KvAppendModel, [("put", "a"), ("append", "b"), ("get", "a")],
          'returned "a", but the value is "ab"'),
-        (CasRegisterModel, [("write", 1), ("cas", [2, 3])], "it compares with 2, but the value is 1"),
+        (CasRegisterModel, [("write", 1), ("cas", [2, 3])],
+         "it compares with 2, but the value is 1"),
     ],
 )  # fmt: skip
 def test_rejection_reason_is_model_specific(model: Any, rows: list[Any], reason: str) -> None:
@@ -99,8 +100,9 @@ def test_counterexample_from_mid_history_marks_state_as_assumed() -> None:
     partials = partial_linearizations(
         build_history(*many, *reads, ok_op(100, 101, 2, "read", 0)), CasRegisterModel
     )
-    *core, whole = partials
-    assert core and all(partial.assumed and not partial.covers_full_prefix for partial in core)
+    *assumed, whole = partials
+    assert assumed
+    assert all(partial.assumed and not partial.covers_full_prefix for partial in assumed)
     assert whole.covers_full_prefix and not whole.assumed
     assert (len(whole.steps), whole.omitted_steps) == (60, 20)
 
@@ -153,7 +155,7 @@ def _replay(
 
 
 def sequential_history(*rows: Any) -> History:
-    """Operations (f, argument, answer, process, key), one after the other."""
+    """Build a sequential history from `(f, argument[, result, process, key])` rows."""
     calls = []
     for i, (f, value, *rest) in enumerate(rows):
         result, process, key = [*rest, *(value, i, None)[len(rest) :]]
@@ -205,7 +207,7 @@ def test_every_model_describes_its_state_and_rejection_reason(
 
 
 def test_reentrant_lock_reports_hold_count() -> None:
-    """The core needs only one of the two acquires, but an order must have both."""
+    """The counterexample needs only one of process 0's acquires, but a linearization has both."""
     partials = partial_linearizations(
         sequential_history(*(("acquire", None, None, process) for process in (0, 0, 1))),
         "reentrant-mutex",
@@ -241,8 +243,10 @@ def test_cas_chain_may_start_outside_counterexample() -> None:
 
 @pytest.mark.parametrize("name", MODELS)
 def test_partial_linearization_omits_no_needed_update(name: str, seeds: Seeds) -> None:
-    """An order has every update that had returned by then. That of a register may leave out
-    writes, but none after which it could have gone on."""
+    """A partial linearization includes every update that returned before the illegal op.
+
+    For a register it may omit writes, except those that would make that op legal.
+    """
     checked = 0
     for seed in seeds(60):
         model, history = random_small_case(name, random.Random(f"left out/{name}/{seed}"))

@@ -1,7 +1,7 @@
-"""Explanations are complete and true, and use the model's own words.
+"""Explanations are complete and correct, and use the terms of their model.
 
-Each test reads what `weaklink check` prints of random invalid histories of every model, and asks
-the judge that tries every order. `make test` has 300 histories, `pytest --real` 10,000.
+The tests parse what `weaklink check` prints for random invalid histories of every model, and verify
+it with the brute-force oracle. `make test` uses 300 histories, and `pytest --real` uses 10,000.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ IRRELEVANT_RESPONSE_NOTE = "its result does not matter"
 
 
 class ExplainedHistory(NamedTuple):
-    """An invalid history, and what is printed of it."""
+    """An invalid history with its anomaly and printed timeline."""
 
     model: Any
     history: History
@@ -64,7 +64,7 @@ def explain_history(model: Any, history: History) -> ExplainedHistory | None:
 
 @cache
 def first_invalid_case(name: str, seed: int) -> ExplainedHistory:
-    """The first invalid history that a seed gives; every fourth has two keys."""
+    """Return the first invalid history for `seed`. Every fourth seed gives two keys."""
     rng = Random(f"complete/{name}/{seed}")
     while True:
         model, history = random_small_case(name, rng)
@@ -90,8 +90,11 @@ def cases(name: str, seeds: Seeds, request: pytest.FixtureRequest) -> Iterator[E
 
 
 def is_non_linearizable(model: Any, history: History) -> bool:
-    """By trying every order, of each key. Where every increment repeats its amount, that may be all
-    that the answers mean."""
+    """Return whether brute force finds no linearization for some key.
+
+    If every increment's response equals its amount, the responses are treated as echoes, not as
+    totals.
+    """
     ops = list(history.ops)
     adds = [i for i, op in enumerate(ops) if op.type == OK and op.f in model.increment_ops]
     responses = [(ops[history.partner[i]].value, ops[i].value) for i in adds] + [
@@ -116,7 +119,7 @@ def test_transaction_that_reveals_increment_semantics_is_cited() -> None:
 
 
 def printed_rows(explained: ExplainedHistory) -> dict[int, str]:
-    """The printed rows, by the line on which their operation was called."""
+    """Return the printed timeline rows, keyed by the index of the operation's invocation."""
     printed = [line for line in explained.text if re.match(r" ?\d+  process ", line)]
     calls = index_calls(explained.history)
     found = dict(
@@ -131,8 +134,11 @@ def printed_rows(explained: ExplainedHistory) -> dict[int, str]:
 
 
 def cited_responses(explained: ExplainedHistory) -> dict[int, Op]:
-    """The answers that a reader is told of, by their lines: in a row, unless it says that the
-    answer does not matter; in a chain between two rows; or by a note on all of a kind."""
+    """Return the responses that the explanation cites, keyed by history index.
+
+    A response is cited by its row (unless it is marked irrelevant), by a chain between two rows, or
+    by a note that covers all operations of its kind.
+    """
     ops, partner, text = explained.history.ops, explained.history.partner, "\n".join(explained.text)
     shown, responses = printed_rows(explained), {}
     for i, row in shown.items():
@@ -161,7 +167,7 @@ def cited_responses(explained: ExplainedHistory) -> dict[int, Op]:
 
 
 def keep_responses(history: History, responses: Mapping[int, Op]) -> History:
-    """The history with these answers, and no others."""
+    """Return the history with `responses`, and all other completions made indeterminate."""
     ops, partner = history.ops, history.partner
     return History(
         [
@@ -174,7 +180,7 @@ def keep_responses(history: History, responses: Mapping[int, Op]) -> History:
 
 
 def vary_response(explained: ExplainedHistory, at: int) -> Iterator[History]:
-    """The history with each other answer to an operation that has a meaning for the model."""
+    """Yield copies of the history with other well-formed responses to the op at index `at`."""
     ops, line = explained.history.ops, explained.history.partner[at]
     invocation = replace(ops[at], index=line, time=ops[line].time)
     values = [None, True, False, *range(-1, 5), *(op.value for op in ops)]
@@ -223,7 +229,7 @@ def test_irrelevant_response_can_take_any_value(cases: Iterator[ExplainedHistory
 
 
 REGISTER_TERMS = r"overwrit|written|wrote|\bwrite|version|replaced"
-FORBIDDEN_TERMS = {  # words that a model does not have
+FORBIDDEN_TERMS = {  # Terms that do not apply to these models.
     (
         "fifo-queue",
         "stack",
@@ -275,7 +281,7 @@ def test_counter_explanation_regressions(case: str) -> None:
 
 
 def test_a_failed_cas_does_not_make_a_counter_a_register() -> None:
-    """In a register a read of 0 is wrong by itself. In a counter it takes the increment."""
+    """For a register, the read of 0 is wrong alone. A counter also needs the increment."""
     rows = keyed_op(0, 1, 0, "increment", 1), keyed_op(2, 3, 0, "read", None, 0)
     explained = explain_history(
         MODELS["kv"](), build_history(*rows, keyed_op(4, 5, 0, "cas", [0, 1], None, "fail"))
@@ -288,7 +294,7 @@ def test_a_failed_cas_does_not_make_a_counter_a_register() -> None:
 
 
 def test_cited_transactions_suffice_to_prove_violation(seeds: Seeds) -> None:
-    for seed in seeds([*range(20), 250, 349]):  # the last two rest on a third transaction's read
+    for seed in seeds([*range(20), 250, 349]):  # The last two depend on a third transaction's read.
         rng = Random(seed)
         history = transactional_database.generate_history(
             rng.choice(transactional_database.STORE_TYPES), seed, rng.randrange(5, 20)
@@ -296,7 +302,7 @@ def test_cited_transactions_suffice_to_prove_violation(seeds: Seeds) -> None:
         for anomaly in TransactionChecker().check(history, UnlimitedBudget()).anomalies[:1]:
             ops, text = history.ops, " ".join([anomaly.description, *anomaly.notes])
             if "and so on over" in text:
-                continue  # a long cycle says that it is cut short
+                continue  # The description of a long cycle is abbreviated.
             ends = [
                 history.partner[i]
                 for i in history.invocation_indices
@@ -309,7 +315,7 @@ def test_cited_transactions_suffice_to_prove_violation(seeds: Seeds) -> None:
 
 
 def test_too_many_responses_are_cited_by_operation_kind() -> None:
-    """Any of the earlier writes of 0 could have come late, had it not been acknowledged."""
+    """Without its acknowledgment, any earlier write of 0 could have taken effect late."""
     writes = [ok_op(2 * i, 2 * i + 1, 0, "write", i % 2) for i in range(50)]
     explained = explain_history(
         MODELS["register"](), build_history(*writes, ok_op(100, 101, 2, "read", 0))
@@ -322,7 +328,7 @@ def test_too_many_responses_are_cited_by_operation_kind() -> None:
 
 
 @pytest.mark.parametrize(
-    ("checker", "rows", "core", "message"),
+    ("checker", "rows", "size", "message"),
     [
         (
             CounterBoundsChecker(),
@@ -334,22 +340,22 @@ def test_too_many_responses_are_cited_by_operation_kind() -> None:
             UnorderedQueueChecker(),
             [("enqueue", 1, 1)] * 2 + [("dequeue", None, 1)] * 3,
             5,
-            "already",
+            "already dequeued",
         ),
         (
             UnorderedQueueChecker(),
             [("enqueue", 1, 1, "fail")] * 2 + [("dequeue", None, 1)],
             3,
-            "put in",
+            "had failed to enqueue",
         ),
     ],
 )
 def test_workloads_cite_the_operations_they_counted(
-    checker: Any, rows: Any, core: int, message: str
+    checker: Any, rows: Any, size: int, message: str
 ) -> None:
     history = build_history(*(keyed_op(2 * i, 2 * i + 1, 0, *row) for i, row in enumerate(rows)))
     (anomaly,) = checker.check(history, UnlimitedBudget()).anomalies
-    assert len(anomaly.counterexample) == core and anomaly.description.endswith(message)
+    assert len(anomaly.counterexample) == size and anomaly.description.endswith(message)
 
 
 def test_failed_operation_is_cited_as_a_response() -> None:

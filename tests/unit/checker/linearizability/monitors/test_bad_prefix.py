@@ -1,4 +1,4 @@
-"""The search for the first prefix that has no order."""
+"""The search for the shortest non-linearizable prefix."""
 
 from __future__ import annotations
 
@@ -8,8 +8,11 @@ from weaklink.checker.linearizability.monitors.bad_prefix import find_shortest_b
 
 
 def search_first_bad_prefix(first: int, count: int, guess: range) -> tuple[int | None, int]:
-    """What is found among so many even ranks if there is no order from place `first` on, and how
-    many looks that takes."""
+    """Search `count` even ranks, of which those from index `first` on are non-linearizable.
+
+    Returns:
+        The rank found, and the number of probes.
+    """
     search = find_shortest_bad_prefix(
         lambda end: guess if end >= 2 * first else None, range(0, 2 * count, 2)
     )

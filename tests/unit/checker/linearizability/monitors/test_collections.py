@@ -1,4 +1,4 @@
-"""The monitors of queues, stacks and priority queues agree with trying every order."""
+"""The queue, stack and priority queue monitors agree with brute force."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def find_first_violation(monitor: Any, model: Any, ops: list[Operation]) -> int 
 
 
 def random_small_ops(rng: random.Random, model: Any) -> list[Operation]:
-    """A small history, right or a little wrong."""
+    """Generate a small history that is correct or slightly corrupted."""
     records = unique_collections.generate_collection_ops(
         rng,
         model,
@@ -88,7 +88,7 @@ def test_monitor_agrees_with_brute_force(name: str, seeds: Seeds) -> None:
 
 
 def try_general_search(model: Any, ops: Any) -> bool | None:
-    """Whether a search finds an order; None if it takes long."""
+    """Return whether a search finds a linearization, or None if it exceeds five slices."""
     if type(model) in PUT_OPERATIONS:
         search = lazy_insert_search(LazyInsertScan(model, ops), SearchProgress())
     else:
@@ -103,8 +103,10 @@ def try_general_search(model: Any, ops: Any) -> bool | None:
 
 @pytest.mark.parametrize("name", MONITORS)
 def test_monitor_agrees_with_search_on_long_histories(name: str, seeds: Seeds) -> None:
-    """A history that an object gave is valid. A violation is a few values that have no order by
-    themselves. Before it a search finds an order, unless too many operations overlap."""
+    """Uncorrupted histories are valid, and a violation is small and non-linearizable alone.
+
+    A search linearizes the prefix before the violation, unless too many operations overlap.
+    """
     model, monitor = unique_collections.MODELS[name], MONITORS[name]
     invalid_count = confirmed = 0
     for seed in seeds(50):

@@ -1,4 +1,4 @@
-"""Registers with unique values: the exact algorithm against trying every order."""
+"""The monitor for registers with unique values agrees with brute force."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_shortest_violating_prefix_agrees_with_brute_force(seeds: Seeds) -> None
             assert not are_ops_linearizable(CasRegisterModel(), take_prefix(ops, end)), ops
             assert are_ops_linearizable(CasRegisterModel(), take_prefix(ops, end - 1)), ops
     assert invalid_count > seeds.case_count / 6
-    # no order only because of refusals that do not say what they saw
+    # Violations caused only by failed CAS operations that report no observed value.
     assert silent > seeds.case_count / 30
 
 
@@ -84,7 +84,7 @@ def test_counterexamples_are_small_and_non_linearizable(
             continue
         violation = register.explain_violation(CasRegisterModel(), ops, end)
         if violation is None:
-            searched += 1  # refusals that exclude one another
+            searched += 1  # Failed CAS operations that conflict with each other.
             continue
         kinds[violation.kind] += 1
         counterexample = register.standalone_ops(violation, end)

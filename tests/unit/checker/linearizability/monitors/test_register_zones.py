@@ -1,4 +1,4 @@
-"""The kernels for registers with unique values against trying every order, key by small key."""
+"""The kernels for registers with unique values agree with brute force on small keys."""
 
 from __future__ import annotations
 
@@ -34,14 +34,21 @@ from weaklink.checker.linearizability.monitors.register_zones import (
     check_zones,
 )
 
-pytestmark = SLOW_MARKS  # their own kernels take long to compile
+pytestmark = SLOW_MARKS  # The test kernels are slow to compile.
 
-VALUE_COUNT = MAX_OPS + 2  # the initial one, one for each write, and one that nobody wrote
+VALUE_COUNT = MAX_OPS + 2  # The initial value, one per write, and one that is never written.
 
 
 class OpRatios(NamedTuple):
-    """How many tasks are compare-and-sets, how many of these are refused, how many of those do not
-    say what they saw, how many answers are made up, and how many writes are never answered."""
+    """Probabilities for generating operations.
+
+    Attributes:
+        cas: That an operation is a compare-and-set.
+        refused: That a compare-and-set fails.
+        silent: That a failed compare-and-set reports no observed value.
+        wrong: That a response is corrupted.
+        lost: That a write gets no response.
+    """
 
     cas: float
     refused: float
@@ -51,7 +58,7 @@ class OpRatios(NamedTuple):
 
 
 def generate_ops(call, ret, kind, old, new, events, ratios):  # type: ignore[no-untyped-def]
-    """What tasks do and are told, in an order that their times allow."""
+    """Fill `kind`, `old` and `new` from a random linearization, then corrupt some ops."""
     count, state, fresh = len(call), 0, 0
     is_done = np.zeros(count, np.bool_)
     for rank in range(events):
@@ -85,7 +92,7 @@ def generate_ops(call, ret, kind, old, new, events, ratios):  # type: ignore[no-
 
 
 def fill_transition_table(kind, old, new, table):  # type: ignore[no-untyped-def]
-    """Each task as a class of its own."""
+    """Fill the transition table, with one class per operation."""
     for i in range(len(kind)):
         for s in range(VALUE_COUNT):
             matches = s == old[i]
@@ -95,7 +102,7 @@ def fill_transition_table(kind, old, new, table):  # type: ignore[no-untyped-def
 
 
 def check_prefix(columns, end, buffers, search):  # type: ignore[no-untyped-def]
-    """A rank up to which there is no order, FOREVER where the prefix has one, or -1."""
+    """Return a non-linearizable prefix's end rank, FOREVER if linearizable, or -1 if undecided."""
     kind, seen, _, _ = check_zones(columns, end, buffers)
     if kind != NO_VIOLATION:
         return seen
@@ -103,8 +110,10 @@ def check_prefix(columns, end, buffers, search):  # type: ignore[no-untyped-def]
     return FOREVER if outcome == PLACED else -1 if outcome == GAVE_UP else end
 
 
-def check_random_keys(cases, ratios, ops, columns, table, reach, buffers, search, tally):  # type: ignore[no-untyped-def]
-    """Judge a prefix of each of so many keys, until one is judged wrongly: whether none was."""
+def check_random_keys(  # type: ignore[no-untyped-def]
+    cases, ratios, ops, columns, table, reach, buffers, search, tally
+):
+    """Check a prefix of each of `cases` random keys; return False at the first wrong verdict."""
     for _ in range(cases):
         n = np.random.randint(2, MAX_OPS + 1)
         call, ret = ops[0, :n], ops[1, :n]

@@ -1,4 +1,4 @@
-"""The monitor of sets agrees with trying every order, and says what is wrong."""
+"""The set monitor agrees with brute force, and explains each violation."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ PER_ELEMENT_OPS = ("add", "remove", "contains", "contains")
 
 
 def random_small_ops(rng: random.Random, fs: tuple[str, ...]) -> list[Operation]:
-    """A small history, right or a little wrong."""
+    """Generate a small history that is correct or slightly corrupted."""
     records = random_sets.generate_set_ops(
         rng,
         rng.randint(1, 11),

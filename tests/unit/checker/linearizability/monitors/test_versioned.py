@@ -1,4 +1,4 @@
-"""Versioned registers without a search, against trying every order."""
+"""The monitor for versioned registers agrees with brute force."""
 
 from __future__ import annotations
 
@@ -21,8 +21,10 @@ from weaklink.checker.linearizability.search.common import run_to_completion
 
 
 class TerseVersionedRegister(reference_objects.ReferenceVersionedRegister):
-    """A register that seldom says what it saw, and is asked for compare-and-sets of versions that
-    were just there or come soon."""
+    """A register whose failed compare-and-sets seldom report the observed version.
+
+    Its compare-and-sets target the previous, current or next version.
+    """
 
     def __init__(self, rng: random.Random) -> None:
         super().__init__(rng)

@@ -1,4 +1,4 @@
-"""Queues, stacks and lists in which values repeat are decided correctly, and in few steps."""
+"""Queues, stacks and lists with repeated values are decided correctly and in few steps."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def encode_for_model(name: str, history: History) -> tuple[Any, Any]:
 
 
 def random_ops(rng: Random, name: str) -> list[Operation]:
-    """Up to nine tasks with any answers; some may not have happened, with or without an answer."""
+    """Generate up to nine operations with arbitrary results. Some are indeterminate."""
     put, take = repeated_values.OPERATIONS_BY_MODEL[name]
     count = rng.randrange(1, 10)
     values = rng.sample([v for v in VALUES if v is not True or put != "insert"], 2)
@@ -140,7 +140,7 @@ def test_stacks_that_differ_at_the_bottom_are_merged() -> None:
 
 
 class UnorderedBagModel(FifoQueueModel):
-    """A queue out of which anything may come first."""
+    """A queue that may return its elements in any order."""
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
         if f == self.put_op:

@@ -1,4 +1,4 @@
-"""What a search says of how far it has come is true, whenever it is stopped."""
+"""The progress that a search reports is correct whenever it is stopped."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ from weaklink.checker.linearizability.search.common import (
 )
 from weaklink.checker.linearizability.search.depth_first import depth_first_search
 from weaklink.checker.linearizability.search.frontier import frontier_search
-from weaklink.checker.linearizability.search.native import depth_first as dive
+from weaklink.checker.linearizability.search.native import depth_first
 from weaklink.checker.linearizability.search.native.beam import beam_search
 from weaklink.checker.linearizability.search.native.tables import tabulate_steps
 from weaklink.checker.models.register import CasRegisterModel
 
 
 def run_slices(search: Any, slices: int) -> Any:
-    """What a search returns, or None if it is closed after so many slices."""
+    """Return the result of `search`, or None if it does not finish within `slices` slices."""
     for _ in range(slices):
         try:
             next(search)
@@ -77,7 +77,7 @@ def test_reported_progress_is_a_linearizable_prefix(seeds: Seeds) -> None:
 def test_progress_lists_indeterminate_operations_first(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(dive, "MAX_OPEN_OPS", 0)  # else there is nothing hard about it
+    monkeypatch.setattr(depth_first, "MAX_OPEN_OPS", 0)  # Otherwise the history is easy.
     lost = [Operation("cas", (i, i + 1), (i, i + 1), i, FOREVER, i) for i in range(6)]
     writes = [Operation("write", i % 7, i % 7, 10 + i, 60 + i, 10 + i) for i in range(14)]
     reads = [Operation("read", None, i % 7, 30 + i, 80 + i, 30 + i) for i in range(14)]

@@ -1,5 +1,7 @@
-"""The kernels of the general search against trying every order, by the hundred thousand: of a
-hundred thousand small keys one may show that a rule leaves out what it must not."""
+"""The general search kernels agree with brute force on very many small keys.
+
+An unsound pruning rule may affect only one key in 100,000.
+"""
 
 from __future__ import annotations
 
@@ -40,13 +42,17 @@ from weaklink.checker.linearizability.search.native.frontier import (
     frontier_kernel,
 )
 
-pytestmark = SLOW_MARKS  # their own kernels take long to compile
+pytestmark = SLOW_MARKS  # The test kernels are slow to compile.
 
 DFS_DONE, DFS_DEAD = depth_first.DONE, depth_first.REFUTED
 
 
 def check_depth_first_kernel(cases, lost_ratio, buffers, tally):  # type: ignore[no-untyped-def]
-    """Dive over so many keys, until one is judged wrongly: whether none was, and the last one."""
+    """Check `cases` random keys, stopping at the first wrong verdict.
+
+    Returns:
+        Whether all verdicts were correct, and the last key checked.
+    """
     while True:
         key, first_bad_rank = generate_case(buffers, lost_ratio)
         state = make_workspace(key)
@@ -77,10 +83,10 @@ def test_depth_first_kernel_agrees_with_brute_force(lost_ratio: float, seeds: Se
     assert min(tally[DFS_DONE], tally[DFS_DEAD]) > seeds.case_count * CASES_PER_SEED // 8
 
 
-def check_frontier_kernel(
+def check_frontier_kernel(  # type: ignore[no-untyped-def]
     cases, lost_ratio, max_width, overflow_mode, buffers, search_state, tally
-):  # type: ignore[no-untyped-def]
-    """The same with walks whose frontiers have so many rows at the most."""
+):
+    """Check random keys as `check_depth_first_kernel` does, with at most `max_width` rows."""
     while True:
         key, first_bad_rank = generate_case(buffers, lost_ratio)
         at = search_state.regs

@@ -1,5 +1,8 @@
-"""The search from both sides agrees with trying every order, also where all of it is needed: marks
-at every step, frontiers of one configuration, windows of one step, and coarse ones."""
+"""Beam search agrees with brute force, with limits so small that every code path runs.
+
+The tests use a checkpoint at every step, a beam width of one, one-step windows and projected
+models.
+"""
 
 from __future__ import annotations
 
@@ -27,9 +30,9 @@ from weaklink.checker.linearizability.search.native.frontier import (
 from weaklink.checker.linearizability.search.native.tables import tabulate_steps
 
 
-@pytest.fixture(params=["climb", "dive"])
+@pytest.fixture(params=["beam-only", "depth-first"])
 def tiny_search_limits(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
-    """With a dive before, which is soon lost and forgets, or without one."""
+    """Set tiny search limits, with or without a depth-first phase that soon gives up."""
     limits = {
         "INITIAL_BEAM_WIDTH": 1,
         "CHECKPOINT_INTERVAL": 1,
@@ -47,7 +50,9 @@ def tiny_search_limits(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureR
         "CHOICES_PER_SLICE": 1,
         "CHECKPOINT_DISTANCE": 1,
     }
-    for name, value in limits.items() if request.param == "dive" else [("MAX_OPEN_OPS", 0)]:
+    if request.param == "beam-only":
+        limits = {"MAX_OPEN_OPS": 0}
+    for name, value in limits.items():
         monkeypatch.setattr(depth_first, name, value)
 
 

@@ -1,5 +1,4 @@
-"""A dive finds an order exactly where there is one, unless it is lost: then the climb goes on from
-there."""
+"""Compiled depth-first search is exact unless it gives up, and then beam search resumes."""
 
 from __future__ import annotations
 
@@ -62,7 +61,7 @@ def test_depth_first_search_agrees_with_brute_force(
 def test_beam_search_resumes_where_depth_first_search_gave_up(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """From the choices that it had made by then, as far as it remembers them."""
+    """The checkpoints come from the choice points that depth-first search still holds."""
     for setting, value in {
         "MAX_STALLED_CHOICES": 3,
         "CHECKPOINT_DISTANCE": 4,
@@ -95,7 +94,7 @@ def test_beam_search_resumes_where_depth_first_search_gave_up(
 def test_no_checkpoint_at_step_with_discarded_choices(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """What they took is not marked as taken, and could be taken twice."""
+    """Operations taken by discarded choices are unmarked, and could be linearized twice."""
     for setting, value in {
         "MAX_STALLED_CHOICES": 5,
         "CHECKPOINT_DISTANCE": 1,

@@ -1,4 +1,4 @@
-"""The compiled search says what its slow twin says, also where it is stopped, grows and is wide."""
+"""The compiled frontier search agrees with the Python one, also when paused or resized."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from weaklink.checker.linearizability.search.common import (
     run_to_completion,
 )
 from weaklink.checker.linearizability.search.frontier import frontier_search
-from weaklink.checker.linearizability.search.native import beam, frontier as walking
+from weaklink.checker.linearizability.search.native import beam, frontier
 from weaklink.checker.linearizability.search.native.beam import (
     project_onto_blocks,
     state_partitions,
@@ -43,8 +43,11 @@ from weaklink.checker.models.register import CasRegisterModel
 def random_register_ops(
     rng: random.Random, count: int, clients: int, *, unknown: float = 0.0, wrong: float = 0.0
 ) -> list[Operation]:
-    """Reads, writes and compare-and-sets of the values 0 to 3, each at some moment of its time; a
-    share of the reads, `wrong`, tells what was there before."""
+    """Generate reads, writes and compare-and-sets of the values 0 to 3.
+
+    Each operation takes effect at a random point in its interval. A fraction `unknown` of the
+    updates is indeterminate, and a fraction `wrong` of the reads returns the previous value.
+    """
     free = [0.0] * clients
     spans = []
     for _ in range(count):
@@ -81,7 +84,7 @@ def random_register_ops(
 
 
 def run_python_search(ops: list[Operation]) -> int:
-    """The step at which the search in Python ends; -1 for an order."""
+    """Return the step at which the Python search fails, or -1 if `ops` are linearizable."""
     scan = EventScan(CasRegisterModel(), ops)
     end = run_to_completion(frontier_search(scan, SearchProgress()))
     return -1 if end is None else [scan.return_rank(k) for k in range(len(scan.returns))].index(end)
@@ -94,7 +97,7 @@ def build_steps(ops: list[Operation], model: Model | None = None) -> TabulatedSt
 
 
 def run_kernel_search(ops: list[Operation], limit: int) -> int:
-    """The same of the kernel, stopped after every so many configurations."""
+    """Run the kernel in slices of `limit` configurations; return as `run_python_search` does."""
     search = NativeFrontierSearch(build_steps(ops).tables)
     while True:
         end = search.run_slice(limit, search.step_count, UNLIMITED, TRUNCATE, 1 << 40)
@@ -132,7 +135,7 @@ def test_narrow_beam_finds_only_real_linearizations(seeds: Seeds) -> None:
 
 
 def test_checkpoints_match_a_search_stopped_at_that_step(seeds: Seeds) -> None:
-    """Also where it is stopped in the midst of steps."""
+    """This holds even if the search is paused in the middle of a step."""
     compared = lossy = 0
     for seed in seeds(40):
         rng = random.Random(f"marks/{seed}")
@@ -156,7 +159,7 @@ def test_checkpoints_match_a_search_stopped_at_that_step(seeds: Seeds) -> None:
 
 
 def test_search_restarted_at_each_checkpoint_matches_python_search(seeds: Seeds) -> None:
-    """Where all rows are kept: a walk that cuts may keep others of the same worth than before."""
+    """The width is unlimited, because truncation may break ties differently after a restart."""
     ends = []
     for seed in seeds(30):
         rng = random.Random(f"anew/{seed}")
@@ -222,7 +225,7 @@ def test_projected_model_window_fails_only_on_invalid_history(
 
 
 class CyclicModel(Model):
-    """Three states in a circle; `turn` goes to the next one."""
+    """A cycle of three states, in which `turn` moves to the next."""
 
     def initial(self) -> int:
         return 0
@@ -246,7 +249,7 @@ def test_projection_fails_if_an_operation_splits_a_block() -> None:
 def test_beam_search_agrees_with_python_search(
     monkeypatch: pytest.MonkeyPatch, seeds: Seeds
 ) -> None:
-    """With marks so near and frontiers so narrow that all of it is needed."""
+    """Checkpoints are so frequent and the beam so narrow that every code path runs."""
     for name, small in (
         ("INITIAL_BEAM_WIDTH", 1),
         ("CHECKPOINT_INTERVAL", 4),
@@ -286,7 +289,7 @@ def test_model_subclass_does_not_inherit_relaxation() -> None:
 
 
 def test_kernel_grows_its_buffers_when_full(monkeypatch: pytest.MonkeyPatch, seeds: Seeds) -> None:
-    monkeypatch.setattr(walking, "INITIAL_CAPACITY", 2)
+    monkeypatch.setattr(frontier, "INITIAL_CAPACITY", 2)
     for seed in seeds(10):
         rng = random.Random(f"room/{seed}")
         ops = random_register_ops(rng, 120, 10, wrong=rng.choice((0.0, 0.1)))
@@ -305,8 +308,7 @@ def test_kernel_handles_more_than_64_pending_operations() -> None:
 
 
 def test_hard_history_is_decided_by_the_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also on a machine where nothing was ever compiled, and long before Python has been at it for
-    as long as compiling takes."""
+    """With a cold cache, the kernel takes over well before Python uses up the compile cost."""
     for name, value in {
         "COMPILE_MODE": "",
         "_interpreted_us": Counter(),

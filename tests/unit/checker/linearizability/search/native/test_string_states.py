@@ -1,4 +1,4 @@
-"""The state table of a store's texts, against the model itself."""
+"""The state table for string values agrees with the `kv-append` model."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ FRAGMENTS = ("a", "b", "ab", "ba", "aab", "")
 
 @pytest.fixture(autouse=True, params=["never", "always"])
 def jit_mode(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
-    """Each test runs with plain Python, and with machine code."""
+    """Run each test with interpreted kernels and with compiled kernels."""
     monkeypatch.setattr(jit, "COMPILE_MODE", request.param)
 
 
@@ -116,7 +116,6 @@ def test_no_table_if_it_would_exceed_size_limit() -> None:
 
 
 def single_op_history(f: str, value: Any, /, **completion_fields: Any) -> History:
-    """A history of one operation."""
     done = {"type": OK, "value": value, **completion_fields}
     return History([Op(0, 0, 0, INVOKE, f, value), Op(1, 1, 0, f=f, **done)])
 
@@ -138,8 +137,10 @@ CAS_MISMATCH = {"type": FAIL, "error": "precondition-failed"}
     ids=lambda history: repr(history.ops[1].value),
 )
 def test_table_agrees_with_model_on_non_string_values(history: History) -> None:
-    """A list of two stands in two columns, and null for the empty text where it was seen, but not
-    where it was compared with."""
+    """A two-element list is stored in two columns.
+
+    None means the empty string as an observed value, but not as the expected value of a CAS.
+    """
     (ops,) = encode_history(history, KvAppendModel(), "key").ops_by_key
     states = build_state_table(KvAppendModel(), ops)
     assert states is not None

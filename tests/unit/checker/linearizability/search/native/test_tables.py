@@ -1,4 +1,4 @@
-"""A key laid out as arrays, and state tables as arrays, against their twins in Python."""
+"""The array forms of operations and state tables agree with their Python counterparts."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def random_op_class(rng: random.Random) -> OpClass:
 
 
 def random_ops(rng: random.Random, count: int, *, gaps: int = 1) -> OperationTable:
-    """Tasks of any meaning, with unknown outcomes; ranks go up by `gaps` or less."""
+    """Generate arbitrary operations, some indeterminate, with ranks at most `gaps` apart."""
     op_classes = [random_op_class(rng) for _ in range(rng.randrange(1, 12))]
     events = [i for i in range(count) for _ in range(2)]
     for i in range(len(events) - 1):
@@ -62,7 +62,6 @@ def random_ops(rng: random.Random, count: int, *, gaps: int = 1) -> OperationTab
 
 
 def table_with_classes(op_classes: Sequence[OpClass]) -> OperationTable:
-    """Tasks of these classes."""
     return OperationTable([0], [1], [0], [0], op_classes)
 
 
@@ -113,7 +112,7 @@ def test_no_table_if_there_are_too_many_states() -> None:
 
 
 def reachable_states(model: Any, states: StateArrays, classes: Sequence[OpClass]) -> dict[int, Any]:
-    """The states behind the numbers of a table that are reached from the first one."""
+    """Map each reachable state number to its model state, checking every transition."""
     found = {0: model.initial()}
     todo = [0]
     while todo:
