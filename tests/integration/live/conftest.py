@@ -1,4 +1,4 @@
-"""Ports for tests that fix them, and a token by which what they start is found again."""
+"""Fixtures for fixed ports, and for finding the processes that a test starts."""
 
 from __future__ import annotations
 
@@ -14,13 +14,15 @@ import pytest
 from tests.support.live.leaked_processes import find_processes
 from weaklink.harness.drivers.live.hosts.local import RUN_TOKEN_VARIABLE
 
-collect_ignore = ["programs", "services.py"]  # run as processes, not imported
+collect_ignore = ["programs", "services.py"]  # These run as processes and are not imported.
 
 
 @pytest.fixture
 def ports() -> list[int]:
-    """Fifteen free ports in a row: what a cluster of three takes. Below the machine's own choice of
-    ports, and other ones in each of pytest's processes."""
+    """Return 15 consecutive free ports, enough for a cluster of three nodes.
+
+    The ports are below the ephemeral range, and differ between pytest workers.
+    """
     start = 20_000 + os.getpid() * 16 % 8_000
     return next(
         port_range for port_range in port_ranges(start) if all(map(is_port_free, port_range))
@@ -32,7 +34,7 @@ def port_ranges(start: int) -> list[list[int]]:
 
 
 def is_port_free(port: int) -> bool:
-    """Whether nobody listens there, nor has so lately: a test binds it without asking for reuse."""
+    """Return whether the port can be bound without SO_REUSEADDR, as some tests do."""
     with socket.socket() as sock:
         try:
             sock.bind(("127.0.0.1", port))
@@ -43,7 +45,7 @@ def is_port_free(port: int) -> bool:
 
 @pytest.fixture
 def run_token(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """A word in the environment of all that a test starts; whatever has it at the end is killed."""
+    """Yield a token that marks the test's child processes, and kill them at teardown."""
     value = uuid.uuid4().hex
     monkeypatch.setenv(RUN_TOKEN_VARIABLE, value)
     yield value

@@ -1,8 +1,9 @@
-"""A controller to be killed: pauses a node of three, says so, then waits for a minute.
+"""A controller for tests to kill. It pauses one of three nodes, prints "paused", and waits.
 
-Arguments: the run's folder, the first port, and perhaps "fork": then a fork of the controller, as a
-pool of processes makes them, lives on with all its files; or "--hosts" and a word, or addresses
-with commas.
+The arguments are the run directory and the base port, optionally followed by one of:
+
+- `fork`: leave a forked child that holds the controller's files open, like a pool worker.
+- `--hosts HOSTS`: a kind of host, or comma-separated SSH addresses.
 """
 
 from __future__ import annotations

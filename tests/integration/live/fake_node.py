@@ -1,6 +1,6 @@
-"""A node that says what a test wants to hear: fake_node.py ADDRESS NODE DATA MOOD.
+"""A node with scripted roles, logs and assertions: `fake_node.py ADDRESS NODE DATA BEHAVIOR`.
 
-Its clients are always served right. It asserts with Antithesis' own SDK.
+Client requests always succeed. Assertions use the Antithesis SDK.
 """
 
 import json
@@ -15,7 +15,11 @@ status_requests = count()
 
 
 def current_role() -> dict[str, object]:
-    """n1 leads term 1. So does n2 if it is a usurper; and for one answer if it is hasty."""
+    """Return the node's status.
+
+    Node n1 leads term 1. Other nodes claim that too: always if the behavior is "usurper", and in a
+    single response if it is "hasty".
+    """
     is_leader = (
         node == "n1"
         or behavior == "usurper"
@@ -33,7 +37,7 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, *_: object) -> None:
-        """Its log has only what it means to say."""
+        """Suppress access logs."""
 
 
 if __name__ == "__main__":

@@ -1,9 +1,12 @@
-"""A node that is a family: every process counts in a file of its own, as fast as it can.
+"""A node made of a process tree, in which each process appends heartbeats to a separate file.
 
-Arguments: a folder, and how the process lives: "first" begins the others, "child" has a session of
-its own, as PostgreSQL's processes do, "orphan" outlives who began it, "daemon" has wiped its
-environment, too, as Redis does, and "forking" begins a child that counts for a moment, again and
-again.
+The first argument is the directory for these files. The processes are:
+
+- "first" starts the others.
+- "child" starts a new session, as PostgreSQL's processes do.
+- "orphan" outlives its parent.
+- "daemon" is an orphan that also clears its environment, as Redis does.
+- "forking" repeatedly starts a short-lived child.
 """
 
 from __future__ import annotations
@@ -15,7 +18,6 @@ from pathlib import Path
 
 
 def write_heartbeats(file: Path, duration_s: float = 60.0) -> None:
-    """Write a byte after the other, until the time is over."""
     deadline = time.monotonic() + duration_s
     with file.open("ab", 0) as out:
         while time.monotonic() < deadline:
@@ -24,7 +26,7 @@ def write_heartbeats(file: Path, duration_s: float = 60.0) -> None:
 
 
 def spawn_child(directory: Path, name: str) -> None:
-    """A child in a session of its own."""
+    """Fork a child in a new session, with the behavior that `name` selects."""
     if os.fork():
         return
     os.setsid()

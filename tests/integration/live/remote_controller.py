@@ -1,6 +1,6 @@
-"""A controller to be killed: starts a process on a remote host, says so, then waits for a minute.
+"""A controller for tests to kill. It starts a remote process, prints "started", and waits.
 
-Arguments: the host's address, and the run's token.
+The arguments are the host's address and the run token.
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
-"""A server with a queue, a counter, a bank and a lock, as somebody would write it; BUG names the
-one that errs: `python services.py ADDRESS PORT`."""
+"""An HTTP server with a queue, a counter, a bank and a lock: `python services.py ADDRESS PORT`.
+
+The environment variable BUG names the service that misbehaves.
+"""
 
 import json
 import os
@@ -18,7 +20,7 @@ lock = {"token": 0, "until": 0.0}
 
 
 def should_inject_bug(name: str) -> bool:
-    """Now and then the one that BUG names does."""
+    """Return True on every fifth call, if BUG names this service."""
     counter["asked"] += 1
     return name == BUG and counter["asked"] % 5 == 0
 

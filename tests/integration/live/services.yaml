@@ -1,5 +1,5 @@
-# Five published job queues and applications that stand on PostgreSQL or Redis, named before Weaklink could describe
-# such a system. Each is to be tested with promises of its own, by one page of YAML and nothing else.
+# Five published job queues and applications built on PostgreSQL or Redis, chosen before Weaklink
+# supported such systems. Each must be testable with custom properties in a single page of YAML.
 - {name: rq, from: PyPI, stands on: Redis, is: a job queue}
 - {name: celery, from: PyPI, stands on: Redis, is: a job queue}
 - {name: procrastinate, from: PyPI, stands on: PostgreSQL, is: a job queue}

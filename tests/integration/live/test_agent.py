@@ -1,4 +1,4 @@
-"""A remote host's agent, here on this machine behind pipes: what SSH would carry, without SSH."""
+"""Tests of the remote agent, run locally over pipes instead of SSH."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from weaklink.harness.plan.ssh_target import SshOptions, parse_ssh_target
 
 pytestmark = pytest.mark.live
 
-LOG_SIZE_BYTES = 600_000  # bytes: a log that is fetched in several parts
+LOG_SIZE_BYTES = 600_000  # Large enough to be fetched in several chunks.
 
 
 class PipeChannel:
-    """The agent's process, as an SSH channel shows it."""
+    """A local agent process with the interface of an SSH channel."""
 
     def __init__(self, command: Sequence[str]) -> None:
         pipe = subprocess.PIPE
@@ -52,7 +52,7 @@ class PipeChannel:
 
 
 class LocalAgentHost(SshHost):
-    """A host that nobody has to log in to."""
+    """An SshHost that runs its agent locally, without logging in."""
 
     def _open_channel(self, archives: Any) -> Any:
         agent = "weaklink.harness.drivers.live.hosts.remote_agent"
@@ -71,8 +71,8 @@ async def _exercise_agent(results_dir: Path) -> SshHost:
     )
     await host.connect(())
     try:
-        assert abs(host.clock_offset) < 60 * SECOND  # one machine has one clock
-        assert (await host.run(["sh", "-c", 'echo "<$PYTHONPATH>"'])).text == "<>"  # none of ours
+        assert abs(host.clock_offset) < 60 * SECOND  # Both ends share a clock.
+        assert (await host.run(["sh", "-c", 'echo "<$PYTHONPATH>"'])).text == "<>"  # Not inherited.
         node_dir = host.node_directory("n1")
         task = ProcessSpec(
             name="n1",

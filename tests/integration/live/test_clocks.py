@@ -1,4 +1,4 @@
-"""A run's clock stands still while its controller does, so that nobody is blamed for that time."""
+"""Tests that the run clock excludes controller stalls, so that nodes are not blamed for them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from weaklink.harness.drivers.live import clocks
 
 
 class FakeSystemClocks:
-    """Its monotonic clock, and how much more the one shows that counts while it is asleep."""
+    """A fake monotonic clock, and a boot clock that also counts `suspended_ns`."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now = self.suspended_ns = 0
@@ -28,7 +28,7 @@ def test_run_clock_excludes_controller_stalls(
 ) -> None:
     system_clocks = FakeSystemClocks(monkeypatch)
     clock = clocks.ControllerClock()
-    system_clocks.now = 60 * SECOND  # until all nodes are ready nobody looks
+    system_clocks.now = 60 * SECOND  # Time spent starting the nodes is not a stall.
     clock.start(system_clocks.now)
     system_clocks.now += 250 * MS
     assert (clock.now(), clock.missed_time()) == (250 * MS, 0)
@@ -40,7 +40,7 @@ def test_run_clock_excludes_controller_stalls(
 
 def test_run_clock_detects_system_suspend(monkeypatch: pytest.MonkeyPatch) -> None:
     system_clocks = FakeSystemClocks(monkeypatch)
-    system_clocks.suspended_ns = 3600 * SECOND  # before the run
+    system_clocks.suspended_ns = 3600 * SECOND  # Suspended before the run.
     clock = clocks.ControllerClock()
     clock.start(0)
     system_clocks.suspended_ns += 8 * SECOND

@@ -1,4 +1,4 @@
-"""What a live run tells of its nodes: ready, dead, in the way of one another."""
+"""Tests of node startup, crashes and port conflicts in live runs."""
 
 from __future__ import annotations
 
@@ -37,8 +37,7 @@ class System(EchoSystem):
         return Node() if me == "n2" else EchoNode()
 """
 
-# What a node's process has imported, and its children cannot see: asked of the modules it starts
-# from and of every bundled system.
+# Prints the top-level packages imported by the node and proxy entry points and the bundled systems.
 LIST_IMPORTS_SCRIPT = """
 import sys
 import weaklink.harness.drivers.live.node_main, weaklink.harness.drivers.live.network.proxy_main
@@ -60,7 +59,7 @@ def send_echo(node: str) -> Any:
 
 
 def find_node_pid(name: str, run_dir: Path) -> int:
-    """The process of a node, by its working files."""
+    """Return the pid of a node's process, identified by its log file."""
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit():
             continue
@@ -122,7 +121,7 @@ def test_port_in_use_error_names_the_requester(ports: list[int], tmp_path: Path)
 
 
 def record_node_ports(monkeypatch: pytest.MonkeyPatch) -> dict[str, tuple[int, int]]:
-    """Where each node listened last, kept up to date."""
+    """Return a live mapping from each node to the ports on which it last listened."""
     node_ports = {}
     attach = ProxyFabric.attach
 
@@ -135,8 +134,7 @@ def record_node_ports(monkeypatch: pytest.MonkeyPatch) -> dict[str, tuple[int, i
 
 
 def restart_with_ports_taken(node_ports: dict[str, tuple[int, int]]) -> Any:
-    """A story: others take the ports of a killed node, which is then started again; yields at last
-    what came of that."""
+    """Kill n2, occupy its ports, and return the result of restarting it."""
     yield InjectActions((KillNode("n2"),))
     with ExitStack() as stack:
         for port in node_ports["n2"]:
@@ -164,7 +162,7 @@ def test_node_restarts_after_its_ports_are_taken(
 def test_taken_fixed_port_is_an_infrastructure_error(
     ports: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    fixed = {"n1": (0, 0), "n2": (ports[0], ports[1]), "n3": (0, 0)}  # as on other machines
+    fixed = {"n1": (0, 0), "n2": (ports[0], ports[1]), "n3": (0, 0)}  # As on remote hosts.
     monkeypatch.setattr(ProxyFabric, "listen_ports", lambda self, node: fixed[node])
     outcomes = []
 
@@ -201,7 +199,7 @@ def test_invalid_base_port_is_rejected(base_port: Any, tmp_path: Path) -> None:
         )
 
 
-@pytest.mark.skipif(not Path("/proc/self/fd").exists(), reason="looks into /proc")
+@pytest.mark.skipif(not Path("/proc/self/fd").exists(), reason="requires /proc")
 def test_node_crash_is_reported_and_run_continues(tmp_path: Path) -> None:
     seen = []
 

@@ -1,5 +1,4 @@
-"""Clocks and disks of real databases: moved and broken, proved by what they themselves read, and
-nothing left behind."""
+"""Tests of clock and disk faults on real databases, including their evidence and cleanup."""
 
 from __future__ import annotations
 
@@ -48,7 +47,7 @@ def test_redis_observes_the_injected_clock_offset(tmp_path: Path, run_token: str
     assert evidence["moved_ms"] == evidence["off_ms"] == 30_000, evidence
     assert result.results["linearizable"].verdict == "valid"
     assert result.directory and not list(result.directory.glob("*/data")), (
-        "kept only where something is wrong"
+        "node data should be kept only for failed runs"
     )
     assert not wait_for_leaked_processes(run_token, 5)
 
@@ -87,7 +86,7 @@ def test_database_survives_slow_and_full_disk(system: str, tmp_path: Path, run_t
         f"nemesis=[{', '.join(faults)}]",
         "time_limit=6s",
     )
-    nodes = "nodes=1" if system == "redis" else "nodes=3"  # Sentinel would elect another
+    nodes = "nodes=1" if system == "redis" else "nodes=3"  # Sentinel would fail over.
     result = run_database_plan("redis-synced", tmp_path, *settings, nodes)
     assert not {
         check_name: check for check_name, check in result.results.items() if check.exit_code

@@ -1,4 +1,4 @@
-"""Foreign databases: the example of docs/how-to/adapter.md, and what is said of what is amiss."""
+"""Tests of external database adapters, using the example in docs/how-to/adapter.md."""
 
 from __future__ import annotations
 
@@ -61,7 +61,6 @@ ADAPTER_GUIDE = EXAMPLES.parent / "how-to/adapter.md"
 
 @pytest.fixture
 def tiny_plan(monkeypatch: pytest.MonkeyPatch) -> Plan:
-    """The plan of the example."""
     monkeypatch.syspath_prepend(str(EXAMPLES))
     return load_plan(EXAMPLES / "tiny.yaml")
 
@@ -71,7 +70,7 @@ def run(plan: Plan, results: Path) -> Any:
 
 
 def can_listen(port: int) -> bool:
-    """Whether another program gets a port, asking for it as servers do."""
+    """Return whether a server that sets SO_REUSEADDR can listen on the port."""
     with socket.socket() as sock:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -107,10 +106,10 @@ def test_docs_example_is_linearizable_under_kill_and_pause(
     ports: list[int],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    # so that they are this machine's
+    # A base port keeps the nodes in the host's network namespace.
     tiny_plan = replace_fields(tiny_plan, driver_options={"base_port": ports[0]})
-    monkeypatch.chdir(tmp_path)  # results in a folder that is named from here, as by default
-    ports_available: list[bool] = []  # whether another program gets the port of the killed node
+    monkeypatch.chdir(tmp_path)  # Use a relative results directory, like the default.
+    ports_available: list[bool] = []  # Whether each port of a killed node could be taken.
     kill = LiveCluster.kill
 
     async def kill_and_probe_ports(self: Any, node: str) -> Any:
@@ -134,13 +133,13 @@ def test_docs_example_is_linearizable_under_kill_and_pause(
 def test_port_taken_during_restart_gives_unknown_verdict(
     tiny_plan: Plan, tmp_path: Path, ports: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # as of a program that no library reaches
+    # Imitate a program that ignores LD_PRELOAD.
     monkeypatch.setattr(external_network, "add_reuseport_preload", dict)
     open_ports, open_calls = PortReservation.set_bindable, []
 
     def open_and_take(self: PortReservation, is_open: bool) -> None:
         open_ports(self, is_open)
-        if open_calls == [True, False]:  # it has started and was killed
+        if open_calls == [True, False]:  # The node has started and been killed.
             stack.enter_context(socket.create_server(("127.0.0.1", ports[0])))
         open_calls.append(is_open)
 
@@ -319,7 +318,7 @@ def test_nats_config_omits_default_sync_interval() -> None:
     ) == (False, False, True)
 
 
-# --- the client core
+# The gateway client
 
 
 def make_caller() -> GatewayClient:
@@ -366,7 +365,7 @@ def test_operation_timeout_starts_after_client_startup() -> None:
 
 def test_timer_is_set_to_earliest_deadline() -> None:
     client = make_caller()
-    client.invoke(invoke("lock", key=1), 0)  # which may take ten seconds
+    client.invoke(invoke("lock", key=1), 0)  # Its timeout is ten seconds.
     assert list(client.invoke(invoke("write", 1, key=1), 0))[1] == SetTimer("limit", 2 * SECOND)
 
 

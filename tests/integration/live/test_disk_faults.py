@@ -1,4 +1,4 @@
-"""A node's write-ahead file, broken from outside: cut where it is durable, and no earlier."""
+"""Tests of faults injected into a node's write-ahead log, which must preserve synced records."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def open_wal(wal: Path) -> WalFile:
 
 
 def write_without_sync(wal: Path, *bodies: bytes) -> None:
-    """What a node has handed to the machine when it is killed before the sync."""
+    """Append records as a node would if it were killed before syncing them."""
     with wal.open("ab") as file:
         file.write(b"".join(map(frame_record, bodies)))
 
@@ -167,7 +167,7 @@ def test_node_clock_has_no_offset_until_clock_file_is_written(
     clock = SkewedNodeClock()
 
     def clock_offset() -> int:
-        """The least of some: a busy machine may do something else between two readings."""
+        """Return the smallest of several samples, to filter out scheduling delays."""
         return min((clock.now() - clock.unskewed_time() for _ in range(9)), key=abs)
 
     assert abs(clock_offset()) < MS

@@ -1,4 +1,4 @@
-"""The doctor at remote hosts: what they can do, and what is said of those that cannot be used."""
+"""Tests of `weaklink doctor` on remote hosts."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshTestServers
 
 @pytest.fixture
 def login_args(servers: SshTestServers) -> list[str]:
-    """Words of a command that can log in on them."""
+    """Return the command-line arguments for logging in to the servers."""
     ssh_dir: Path = servers.home / ".ssh"
     options = (f"identity={ssh_dir}/id_ed25519", f"known_hosts={ssh_dir}/known_hosts")
     return [arg for option in options for arg in ("--set", f"driver_options.{option}")]

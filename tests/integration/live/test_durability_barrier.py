@@ -1,4 +1,4 @@
-"""A node's process keeps the barrier: nothing leaves it before what it persisted is durable."""
+"""Tests that a live node sends no message before the records it persisted earlier are durable."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.live
 
 
 def run_slow_disk_node(directory: Path, scenario: str) -> list[Any]:
-    """What a node with a slow disk lets out."""
+    """Run a scenario on a node with a gated fsync, and return its decoded output lines."""
     process = subprocess.run(
         [
             sys.executable,

@@ -1,4 +1,4 @@
-"""A program that knows nothing of Weaklink, under test by a page of YAML, as an ordinary user."""
+"""Tests of unmodified programs described in YAML, run without root privileges."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_correct_store_passes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.chdir(ROOT)
     result = run_until_conclusive(load_plan(PLAN), tmp_path)
     assert result.results["linearizable"].verdict == "valid"
-    assert result.results["faults-applied"].verdict == "valid"  # links were cut without root
+    assert result.results["faults-applied"].verdict == "valid"  # Partitions need no root.
 
 
 @pytest.mark.needs("network isolation")
@@ -61,7 +61,7 @@ def test_unprivileged_user_gets_network_namespaces(tmp_path: Path) -> None:
         env={**os.environ, "PYTHONPATH": str(ROOT / "src")},
         check=False,
     )
-    assert process.returncode in (0, 2)  # a slow machine may have seen too little
+    assert process.returncode in (0, 2)  # A slow machine may give an unknown verdict.
     metrics = json.loads((tmp_path / "kvd/latest/results.json").read_text())["metrics"]
     assert (metrics["hosts"], metrics["fabric"]) == ("namespaces", "nft")
 
@@ -92,7 +92,7 @@ def test_seeded_bug_is_found_in_three_runs(
 def test_store_without_writes_after_restart_fails_availability(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Though the time limit comes soon after it: live clients go on for a while."""
+    """The time limit follows soon after the restart, but live clients continue during recovery."""
     monkeypatch.chdir(ROOT)
     serve = f"exec python3 {PLAN.with_suffix('.py')} --listen {{address}}:{{client}} --data"
     command = f"test -e {{data}}/log && {serve} /nowhere; {serve} {{data}}"
@@ -121,7 +121,7 @@ def test_unmatched_log_healthcheck_is_reported(
         )
 
 
-REQUIRED_PROGRAMS = {  # of what a plan needs, by the first word of its own name
+REQUIRED_PROGRAMS = {  # Keyed by the first word of the plan's name.
     "json": "json-server",
     "mariadb": "mariadbd",
     "pouchdb": "pouchdb-server",
@@ -174,7 +174,7 @@ def test_init_creates_plan_from_command_alone(
     output = capsys.readouterr().out
     assert "write: {put: '/kv/{key}', json: {value: '{value}'}}" in output
     assert "Now with faults: weaklink run plans/kvd.yaml --test-count 5" in output
-    plan = load_plan(tmp_path / "plans/kvd.yaml")  # whose system is in a file of its own
+    plan = load_plan(tmp_path / "plans/kvd.yaml")  # Its system is in a separate file.
     assert plan.nodes == 3 and plan.system.options["client"]["http"]["read"]["not_found_on"] == 404
     assert plan.driver == "sim" and "an old value is read                 detected" in output
 
@@ -330,7 +330,7 @@ def test_restart_waiting_for_peers_does_not_block_other_faults(tmp_path: Path) -
             outcome.applied
             for outcome in (yield InjectActions((DropLinks("cut", cut_links), KillNode("n1"))))
         ] == [True, True]
-        # which it cannot end before it can reach the others
+        # The node cannot finish starting until it reaches its peers.
         (started,) = yield InjectActions((StartNode("n1"),))
         assert started.applied
         (healed,) = yield InjectActions((HealLinks("cut"),))
@@ -377,7 +377,7 @@ class Node(BaseHTTPRequestHandler):
         self.end_headers()
 
 if first != address + ":" + client:
-    urllib.request.urlopen("http://" + first + "/seen").close()  # or it ends
+    urllib.request.urlopen("http://" + first + "/seen").close()  # Exits on failure.
 ThreadingHTTPServer((address, int(client)), Node).serve_forever()
 """
 

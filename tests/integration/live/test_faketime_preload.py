@@ -1,4 +1,4 @@
-"""The preloaded library moves the wall clock of processes that are not ours, and nothing else."""
+"""Tests that the preloaded library shifts a program's wall clock, but not its monotonic clock."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def test_offset_shifts_wall_clock_but_not_monotonic_clock(
     assert all(abs(wall - time.time() - offset / SECOND) < 3 for wall in walls), walls
     assert abs(mono - time.monotonic()) < 3 and 0 <= ns < SECOND
     reads, reported_offset = read_clock_stats(str(tmp_path / "n1"))
-    assert reads == 8 and reported_offset == offset  # four for each of two processes
+    assert reads == 8 and reported_offset == offset  # Four reads in each of two processes.
 
 
 @needs_cc
@@ -163,11 +163,11 @@ def test_library_is_never_loaded_from_path_writable_by_others(
     shared.chmod(0o777)
     second = ensure_built("reuseport.c", shared=True)
     assert second.is_relative_to(temp_dir / f"weaklink-{os.geteuid()}")
-    if os.geteuid() == 0:  # sudo may leave a user's home to root
+    if os.geteuid() == 0:  # With sudo, HOME may belong to another user.
         shared.chmod(0o755)
         os.chown(shared, 65534, 65534)
         assert ensure_built("reuseport.c", shared=True) == second
-    monkeypatch.setenv("XDG_CACHE_HOME", "nowhere")  # where there is no home, it is "~"
+    monkeypatch.setenv("XDG_CACHE_HOME", "nowhere")  # Relative, like "~" without a home.
     assert ensure_built("reuseport.c", shared=True) == second
     second.parent.parent.chmod(0o777)
     with pytest.raises(

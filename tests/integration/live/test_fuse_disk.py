@@ -1,5 +1,4 @@
-"""The file system that forgets what was not synced: what an fsync has made durable stays, the rest
-is gone after `lose`."""
+"""Tests of the FUSE disk, which keeps only synced data after a power failure."""
 
 from __future__ import annotations
 
@@ -29,7 +28,7 @@ pytestmark = pytest.mark.needs("disk faults (databases)")
 
 
 class FuseDiskMount:
-    """The file system over one folder, mounted or not."""
+    """A FUSE disk for one node directory."""
 
     def __init__(self, node_dir: Path) -> None:
         self.node_dir = node_dir
@@ -46,7 +45,7 @@ class FuseDiskMount:
 
     def unmount(self, signum: int = signal.SIGTERM) -> None:
         if self.process is not None:
-            os.killpg(self.process.pid, signum)  # as a run ends what it has started
+            os.killpg(self.process.pid, signum)  # The same way that a run stops it.
             self.process.wait(10)
             self.process = None
 
@@ -161,13 +160,13 @@ def test_sync_interrupted_by_kill_is_not_durable(disk: FuseDiskMount) -> None:
     set_sync_delay(str(disk.data_dir), 60_000_000_000)
     with start_slow_sync(disk.data_dir / "log") as syncer:
         syncer.kill()
-        syncer.wait(10)  # nor does it stand still for a minute
+        syncer.wait(10)  # The kill must interrupt the 60 s delay.
     assert disk.power_fail() == {"files": 1, "bytes": 4}
 
 
 @contextmanager
 def start_slow_sync(path: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """Another process that syncs this file now, on a disk that is slow."""
+    """Start a process that syncs the file, and yield it once the sync is being delayed."""
     program = (
         "import os, sys; fd = os.open(sys.argv[1], os.O_RDWR); print(flush=True); os.fsync(fd)"
     )
@@ -178,7 +177,7 @@ def start_slow_sync(path: Path) -> Iterator[subprocess.Popen[bytes]]:
         while not read_slots(str(path.parents[1] / DISK_CONTROL_FILE), DELAYED_SYNCS_SLOT + 1)[
             DELAYED_SYNCS_SLOT
         ]:
-            assert time.monotonic() < deadline, "its sync does not begin"
+            assert time.monotonic() < deadline, "the sync did not start"
             time.sleep(0.01)
         yield process
 
@@ -240,8 +239,11 @@ def test_mount_is_removed_when_fuse_process_is_killed(disk: FuseDiskMount) -> No
 
 
 def read_data_files(disk: FuseDiskMount) -> dict[str, bytes]:
-    """All files. The kernel says late that a file was closed; if another has taken its name by
-    then, FUSE keeps it for that long under one of its own."""
+    """Return the contents of all files except FUSE's hidden ones.
+
+    The kernel reports a close asynchronously. If a rename replaces the file first, FUSE keeps it
+    under a hidden name until then.
+    """
     files = (path for path in disk.data_dir.iterdir() if not path.name.startswith(".fuse_hidden"))
     return {path.name: path.read_bytes() for path in files}
 

@@ -1,4 +1,4 @@
-"""The way to a node of a database whose clients are slow to start: who retires leaves theirs."""
+"""Tests of client reuse, exceptions and cancellation in the external client gateway."""
 
 from __future__ import annotations
 
@@ -22,37 +22,34 @@ ADDRESSES = {"n1": NodeAddress("n1", "127.0.0.1", {"client": 1})}
 
 
 class SlowStartDatabase(EtcdSystem):
-    """Clients that answer reads with their number, and writes never."""
+    """A database whose clients return their number for reads and never complete writes."""
 
     client_settings = ClientSettings(slow_start=True)
     clients_opened = 0
 
     async def open_client(self, *_: Any, **__: Any) -> Any:
-        """The next client."""
         self.clients_opened += 1
         return NumberedClient(self.clients_opened)
 
 
 class NumberedClient:
-    """A client."""
-
     def __init__(self, number: int) -> None:
         self.number = number
 
     async def invoke(self, op: Op) -> Op:
-        """Its number."""
+        """D926-"""
         if op.f == "write":
             await asyncio.Event().wait()
         return ok(op, self.number)
 
     async def close(self) -> None:
-        """Nothing to close."""
+        """Do nothing."""
 
 
 def make_gateway(
     database: EtcdSystem,
 ) -> tuple[ExternalClientGateway, asyncio.Queue[tuple[str, Any]]]:
-    """A gateway, and what it says to whom."""
+    """Return a gateway and a queue of the `(recipient, message)` pairs that it sends."""
     outbox: asyncio.Queue[tuple[str, Any]] = asyncio.Queue()
     return ExternalClientGateway(
         database, "n1", ADDRESSES, lambda *message: outbox.put_nowait(message)
@@ -103,11 +100,11 @@ def test_client_exception_completes_operation_as_fail_or_info() -> None:
 
     read, write = (asyncio.run(execute(f)) for f in ("read", "write"))
     assert (read.type, write.type) == ("fail", "info")
-    assert read.error[1].startswith("KeyError: 'value' (")  # and where
+    assert read.error[1].startswith("KeyError: 'value' (")  # The location follows.
 
 
 def test_client_that_ignores_cancellation_is_closed_after_it_returns() -> None:
-    """Redis's library does that while it connects, and would leave its connection open."""
+    """The Redis library ignores cancellation while connecting, and would leak its connection."""
     events: list[str] = []
     invoked = asyncio.Event()
 

@@ -1,4 +1,4 @@
-"""Connections of the run get through, whatever others do to its ports; others get nowhere."""
+"""Tests that the handshake admits the run's connections and rejects all others."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ from weaklink.harness.drivers.live.network.connections import (
 )
 from weaklink.harness.testing.echo_system import EchoNumber, EchoSystem
 
-# A process listens until it ends; here a loop is closed with its ports open.
+# Listeners normally live as long as their process, so these tests close the loop with ports open.
 pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")
 
 
 @pytest.fixture(autouse=True)
 def collect_garbage() -> Iterator[None]:
-    """What is open still is collected here, or else its warning is a later test's."""
+    """Collect open sockets now, so that their warnings do not fail a later test."""
     yield
     gc.collect()
 
@@ -41,7 +41,7 @@ HTTP_REQUEST = b"GET / HTTP/1.1\r\nHost: localhost\r\nUser-Agent: one that is cu
 
 
 class RecordingListener:
-    """What a process hears that listens; how many it let in, and how many it refused."""
+    """A listener that records messages, accepted connections and the number of rejections."""
 
     def __init__(self) -> None:
         self.received: list[tuple[str, Any]] = []
@@ -69,7 +69,7 @@ def make_connection(received: list[tuple[str, Any]]) -> FramedConnection:
 def run_with_listener(
     scenario: Callable[[RecordingListener, int], Awaitable[None]],
 ) -> RecordingListener:
-    """Plays a story with a listener and its port."""
+    """Run a scenario with a new listener and its port, and return the listener."""
 
     async def main() -> RecordingListener:
         listener = RecordingListener()
@@ -82,12 +82,12 @@ def run_with_listener(
 
 
 async def wait_until(condition: Callable[[], bool]) -> None:
-    while not condition():  # noqa: ASYNC110 nobody tells
+    while not condition():  # noqa: ASYNC110 (there is no event to wait for)
         await asyncio.sleep(0.001)
 
 
 async def send_and_read_to_eof(port: int, *chunks: bytes) -> bytes:
-    """What somebody is answered who says this, up to the end of the connection."""
+    """Send the chunks, and return everything received until the connection closes."""
     reader, writer = await asyncio.open_connection(LOOPBACK, port)
     for chunk in chunks:
         writer.write(chunk)
@@ -140,7 +140,7 @@ def test_replayed_handshake_is_rejected() -> None:
 
         async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             upstream_reader, upstream_writer = await asyncio.open_connection(LOOPBACK, port)
-            for size in (48, 32):  # hello, proof
+            for size in (48, 32):  # The sizes of the hello and the proof.
                 sent.append(await reader.readexactly(size))
                 upstream_writer.write(sent[-1])
                 if size == 48:
@@ -164,7 +164,7 @@ def test_client_sends_nothing_to_unauthenticated_listener() -> None:
 
         async def echo_hello(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             received.append(await reader.readexactly(48))
-            writer.write(received[0])  # all that it knows
+            writer.write(received[0])  # Without the secret, it can only echo.
             received.append(await reader.read())
             writer.close()
 
@@ -226,7 +226,7 @@ def test_aborted_valid_handshake_is_not_counted_as_rejected() -> None:
         )
         await caller.proof
         transport.abort()
-        await send_and_read_to_eof(port, HTTP_REQUEST)  # comes after it
+        await send_and_read_to_eof(port, HTTP_REQUEST)  # Handled after the abort.
 
     assert run_with_listener(scenario).rejected == 1
 

@@ -1,4 +1,4 @@
-"""What messages show of a node's files."""
+"""Tests of log excerpts and path confinement for a node's files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`weaklink init` on programs of others, with nothing but the command that starts them."""
+"""Tests of `weaklink init` on third-party programs, given only their start commands."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""More data than one frame of the wire may hold, live."""
+"""A live test with more data than fits in one frame."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def catch_up_scenario() -> Any:
         read = yield RunOp("getData", "/big", node="n3")
         if read.type == "ok" and read.value[0].startswith(f"{WRITE_COUNT - 1:05d}"):
             return
-    pytest.fail("n3 does not catch up")
+    pytest.fail("n3 did not catch up")
 
 
 @pytest.mark.live

@@ -1,4 +1,4 @@
-"""Nodes with networks of their own find one another at 127.0.0.1, as if they shared one."""
+"""Tests that nodes in separate network namespaces can reach each other at 127.0.0.1."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from weaklink.harness.testing.scenario import RunOp, run_scenario
 
 pytestmark = [pytest.mark.live, pytest.mark.needs("network isolation")]
 
-# Listens at one address, and answers with what others say whom it asks at 127.0.0.1.
+# Listens on the given address. `/all` returns the responses of all nodes, queried at 127.0.0.1.
 PEER_QUERY_SERVER = """
 import http.server, sys, urllib.request
 
@@ -54,8 +54,8 @@ def test_nodes_are_reachable_at_localhost_for_any_bind_address(
     )
 
 
-# Listens at further ports than it is given, as Redis Cluster does, and answers with what others say
-# there, and by UDP at the port that it has; and with the address that it would announce.
+# Also listens on a derived TCP port, as Redis Cluster does, and on UDP. Responds with the address
+# that it would announce, followed by its peers' responses on those ports.
 DERIVED_PORTS_SERVER = """
 import http.server, json, socket, sys, threading
 
@@ -81,7 +81,7 @@ def announced():
 
 def asked(port):
     said = ""
-    for address in ("localhost", "192.0.2.1"):  # whatever the machine's address was said to be
+    for address in ("localhost", "192.0.2.1"):  # Any address of the host must work.
         with socket.create_connection((address, port + 10000)) as other:
             said += other.recv(100).decode()
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:

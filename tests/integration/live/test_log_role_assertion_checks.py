@@ -1,4 +1,4 @@
-"""Real processes are judged by their logs, roles and assertions, wherever they run."""
+"""Tests of the log, role and assertion checks on real processes, live and simulated."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ FAKE_NODE = str(Path(__file__).with_name("fake_node.py"))
 
 
 def fake_node_plan(behavior: str) -> dict[str, Any]:
-    """A plan of two talkers, of which n2 is killed twice."""
+    """Return a plan with two fake nodes, in which n2 is killed twice."""
     pytest.importorskip("antithesis")
     return {
         "system": {
@@ -53,7 +53,7 @@ def fake_node_plan(behavior: str) -> dict[str, Any]:
 
 
 def assert_restart_violations_reported(run: RunResult) -> None:
-    """Both the log and the assertion are of n2's first restart, and are judged alike later."""
+    """Assert that the log and assertion checks report n2's restart, also when rechecked."""
     assert run.directory
     kill = find_fault_intervals(load_run(run.directory).history)[0]
     rechecked = recheck_run(run.directory).outcomes
@@ -75,7 +75,7 @@ def test_logs_and_assertions_of_restarted_node_fail_the_run(driver: str, tmp_pat
 @pytest.mark.parametrize(("behavior", "verdict"), [("usurper", "invalid"), ("hasty", "valid")])
 def test_second_leader_is_a_violation_unless_seen_only_once(behavior: str, verdict: str) -> None:
     plan = load_plan(fake_node_plan(behavior), ["driver=sim"])
-    run = run_plan(plan)  # and keeps no folder
+    run = run_plan(plan)  # Without a run directory.
     verdicts = [run.results[name].verdict for name in ("single-leader", "logs", "assertions")]
     assert verdicts == [verdict, "valid", "valid"]
     assert not any("assertions-" in note.message for note in run.notes)
@@ -111,7 +111,7 @@ def test_assertions_of_maelstrom_program_are_checked(tmp_path: Path) -> None:
 
 @pytest.fixture(scope="module")
 def journal_binary(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The example in Go, built with the SDK in $GOPATH, or else with the one that Go fetches."""
+    """Build the Go example, with the SDK from $GOPATH if available, or else from Go modules."""
     directory = tmp_path_factory.mktemp("go") / "journal"
     shutil.copytree(ROOT / "docs/examples/journal", directory)
     build = "GO111MODULE=off go build -o journal . || (go mod tidy && go build -o journal .)"

@@ -1,4 +1,4 @@
-"""Programs written for Maelstrom: right ones are accepted, wrong ones caught, broken ones named."""
+"""Tests of correct, buggy and crashing Maelstrom programs."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.live
 PROGRAMS_DIR = ROOT / "docs/examples/maelstrom"
 PARTITION = ComponentSpec("partition", {"interval": "1s"})
 
-# What the planted mistake of each breaks.
+# The workload, the program, and the check that its seeded bug fails.
 FAST_CASES = [("lin-kv", "lin_kv.py", "linearizable")]
 SLOW_CASES = [
     ("broadcast", "broadcast.py", "broadcast"),
@@ -65,10 +65,10 @@ def run_program(
 
 
 def build_program(source: Path, directory: Path) -> Path:
-    """What can be started; skips the test where its language is not here."""
+    """Return an executable for the source file, or skip the test if its toolchain is missing."""
     toolchain = {".js": "node", ".go": "go"}.get(source.suffix)
     if toolchain is not None and shutil.which(toolchain) is None:
-        pytest.skip(f"takes the program {toolchain!r}")
+        pytest.skip(f"requires {toolchain!r}")
     if toolchain != "go":
         return source
     program, cache = directory / source.stem, {"GOCACHE": str(directory / "cache")}
@@ -96,7 +96,6 @@ def test_request_batched_with_awaited_response_is_handled() -> None:
 
 
 def failed_checks(outcome: RunResult) -> set[str]:
-    """The checks that did not come out valid."""
     return {name for name, check in outcome.results.items() if check.exit_code}
 
 
@@ -141,14 +140,14 @@ def test_links_are_reported_unused_only_before_any_traffic() -> None:
 
 
 def write_script(directory: Path, source: str) -> Path:
-    """A program in Python."""
+    """Write an executable Python script and return its path."""
     path = directory / "program"
     path.write_text(f"#!{sys.executable}\n{source}")
     path.chmod(0o755)
     return path
 
 
-# Echoes, after it has counted in its own folder how often it was started.
+# An echo node that counts its starts in its data directory.
 START_COUNTING_NODE = """
 import json, os, pathlib, sys
 starts = pathlib.Path(os.environ["WEAKLINK_DATA"], "starts")
@@ -175,7 +174,7 @@ def test_data_directory_survives_kill(tmp_path: Path) -> None:
     assert starts == [["started x"], ["started x", "started xx"]]
 
 
-# Passes what clients ask on to n0, which answers them itself.
+# Forwards client requests to n0, which responds to the clients directly.
 FORWARDING_NODE = """
 import json, sys
 for line in sys.stdin:
@@ -196,7 +195,7 @@ def test_node_may_respond_to_forwarded_request(tmp_path: Path) -> None:
     assert outcome.results["stats"].data["by_node"].keys() == {"n0", "n1", "n2"}
 
 
-# Answers `init` once a service has kept something for it, as Maelstrom's own datomic demo does.
+# Writes to a service before responding to `init`, as Maelstrom's datomic demo does.
 SERVICE_BEFORE_INIT_NODE = """
 import json, sys
 for line in sys.stdin:

@@ -1,4 +1,4 @@
-"""What operators do to a program while clients go on: restarts, upgrades, backups."""
+"""Tests of restarts, upgrades, backups and operator commands under load."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from weaklink.harness.store.run_result import RunResult
 
 pytestmark = pytest.mark.live
 
-PLAN = ROOT / "docs/examples/kvd.yaml"  # a store of three nodes
+PLAN = ROOT / "docs/examples/kvd.yaml"  # A three-node store.
 
 
 @pytest.fixture(autouse=True)

@@ -1,4 +1,4 @@
-"""Several services side by side, live: what they are told, what hits them, what they promise."""
+"""Live tests of systems with several services, and of their properties."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ from weaklink.harness.runner.run import run_checkers
 pytestmark = pytest.mark.live
 
 
-# Keeps in memory what it is told; `api` tells `store`, and forgets every tenth value if it is BAD.
+# An in-memory store. With STORE set, it is an API that forwards values to that store, and drops
+# every tenth value if BAD is set.
 SERVICE_SOURCE = """
 import http.server, json, os, sys, urllib.request
 
@@ -56,7 +57,7 @@ http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_
 
 
 def api_and_store_plan(bad: str = "", **overrides: Any) -> dict[str, Any]:
-    """Two APIs before one store."""
+    """Return a plan with two API replicas in front of one store."""
     program = {
         "command": [sys.executable, "program.py", "{client}"],
         "files": {"program.py": SERVICE_SOURCE},
@@ -111,7 +112,7 @@ def test_property_violation_names_the_affected_operations(tmp_path: Path) -> Non
     assert "missing: 10, 20" in str(violation.message)
     assert result.directory and (result.directory / "anomalies/1.png").exists()
     history = load_jsonl(result.directory / "history.jsonl")
-    results = run_checkers(build_recheck_checkers(plan, history), history)  # which asks nobody
+    results = run_checkers(build_recheck_checkers(plan, history), history)  # Sends no queries.
     assert results["what was noted is kept"].message == violation.message
 
 

@@ -1,4 +1,4 @@
-"""Nodes in network namespaces keep the promises of a live run, and leave nothing behind."""
+"""Tests of conformance, link faults and cleanup for nodes in network namespaces."""
 
 from __future__ import annotations
 
@@ -65,15 +65,15 @@ pytestmark = [
     pytest.mark.needs("hosts: namespaces", "partitions (nftables)"),
 ]
 BOTH_DIRECTIONS = (("n1", "n2"), ("n2", "n1"))
-CLEANUP_TIMEOUT_S = 5.0  # seconds until all must be gone
+CLEANUP_TIMEOUT_S = 5.0
 needs_tcp_rto_max = pytest.mark.skipif(
     not Path("/proc/sys/net/ipv4/tcp_rto_max_ms").exists(),
-    reason="before Linux 6.15 TCP takes as long again as a link was cut to find it mended",
+    reason="before Linux 6.15, TCP can take as long to recover as the partition lasted",
 )
 
 
 class ProxyNamespaceDriver(LiveDriver):
-    """The live driver, with nodes in namespaces; links by the proxy."""
+    """A live driver with nodes in namespaces and link faults injected by the proxy."""
 
     network_backend = "proxy"
 
@@ -89,7 +89,7 @@ class ProxyNamespaceDriver(LiveDriver):
 
 
 class NftNamespaceDriver(ProxyNamespaceDriver):
-    """Links by the packet filter."""
+    """A live driver with nodes in namespaces and link faults injected by nftables."""
 
     network_backend = "nft"
 
@@ -104,7 +104,7 @@ def empty_scenario() -> Any:
     yield WaitFor(0)
 
 
-# --- the driver's promises
+# Driver conformance
 
 
 @pytest.mark.parametrize("group", CONFORMANCE_CHECKS)
@@ -117,7 +117,7 @@ def test_node_conformance_with_nft_backend(tmp_path: Path) -> None:
     run_conformance_checks(NftNamespaceDriver, tmp_path, *CONFORMANCE_CHECKS["nodes"])
 
 
-# --- what the packet filter does to links
+# Link faults with nftables
 
 
 def test_one_way_partition_drops_packets_and_reports_evidence(tmp_path: Path) -> None:
@@ -187,7 +187,7 @@ def test_clients_are_partitioned_in_either_direction(tmp_path: Path) -> None:
 def test_packet_loss_is_counted_and_recovered_by_tcp(tmp_path: Path) -> None:
     def scenario() -> ScenarioCoroutine:
         yield from inject(ShapeLinks("a", N1_TO_N2, loss=0.5))
-        # a packet each while none was lost: 40 that all pass are one in 2^40
+        # Each number is a separate packet until one is lost. All 40 pass with probability 2^-40.
         for number in range(40):
             yield from expect_ok("tell", ("n2", [number]), node="n1")
             yield WaitFor(5 * MS)
@@ -232,11 +232,11 @@ def test_node_started_during_partition_is_reachable_after_heal(tmp_path: Path) -
     run_in_namespaces(scenario, tmp_path)
 
 
-# --- what is chosen, and what is said where it cannot be had
+# Backend selection and missing dependencies
 
 
 def hide_program(program: str, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Leave everything that Weaklink calls where it is looked for, but for this."""
+    """Restrict the search path to the required tools, except `program`."""
     for name in {"ip", "nft", "sh", "tc", "unshare"} - {program}:
         (directory / name).symlink_to(str(which(name)))
     monkeypatch.setenv("PATH", str(directory))
@@ -314,7 +314,7 @@ except InfrastructureError as error:
 
 def test_unprivileged_user_gets_root_required_error() -> None:
     process = subprocess.run(
-        # in which nobody is root
+        # The user is not root in the new namespace.
         ["unshare", "--user", sys.executable, "-c", UNPRIVILEGED_RUN_SCRIPT],
         capture_output=True,
         text=True,
@@ -327,11 +327,11 @@ def test_unprivileged_user_gets_root_required_error() -> None:
     )
 
 
-# --- what is left
+# Cleanup
 
 
 def list_network_devices() -> set[str]:
-    """This machine's own network: its devices and named namespaces."""
+    """Return the network devices and named namespaces that the calling thread sees."""
     listing = subprocess.run(
         "ip -o link; ip netns", shell=True, capture_output=True, text=True, check=True
     )
@@ -346,7 +346,7 @@ def test_run_does_not_change_host_network(run_token: str, tmp_path: Path) -> Non
     def scenario() -> ScenarioCoroutine:
         yield from inject(PauseNode("n2"), DropLinks("a", N1_TO_N2))
         with ThreadPoolExecutor(1) as pool:
-            # it starts where the run is
+            # A new thread inherits the run's network namespace.
             assert "bridge" in pool.submit(list_network_devices).result()
         raise ZeroDivisionError
 

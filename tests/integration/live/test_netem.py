@@ -1,5 +1,7 @@
-"""What netem does to links. Where the kernel has none, test_user_mode_linux.py boots one that
-has."""
+"""Tests of link faults with netem.
+
+If the kernel lacks netem, test_user_mode_linux.py runs them in one that has it.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +67,7 @@ def test_link_delays_add_up_and_heal_separately(tmp_path: Path) -> None:
 
 
 def measure_client_latency(node: str, after: str = "n3") -> ScenarioCoroutine:
-    """The ns that a client waits for a node, which it asks after another."""
+    """Return the latency of a request to `node` in nanoseconds, timed from a request to `after`."""
     first = yield RunOp("echo", 1, after)
     second = yield RunOp("echo", 2, node)
     assert first.type == second.type == "ok"
@@ -101,7 +103,7 @@ def test_packet_faults_are_counted_and_recovered_by_tcp(tmp_path: Path) -> None:
         yield from inject(ShapeLinks("lossy", N1_TO_N2, delay=MS, loss=0.3))
         yield from send_one_per_packet(range(40, 80))
         received: list[int] = []
-        for _ in range(60):  # TCP waits twice as long after each loss
+        for _ in range(60):  # TCP backs off exponentially.
             received = yield from expect_ok("heard", node="n2")
             if len(received) == 80:
                 break
@@ -113,8 +115,10 @@ def test_packet_faults_are_counted_and_recovered_by_tcp(tmp_path: Path) -> None:
 
 
 def send_one_per_packet(numbers: range) -> ScenarioCoroutine:
-    """A packet each, at least until one is lost: by a chance of 0.3 none of 40 is hit in one run of
-    a million."""
+    """Send each number in a separate packet, at least until one is lost.
+
+    A fault with probability 0.3 misses all of 40 packets in about one run in a million.
+    """
     for number in numbers:
         yield from expect_ok("tell", ("n2", [number]), node="n1")
         yield WaitFor(5 * MS)
@@ -151,7 +155,7 @@ def test_links_of_a_real_database_are_delayed(tmp_path: Path, run_token: str) ->
                 "packet", {"targets": ["n1"], "delay": "50ms", "at": "1s", "duration": "3s"}
             ),
         ),
-        time_limit=12 * SECOND,  # another kernel takes seconds to lay what delays them
+        time_limit=12 * SECOND,  # Setting up netem takes seconds in User-Mode Linux.
         rate=40.0,
         concurrency=4,
         recovery_time=2 * SECOND,
@@ -187,7 +191,6 @@ def test_remote_hosts_delay_links_and_clean_up(servers: SshTestServers, tmp_path
 
 
 def list_devices_and_qdiscs(namespace: str) -> list[str]:
-    """The devices of a host, and what its packets wait in."""
     devices = json.loads(run_checked("ip", "-n", namespace, "-json", "link"))
     queues = json.loads(run_checked("tc", "-n", namespace, "-json", "qdisc"))
     return [entry["ifname"] for entry in devices] + [entry["kind"] for entry in queues]

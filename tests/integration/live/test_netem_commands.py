@@ -1,4 +1,4 @@
-"""The words of ip and tc by which links are delayed, and what is read of their answers."""
+"""Tests of formatting ip and tc commands for netem, and of parsing their output."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Other users of the machine cannot change what comes of a live run."""
+"""Tests that other users of the machine cannot affect a live run."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ HTTP_REQUEST = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
 
 
 def forge_write_frames() -> bytes:
-    """Writes of a value that no client of the run has written."""
+    """Return frames that write a value that no client of the run writes."""
     encode = FrameCodec(ToyMessage).encode
     writes = [ToyRequest("c0", 10**6 + key, "write", key, -1) for key in range(3)]
     return b"".join(encode("c0", write) for write in writes)
@@ -39,8 +39,7 @@ def forge_write_frames() -> bytes:
 
 @contextlib.contextmanager
 def run_port_scanner(ports: list[int], forged_payload: bytes) -> Iterator[None]:
-    """Somebody who scans these ports, asks for web pages and says what is forged, again and
-    again."""
+    """Repeatedly send empty, HTTP and forged payloads to the ports from a background thread."""
     stopped = threading.Event()
     payloads = (b"", HTTP_REQUEST, forged_payload)
 
@@ -77,7 +76,7 @@ def test_unauthenticated_traffic_is_counted_and_changes_no_verdict(
         recovery_time=SECOND,
         driver_options={"base_port": ports[0]},
     )
-    # the proxy's for the clients, and both of the node
+    # The proxy's client port and both ports of the node.
     with run_port_scanner(ports[:3], forge_write_frames()):
         result = run_until_conclusive(plan, tmp_path)
     assert {name: check.verdict for name, check in result.results.items()} == dict.fromkeys(
@@ -92,7 +91,7 @@ def test_unauthenticated_traffic_is_counted_and_changes_no_verdict(
 def test_other_users_cannot_write_to_redis_or_read_its_password(
     ports: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # where Redis writes its own
+    # Keep the data directories, where Redis rewrites its configuration.
     monkeypatch.setattr(RunDirectory, "delete_node_data", lambda self: None)
     plan = Plan(
         name="neighbours",
@@ -109,11 +108,11 @@ def test_other_users_cannot_write_to_redis_or_read_its_password(
         result = run_until_conclusive(plan, tmp_path)
     assert result.results["linearizable"].verdict == "valid"
     written = [path for path in tmp_path.rglob("*.conf") if "requirepass" in path.read_text()]
-    assert len(written) >= 12  # each node's first one, and what became of it
+    assert len(written) >= 12  # The original and the rewritten file of each node.
     assert {path.stat().st_mode & 0o777 for path in written} == {0o600}
 
 
-@pytest.mark.skipif(not Path("/proc/self/environ").exists(), reason="looks into /proc")
+@pytest.mark.skipif(not Path("/proc/self/environ").exists(), reason="requires /proc")
 def test_secret_is_in_no_argument_environment_or_file(
     tmp_path: Path, run_token: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -132,7 +131,7 @@ def test_secret_is_in_no_argument_environment_or_file(
             )
 
     run_scenario(LiveDriver(), scenario, directory=tmp_path)
-    secret = generated[0]  # nonces come later
+    secret = generated[0]  # Later values are nonces.
     files = [path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()]
     assert len(secret) == 32 and len(proc_contents) >= 8 and files
     for text in [*proc_contents, *files]:

@@ -1,4 +1,4 @@
-"""Bundled plans on real processes come out as they say."""
+"""Tests that bundled plans reach their expected verdicts on real processes."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_live_plan_has_expected_verdict(name: str, tmp_path: Path, seeds: Seeds)
 
 
 def run_live_plan(name: str, results: Path, seed: int, *settings: str) -> RunResult:
-    """A bundled plan on real processes; it has to come out as it expects."""
+    """Run a bundled plan live, and assert that every check has its expected verdict."""
     plan = load_plan(find_bundled_plan(name), ["driver=live", f"seed={seed}", *settings])
     outcome = run_until_conclusive(plan, results, retention=Retention.ALL)
     assert not {
@@ -67,6 +67,6 @@ def test_plan_in_namespaces_has_expected_verdict(name: str, tmp_path: Path) -> N
     assert not {
         check_name: check for check_name, check in outcome.results.items() if check.exit_code
     }
-    needs_netem = name in ("craq-packet", "raft-storm")  # which delay, double or reorder
+    needs_netem = name in ("craq-packet", "raft-storm")  # They delay, duplicate or reorder.
     is_direct = not needs_netem or probe_capabilities()["packet delay (netem)"].available
     assert outcome.metrics["fabric"] == ("nft" if is_direct else "proxy")

@@ -1,4 +1,4 @@
-"""Ports of databases on this machine are kept from everybody else, also while a node starts."""
+"""Tests that a local node's ports stay reserved, even while it restarts."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from weaklink.harness.drivers.live.port_reservation import (
 )
 
 pytestmark = [
-    pytest.mark.skipif(sys.platform != "linux", reason="only Linux has ports that are shared so"),
+    pytest.mark.skipif(sys.platform != "linux", reason="requires Linux SO_REUSEPORT semantics"),
     pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler: apt-get install gcc"),
 ]
 
@@ -43,7 +43,7 @@ with socket.socket() as one:
 
 @contextmanager
 def start_server(port: int, environment: dict[str, str]) -> Iterator[bool]:
-    """A database that listens as servers do; whether it could."""
+    """Start a listener without SO_REUSEPORT, and yield whether it could bind the port."""
     with start_listener(port, os.getuid(), 0, environment) as is_listening:
         yield is_listening
 
@@ -75,7 +75,7 @@ def test_only_program_with_reuseport_can_rebind_reserved_port(
     with start_server(ports[0], add_reuseport_preload(base_env)) as is_listening:
         assert is_listening
         reservation.enable_sharing()
-    reservation.set_bindable(True)  # as when it starts again
+    reservation.set_bindable(True)  # As during a restart.
     for port in ports[:2]:
         with start_server(port, base_env) as is_listening:
             assert not is_listening
@@ -83,7 +83,7 @@ def test_only_program_with_reuseport_can_rebind_reserved_port(
             assert is_listening
 
 
-@pytest.mark.skipif(os.getuid() != 0, reason="only root can be another user")
+@pytest.mark.skipif(os.getuid() != 0, reason="switching users requires root")
 def test_other_user_cannot_bind_reserved_port_with_reuseport(
     ports: list[int], reservation: PortReservation
 ) -> None:

@@ -1,4 +1,4 @@
-"""A fault of a node's process reaches every descendant of it, and is proved of each."""
+"""Tests that process faults apply to all descendants of a node."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from weaklink.harness.drivers.live.hosts.local import LocalHost, LocalProcess, R
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.skipif(not Path("/proc/self/environ").exists(), reason="looks into /proc"),
+    pytest.mark.skipif(not Path("/proc/self/environ").exists(), reason="requires /proc"),
 ]
 PROGRAM = str(Path(__file__).with_name("process_tree_node.py"))
 PROCESS_NAMES = ("child", "daemon", "first", "forking", "orphan")
@@ -36,7 +36,6 @@ with_process_tree(Path(sys.argv[1]), die)
 
 
 def heartbeat_counts(directory: Path) -> dict[str, int]:
-    """How far each has counted."""
     return {
         name: (directory / name).stat().st_size
         for name in PROCESS_NAMES
@@ -45,7 +44,7 @@ def heartbeat_counts(directory: Path) -> dict[str, int]:
 
 
 def wait_for_heartbeats(directory: Path) -> None:
-    """Returns once every one has counted on."""
+    """Wait until every process has written another heartbeat."""
     before, deadline = heartbeat_counts(directory), time.monotonic() + 30
     while time.monotonic() < deadline:
         now = heartbeat_counts(directory)
@@ -54,11 +53,11 @@ def wait_for_heartbeats(directory: Path) -> None:
         ):
             return
         time.sleep(0.005)
-    raise AssertionError(f"these stand still: {before}, {heartbeat_counts(directory)}")
+    raise AssertionError(f"heartbeats stalled: {before}, {heartbeat_counts(directory)}")
 
 
 def with_process_tree(directory: Path, action: Callable[[LocalProcess], Awaitable[None]]) -> None:
-    """Start the program, and do this to it once all of it counts."""
+    """Start the process tree, and run `action` once all its processes are running."""
 
     async def main() -> None:
         reaper = RunReaper()
@@ -94,7 +93,7 @@ def test_pause_and_resume_apply_to_all_descendants(tmp_path: Path, run_token: st
 def test_killed_node_leaves_no_process(tmp_path: Path, run_token: str) -> None:
     async def action(running: LocalProcess) -> None:
         await running.set_state(KILLED)
-        assert len(find_processes(run_token)) == 1  # the reaper
+        assert len(find_processes(run_token)) == 1  # Only the reaper.
         assert await running.reap() == -9
 
     with_process_tree(tmp_path, action)

@@ -1,4 +1,4 @@
-"""When the questions of promises are asked."""
+"""Tests of the polling schedule of property queries."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from weaklink.harness.history.op import Op
 
 
 class VirtualTimeSelector(selectors.DefaultSelector):
-    """Lets time pass instead of waiting for it."""
+    """A selector that advances virtual time instead of blocking."""
 
     now = 0.0
 
@@ -55,6 +55,6 @@ def test_eventually_polling_backs_off_and_always_is_checked_last(
     with asyncio.Runner(loop_factory=lambda: loop) as runner:
         runner.run(poller.poll_eventually())
     assert [op.value["promise"] for op in history] == ["late", "ever"]
-    # from the first answer on
+    # The deadline is measured from the first response.
     assert round(history[0].value["asked"] / SECOND) == query_duration_s + 100
     assert len(query_times) < 30 and not clock.stalled_time

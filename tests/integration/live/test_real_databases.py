@@ -1,4 +1,4 @@
-"""Real databases: each is started, killed, stopped, cut off, and judged."""
+"""Tests of real databases under kills, pauses and partitions."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.harness.store.run_result import RunResult
 
-# Each with time for a busy machine to have another leader, and for us to hear of it
+# These leave enough time to elect and observe a new leader on a busy machine.
 PARTITION = ComponentSpec("partition", {"targets": ["n3"], "at": "500ms", "duration": "6s"})
 KILL = ComponentSpec("kill", {"targets": "leader", "at": "1500ms", "duration": "1s", "every": "8s"})
 PAUSE = ComponentSpec("pause", {"targets": "leader", "at": "6s", "duration": "1s", "every": "8s"})
@@ -59,7 +59,7 @@ def test_leader_is_killed_and_paused_on_this_machine(
     system: str, tmp_path: Path, run_token: str
 ) -> None:
     options = {"read_mode": "sync"}
-    # a second may be too short for another leader
+    # One second may be too short for an election.
     thresholds = Thresholds(min_ok_ops_during_faults=0)
     fields = {"time_limit": 8 * SECOND}
     plan = make_plan(
@@ -163,10 +163,10 @@ def test_rabbitmq_quorum_queue_loses_nothing_under_partition(
     options = {"partitions": "pause_minority"}
     queue = ComponentSpec("total-queue", {"keys": 1})
     partition = ComponentSpec("partition", {"targets": ["n1"], "at": "1s", "duration": "6s"})
-    # six seconds may be too short for another leader
+    # Six seconds may be too short for an election.
     thresholds = Thresholds(min_ok_ops_during_faults=0)
     fields: Any = {"system_options": options, "thresholds": thresholds, "time_limit": 8 * SECOND}
-    # brokers restart
+    # The brokers need time to restart.
     plan = replace(make_plan("rabbitmq", queue, partition, **fields), recovery_time=15 * SECOND)
     result = run_until_conclusive(plan, tmp_path)
     assert result.results["total-queue"].verdict == "valid", result.results["total-queue"].message
@@ -195,7 +195,7 @@ def test_snapshot_isolation_survives_a_kill_of_all_nodes(
 ) -> None:
     workload = ComponentSpec("append", {"keys": 4, "level": "snapshot-isolation"})
     kill = ComponentSpec("kill", {"targets": [["n1", "n2", "n3"]], "at": "2s", "duration": "500ms"})
-    # nobody answers while all are down
+    # No operation can succeed while all nodes are down.
     thresholds = Thresholds(reads_per_node=0, min_ok_ops_during_faults=0)
     result = run_until_conclusive(
         make_plan(system, workload, kill, system_options=options, thresholds=thresholds), tmp_path

@@ -1,4 +1,4 @@
-"""The reaper undoes what it was told to undo, and only when nobody else can."""
+"""Tests that the reaper cleans up after a killed controller."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.paths import ROOT
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.skipif(not Path("/proc/self/environ").exists(), reason="looks into /proc"),
+    pytest.mark.skipif(not Path("/proc/self/environ").exists(), reason="requires /proc"),
 ]
 
 KILLED_CONTROLLER_SCRIPT = """
@@ -22,7 +22,7 @@ import os, signal, subprocess, sys, time
 from weaklink.harness.drivers.live.hosts.local import RunReaper
 reaper = RunReaper()
 sleeper = subprocess.Popen(
-    ["sleep", "60"], env=reaper.environment, start_new_session=True  # not of the session of tests
+    ["sleep", "60"], env=reaper.environment, start_new_session=True  # Outside pytest's session.
 )
 reaper.watch((sleeper.pid, ""))
 for name in ("first", "second", "third"):

@@ -1,4 +1,4 @@
-"""However a run ends, no process of it is left and no port is held."""
+"""Tests that a run leaves no process or bound port behind, however it ends."""
 
 from __future__ import annotations
 
@@ -21,14 +21,16 @@ from weaklink.harness.testing.scenario import InjectActions, run_scenario
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.skipif(not Path("/proc/self/environ").exists(), reason="looks into /proc"),
+    pytest.mark.skipif(not Path("/proc/self/environ").exists(), reason="requires /proc"),
 ]
-CLEANUP_TIMEOUT_S = 5.0  # seconds until all must be gone
+CLEANUP_TIMEOUT_S = 5.0
 
 
 def busy_ports_after(ports: list[int], timeout_s: float) -> list[int]:
-    """Those of the ports that are still held when all are free, or the time is over: a process that
-    ends gives up its environment a little before its files."""
+    """Wait for the ports to become free, and return those still in use at the timeout.
+
+    An exiting process releases its environment slightly before its sockets.
+    """
     deadline = time.monotonic() + timeout_s
     while (busy := busy_ports(ports)) and time.monotonic() < deadline:
         time.sleep(0.02)
@@ -36,7 +38,6 @@ def busy_ports_after(ports: list[int], timeout_s: float) -> list[int]:
 
 
 def busy_ports(ports: list[int]) -> list[int]:
-    """Those of the ports that cannot be listened on."""
     busy = []
     for port in ports:
         with socket.socket() as sock:
@@ -49,7 +50,7 @@ def busy_ports(ports: list[int]) -> list[int]:
 
 
 def start_controller(run_dir: Path, base_port: int, *extra_args: str) -> subprocess.Popen[bytes]:
-    """A controller in a process of its own."""
+    """Start controller.py in a subprocess."""
     script = str(Path(__file__).with_name("controller.py"))
     return subprocess.Popen(
         [sys.executable, script, str(run_dir), str(base_port), *extra_args],
@@ -62,15 +63,15 @@ def start_controller(run_dir: Path, base_port: int, *extra_args: str) -> subproc
 def test_signal_to_controller_cleans_up_with_paused_node(
     signum: int, run_token: str, tmp_path: Path, ports: list[int]
 ) -> None:
-    ports = ports[:9]  # those of the links
+    ports = ports[:9]  # The link ports.
     with start_controller(tmp_path, ports[0]) as process:
         assert process.stdout is not None
         assert process.stdout.readline().startswith(b"paused")
-        assert len(find_processes(run_token)) == 6  # controller, reaper, proxy, three nodes
+        assert len(find_processes(run_token)) == 6  # Controller, reaper, proxy, three nodes.
         assert busy_ports(ports) == ports
         process.send_signal(signum)
         exit_code = process.wait(CLEANUP_TIMEOUT_S)
-    # A controller that can still do so waits for the end of all; a killed one cannot.
+    # The controller waits for its children to exit, unless it is killed.
     timeout_s = CLEANUP_TIMEOUT_S if signum == signal.SIGKILL else 0
     assert wait_for_leaked_processes(run_token, timeout_s) == []
     assert busy_ports_after(ports, timeout_s) == []

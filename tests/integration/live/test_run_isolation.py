@@ -223,21 +223,21 @@ def test_a_trigger_pattern_that_backtracks_ends_the_run(driver: str) -> None:
 
 @pytest.mark.skipif(not unshare.has_admin_capability(), reason="mounting needs root")
 def test_simulated_programs_cannot_delete_files_on_other_mounts() -> None:
-    victims = ["/srv/with space/file", "/srv/beside/file", "/srv/file"]
+    victims = ["/srv/with space/file", "/srv/sibling/file", "/srv/file"]
     write_plan(
         f"for path in {victims}:\n"
         "    try: os.remove(path)\n"
         "    except OSError as error: print(path, error.errno, flush=True)"
     )
     script = """
-    mount -t tmpfs none /srv; mkdir "/srv/with space" /srv/beside
-    mount -t tmpfs none "/srv/with space"; touch "/srv/with space/file" /srv/beside/file /srv/file
+    mount -t tmpfs none /srv; mkdir "/srv/with space" /srv/sibling
+    mount -t tmpfs none "/srv/with space"; touch "/srv/with space/file" /srv/sibling/file /srv/file
     "$@" >&2; find /srv -name file
     """
     process = run_plan("sim", prefix=("unshare", "--mount", "sh", "-ec", script, "sh"))
     assert sorted(process.stdout.splitlines()) == sorted(victims), process.stderr
     errors = Path("results/latest/api1/node.log").read_text().splitlines()
-    assert errors == ["/srv/beside/file 30", "/srv/file 30"]  # EROFS; the mount has an overlay
+    assert errors == ["/srv/sibling/file 30", "/srv/file 30"]  # EROFS; the mount has an overlay
 
 
 def test_a_low_limit_on_open_files_is_raised_or_reported() -> None:

@@ -1,4 +1,4 @@
-"""What a program has synced stays, as the kernel tells of it; the rest is gone after `lose`."""
+"""Tests of the seccomp disk, which keeps only synced data after a power failure."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ KILL_SELF_SOURCE = "import os; print(flush=True); os.kill(os.getpid(), 9)"
 
 
 def run_until_killed(node_dir: Path, program: str) -> None:
-    """Run a program until it kills itself, in a node's data."""
+    """Run Python source in the node's data directory, followed by a SIGKILL."""
     (node_dir / "data").mkdir(exist_ok=True)
     command = [
         *seccomp.prepare_disk(str(node_dir)),
@@ -58,7 +58,7 @@ def test_power_failure_drops_unsynced_data_of_earlier_incarnations(
     tmp_path: Path,
 ) -> None:
     run_until_killed(tmp_path, WRITE_FILES_SOURCE)
-    # a kill alone loses nothing, and what was not synced is so still
+    # A kill alone loses nothing, and unsynced data stays unsynced.
     run_until_killed(tmp_path, "")
     assert read_data_files(tmp_path)["renamed"] == b"synced, not synced"
     assert seccomp.discard_unsynced(str(tmp_path)) == {"files": 2, "bytes": 22, "synced": 1}

@@ -1,4 +1,4 @@
-"""Queues, counters, banks, locks and tables of programs that know nothing of Weaklink."""
+"""Tests of the queue, counter, bank and lock workloads on unmodified HTTP and SQL servers."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_correct_service_passes(name: str, tmp_path: Path) -> None:
 @pytest.mark.real
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_buggy_service_is_detected(name: str, tmp_path: Path) -> None:
-    # it errs seldom where all is slow
+    # On a slow machine, one run may not trigger the bug.
     runs = (run_service(name, tmp_path, bug=name) for _ in range(4))
     assert any(run.results[name].verdict == "invalid" for run in runs)
 
@@ -101,9 +101,10 @@ rate: 100
 thresholds: {{min_ok_ops_during_faults: 0}}
 """
 POSTGRES_COMMAND = """cd {data}; test -s pg/PG_VERSION || initdb -D pg -U me -A trust --locale=C;
-grep -q everybody pg/pg_hba.conf || echo 'host all all all trust # everybody' >>pg/pg_hba.conf;
+grep -q allow-all pg/pg_hba.conf || echo 'host all all all trust # allow-all' >>pg/pg_hba.conf;
 exec postgres -D pg -p {client} -c listen_addresses={address} -c unix_socket_directories="""
-MARIADB_COMMAND = """cd {data}; test -d my/mysql || mariadb-install-db --no-defaults --datadir=$PWD/my;
+MARIADB_COMMAND = """cd {data};
+test -d my/mysql || mariadb-install-db --no-defaults --datadir=$PWD/my;
 exec mariadbd --no-defaults --datadir=$PWD/my --bind-address={address} --port={client}
 --socket=../s --skip-name-resolve --init-file=$PWD/../users.sql"""
 

@@ -1,4 +1,4 @@
-"""`weaklink shell` as a person has it, through a pipe and through a terminal."""
+"""End-to-end tests of `weaklink shell` through a pipe and a terminal."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ from tests.support.paths import ROOT
 
 pytestmark = [
     pytest.mark.live,
-    pytest.mark.skipif(not Path("/proc/self/environ").exists(), reason="looks into /proc"),
+    pytest.mark.skipif(not Path("/proc/self/environ").exists(), reason="requires /proc"),
 ]
 SHELL = [sys.executable, "-m", "weaklink.harness.cli.main", "shell"]
 COMMAND = [*SHELL, "zookeeper"]
 KVD_PLAN = "docs/examples/kvd.yaml"
-TIMEOUT_S = 120.0  # seconds
-OTHER_SIGNALS = (signal.SIGINT, signal.SIGKILL)  # which every controller takes: test_run_cleanup.py
+TIMEOUT_S = 120.0
+OTHER_SIGNALS = (signal.SIGINT, signal.SIGKILL)  # Also covered by test_run_cleanup.py.
 
 
 def run_shell(
     *lines: str, system: str = "zookeeper", extra_args: tuple[str, ...] = ()
 ) -> tuple[int, str]:
-    """The exit code and output of a session with these commands."""
+    """Run the commands in a shell session, and return its exit code and output."""
     text = "".join(f"{line}\n" for line in lines)
     process = subprocess.run(
         [*SHELL, system, *extra_args],
@@ -46,8 +46,7 @@ def run_shell(
 
 
 def parse_transcript(output: str) -> list[tuple[str, str]]:
-    """Each command of a session with what came after it, up to the next one, without the lines of
-    events (a session that moves), which come when they come."""
+    """Return `(command, response)` pairs, omitting asynchronous event lines."""
     output = re.sub(r"^\* .*\n", "", output, flags=re.MULTILINE)
     parts = re.split(r"^(?:n\d(?: \(session at n\d\))?)> (.*)$", output, flags=re.MULTILINE)
     return [(parts[i], parts[i + 1].strip()) for i in range(1, len(parts), 2)]
@@ -135,7 +134,7 @@ def test_unknown_command_is_reported_and_sets_exit_code(run_token: str) -> None:
     ],
 )
 def test_write_is_readable_at_another_node_after_kill(system: str, run_token: str) -> None:
-    delayed_cas = ("wait 1", "cas x 4 6")  # craq's head is busy until it hears that the tail has x
+    delayed_cas = ("wait 1", "cas x 4 6")  # CRAQ's head is busy until the tail acknowledges x.
     code, output = run_shell(
         "write x 5", *delayed_cas, "kill n1", "wait 4", "read x", system=system
     )
@@ -219,7 +218,7 @@ def test_startup_failure_is_explained(
 
 
 def read_until(stream: IO[bytes], pattern: str) -> str:
-    """What comes, until this is in it."""
+    """Read until the output matches `pattern`, and return the output."""
     deadline, output = time.monotonic() + TIMEOUT_S, ""
     while not re.search(pattern, output):
         remaining_s = deadline - time.monotonic()
@@ -237,7 +236,7 @@ def test_signal_at_prompt_cleans_up_with_paused_node(signum: int, run_token: str
         process.stdin.write(b"pause n2\n")
         process.stdin.flush()
         read_until(process.stdout, "n2 paused")
-        assert len(find_processes(run_token)) == 6  # shell, reaper, proxy, three nodes
+        assert len(find_processes(run_token)) == 6  # Shell, reaper, proxy, three nodes.
         process.send_signal(signum)
         assert process.wait(TIMEOUT_S) == (-9 if signum == signal.SIGKILL else 130)
     assert wait_for_leaked_processes(run_token, 5.0 if signum == signal.SIGKILL else 0) == []
@@ -256,10 +255,10 @@ def test_terminal_prints_events_above_input_line(key: bytes, code: int, run_toke
         read_until(screen, "n1> ")
         screen.write(b"create -e /mine\n")
         read_until(screen, "created /mine.*\n.*zxid.*\n.*n1> ")
-        screen.write(b"kill n1\nget /ha")  # so that its session moves while this is typed
+        screen.write(b"kill n1\nget /ha")  # The session moves while a line is being typed.
         read_until(screen, r"\* session 0x\w+ moved to n\d\r\n.*> get /ha")
         screen.write(b"\x15" + key if key == b"\x04" else key)
-        if key == b"\x03":  # this terminal is not the controlling one of the shell
+        if key == b"\x03":  # This is not the shell's controlling terminal.
             process.send_signal(signal.SIGINT)
         assert process.wait(TIMEOUT_S) == code
     assert wait_for_leaked_processes(run_token, 0) == []

@@ -1,4 +1,4 @@
-"""A remote host is logged in on with care, and whatever is wrong there is said in one sentence."""
+"""Tests of SSH login, host key verification and their one-line error messages."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshTestServers
 def sshd(
     servers: SshTestServers, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> SshTestServers:
-    """The servers, with a home in which they are known and the key is that they take."""
+    """Return the servers, with HOME set to a fresh copy of their key and known_hosts."""
     home = tmp_path / "home"
     subprocess.run(["cp", "-r", servers.directory / "home", home], check=True)
     servers.home = home
@@ -60,8 +60,8 @@ def sshd(
     return servers
 
 
-def fetch_host_ip(address: str, options: SshOptions = SshOptions()) -> str:  # noqa: B008 it is frozen
-    """Open a host, ask its name, close it."""
+def fetch_host_ip(address: str, options: SshOptions = SshOptions()) -> str:  # noqa: B008
+    """Connect to a host and return the IP address that it reports."""
 
     async def connect() -> str:
         host = SshHost(parse_ssh_target(address), options, Path("/nowhere"), "t" * 12, str)
@@ -74,8 +74,8 @@ def fetch_host_ip(address: str, options: SshOptions = SshOptions()) -> str:  # n
     return asyncio.run(connect())
 
 
-def login_error(address: str, options: SshOptions = SshOptions()) -> str:  # noqa: B008 it is frozen
-    """What is said where a host cannot be opened: one sentence that begins with its name."""
+def login_error(address: str, options: SshOptions = SshOptions()) -> str:  # noqa: B008
+    """Return the one-line error from connecting to a host, without its address prefix."""
     with pytest.raises(InfrastructureError) as error:
         fetch_host_ip(address, options)
     assert str(error.value).startswith(f"{address}: ")
@@ -93,7 +93,7 @@ def test_cached_archives_are_not_uploaded_again(sshd: SshTestServers) -> None:
     fetch_host_ip(sshd.hosts[1])
     files = {p: p.stat().st_ino for p in (sshd.directory / "cache2/weaklink").iterdir()}
     sshd.stop_host(2)
-    sshd.start_server(2, config="")  # without sftp
+    sshd.start_server(2, config="")  # Without SFTP.
     try:
         assert fetch_host_ip(sshd.hosts[1]) == sshd.addresses[1]
     finally:
@@ -169,7 +169,7 @@ def test_unknown_host_is_rejected_unless_explicitly_accepted(sshd: SshTestServer
     )
     assert f">> {known_hosts} (or set accept_unknown_hosts: true" in message
     assert fetch_host_ip(sshd.hosts[0], SshOptions(accept_unknown_hosts=True)) == sshd.addresses[0]
-    assert known_hosts.read_text() == ""  # believed once is not known
+    assert known_hosts.read_text() == ""  # An accepted key is not saved.
 
 
 @pytest.mark.parametrize("accept", [False, True])
@@ -273,7 +273,7 @@ def test_agent_cleans_up_after_controller_is_killed(
     ) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == b"started\n"
-        assert len(sshd.wait_for_leftovers(run_token, 0)) == 2  # processes and a folder
+        assert len(sshd.wait_for_leftovers(run_token, 0)) == 2  # Processes and a directory.
         process.kill()
     assert sshd.wait_for_leftovers(run_token) == {}
 

@@ -1,4 +1,4 @@
-"""Runs over three remote hosts, and what becomes of them when one of those is lost."""
+"""Tests of runs on three remote hosts, including the loss of a host."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, run
 pytestmark = [
     pytest.mark.live,
     pytest.mark.real,
-    pytest.mark.xdist_group("sshd"),  # servers are made once
+    pytest.mark.xdist_group("sshd"),  # The servers are created once.
     pytest.mark.needs("hosts: [ssh://...]", "SSH server", "hosts: namespaces"),
 ]
 SECOND = 1_000_000_000
@@ -55,7 +55,7 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshTestServers
 def sshd(
     servers: SshTestServers, run_token: str, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[SshTestServers]:
-    """The servers; a test may end any of them, and must leave nothing behind on one."""
+    """Yield the servers. At teardown, check for leftovers and restart them."""
     monkeypatch.setenv("HOME", str(servers.home))
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
     try:
@@ -79,7 +79,7 @@ def test_driver_conformance_on_remote_hosts(
     group: str, sshd: SshTestServers, tmp_path: Path
 ) -> None:
     scenarios = CONFORMANCE_CHECKS[group]
-    if group == "clocks":  # are compared over the network, to half of a round trip
+    if group == "clocks":  # Remote clocks are only accurate to half a round trip.
         scenarios = (*(partial(clock, tolerance=SECOND) for clock in scenarios[:2]), *scenarios[2:])
     run_conformance_checks(lambda: LiveDriverOnHosts(tuple(sshd.hosts)), tmp_path, *scenarios)
 
@@ -125,7 +125,7 @@ def test_lost_host_ends_the_run_with_one_error_and_its_history_is_kept(
     )
     assert (run_dir / "history.jsonl").read_text().count('"type":"ok"') > 20
     logs = {p.parent.name for p in run_dir.rglob("node.log")}
-    assert logs >= {"n1", "n2", "n3"}  # of n2 what it had written until then
+    assert logs >= {"n1", "n2", "n3"}  # The log of n2 is partial.
 
 
 def test_remote_logs_and_assertions_are_checked(sshd: SshTestServers, tmp_path: Path) -> None:
@@ -173,7 +173,7 @@ def test_unresponsive_host_is_declared_lost_after_timeout(
 def test_port_in_use_on_remote_host_is_reported(
     sshd: SshTestServers, tmp_path: Path, ports: list[int]
 ) -> None:
-    taken, address = ports[10], sshd.addresses[0]  # n1's first, after nine links
+    taken, address = ports[10], sshd.addresses[0]  # The first port of n1, after nine link ports.
     bind = f"import socket; s = socket.create_server(('{address}', {taken})); input()"
     command = ["ip", "netns", "exec", sshd.namespaces[0], sys.executable, "-c", bind]
     with subprocess.Popen(command, stdin=subprocess.PIPE) as squatter:
@@ -244,7 +244,6 @@ def test_custom_system_runs_on_remote_hosts(
 
 
 def load_remote_plan(name: str, sshd: SshTestServers) -> Plan:
-    """A bundled plan over these hosts."""
     plan = load_plan(find_bundled_plan(name))
     return replace(plan, driver=DriverMode.LIVE, hosts=tuple(sshd.hosts), seed=3)
 
@@ -252,7 +251,7 @@ def load_remote_plan(name: str, sshd: SshTestServers) -> Plan:
 def run_with_host_failure(
     sshd: SshTestServers, results: Path, fail_host: Callable[[], None]
 ) -> tuple[str, Path]:
-    """What a run says whose host is struck after 50 operations, and where its history is."""
+    """Call `fail_host` after 50 operations, and return the run's error message and directory."""
     failure_times = []
 
     def on_status(_: Any, ops: Any) -> None:

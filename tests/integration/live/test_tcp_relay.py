@@ -1,4 +1,4 @@
-"""Relays between programs on one machine."""
+"""Tests of TCP relays between programs on one machine."""
 
 from __future__ import annotations
 
@@ -32,19 +32,23 @@ ConnectionHandler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], objec
 async def start_relays(
     handler: ConnectionHandler, *, by_name: bool = True
 ) -> AsyncIterator[TcpRelayFabric]:
-    """Relays in front of two nodes, of which only n1 listens, and is up; `known` says where."""
+    """Yield relays for two nodes, of which only n1 is up.
+
+    `fabric.known[source][destination]` is the address at which `source` reaches `destination`.
+    """
     async with asyncio.timeout(30), await asyncio.start_server(handler, LOCALHOST, 0) as server:
         fabric = TcpRelayFabric("0", LOCALHOST)
         ports = {"client": server.sockets[0].getsockname()[1]}
         addresses = {name: NodeAddress(name, LOCALHOST, ports) for name in ("n1", "n2")}
-        fabric.known = fabric.create_relays(addresses, lambda connection: "n2", by_name=by_name)  # type: ignore[attr-defined]
+        known = fabric.create_relays(addresses, lambda connection: "n2", by_name=by_name)
+        fabric.known = known  # type: ignore[attr-defined]
         fabric.admit_connections("n1", for_clients=True)
         fabric.admit_connections("n1", for_clients=False)
         try:
             yield fabric
         finally:
             await fabric.close()
-            while len(asyncio.all_tasks()) > 1:  # noqa: ASYNC110 the server's, which see the end
+            while len(asyncio.all_tasks()) > 1:  # noqa: ASYNC110 (wait for the server's handlers)
                 await asyncio.sleep(0.001)
 
 
@@ -70,7 +74,7 @@ def test_partition_delays_connection_close() -> None:
             node_writer = await accepted
             await fabric.apply_fault(DropLinks("cut", (("n1", CLIENTS),)))
             node_writer.close()
-            while not fabric._counts["cut"]:  # noqa: ASYNC110 nobody tells
+            while not fabric._counts["cut"]:  # noqa: ASYNC110 (there is no event to wait for)
                 await asyncio.sleep(0.01)
             assert not reader.at_eof()
             await fabric.heal_fault("cut")
@@ -96,7 +100,7 @@ def test_lost_chunk_closes_its_connection() -> None:
     asyncio.run(scenario())
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux counts what a socket drops")
+@pytest.mark.skipif(sys.platform != "linux", reason="requires Linux socket drop counters")
 @pytest.mark.parametrize("link", [("n1", "n2"), ("n2", "n1")])
 def test_connect_through_partition_blocks_until_heal(
     link: tuple[str, str],
@@ -105,10 +109,10 @@ def test_connect_through_partition_blocks_until_heal(
         async with start_relays(echo) as fabric:
             await fabric.apply_fault(DropLinks("cut", (link,)))
             connecting = asyncio.create_task(connect_through_relay(fabric, "n2"))
-            _, writer = await connect_through_relay(fabric, CLIENTS)  # whose link is not cut
+            _, writer = await connect_through_relay(fabric, CLIENTS)  # Not partitioned.
             assert not connecting.done()
             assert (await fabric.heal_fault("cut"))["dropped"] >= 1
-            reader, peer_writer = await connecting  # the machine tries again
+            reader, peer_writer = await connecting  # The kernel retransmits the SYN.
             peer_writer.write(b"heard")
             assert await reader.read(100) == b"heard"
             peer_writer.close()
@@ -142,7 +146,7 @@ def test_nodes_identified_by_address_have_one_address_each() -> None:
     asyncio.run(scenario())
 
 
-# Says to whom it could connect, of the nodes that it was told of.
+# Responds with the result of connecting to each peer.
 CONNECT_PROBE_SOURCE = """
 import http.server, socket, sys
 
@@ -215,13 +219,13 @@ def test_partition_at_shared_address_blocks_only_partitioned_peers(
     )
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux says whose a socket is")
+@pytest.mark.skipif(sys.platform != "linux", reason="requires Linux socket owner lookup")
 @pytest.mark.parametrize("host", ["127.0.0.1", "::ffff:127.0.0.1"])
 def test_connection_owner_lookup_does_not_scan_socket_table(
     host: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        peer_identity, "read_tcp_table", lambda: pytest.fail("it reads the whole table")
+        peer_identity, "read_tcp_table", lambda: pytest.fail("the whole socket table was read")
     )
     with socket.create_server((LOCALHOST, 0)) as server:
         connect_source = (
@@ -237,7 +241,7 @@ def test_connection_owner_lookup_does_not_scan_socket_table(
                 assert peer_identity.identify_by_socket_owner(connection, {1: "n1"}) == ""
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux keeps the first packet")
+@pytest.mark.skipif(sys.platform != "linux", reason="requires Linux TCP_SAVE_SYN")
 def test_first_packet_identifies_source_node() -> None:
     addresses = {node: NodeAddress(node, LOCALHOST, {}) for node in ("n1", "n2", "n3")}
     with (

@@ -1,5 +1,4 @@
-"""Job queues and applications that others published, each with its own promises
-(plans/services)."""
+"""Tests of the third-party job queues and applications in plans/services."""
 
 from __future__ import annotations
 

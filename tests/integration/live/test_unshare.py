@@ -1,4 +1,4 @@
-"""Any user's process may take rights to make networks, and is otherwise as it was."""
+"""Tests that entering a user namespace preserves the user, group and cache directory."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import tempfile
 
 import pytest
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has such rights")
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="requires Linux user namespaces")
 
 ACQUIRE_CAPABILITIES_SCRIPT = """
 import ctypes, os, sys
@@ -18,9 +18,9 @@ from weaklink.harness.drivers.live.hosts import unshare
 if os.geteuid() == 0:
     os.setgid(12345)
     os.setuid(12345)
-    ctypes.CDLL(None).prctl(4, 1, 0, 0, 0)  # PR_SET_DUMPABLE: as any process that has begun so
+    ctypes.CDLL(None).prctl(4, 1, 0, 0, 0)  # Restore PR_SET_DUMPABLE, which setuid clears.
 if sys.argv[1] == "refused":
-    ctypes.CDLL(None).prctl(4, 0, 0, 0, 0)  # it may leave its user's namespace, and not go on
+    ctypes.CDLL(None).prctl(4, 0, 0, 0, 0)  # unshare() succeeds, but writing the ID maps fails.
 before = os.getuid(), os.getgid(), ssh_bootstrap.cache_directory()
 unshare.enter_user_namespace()
 assert (os.getuid(), os.getgid(), ssh_bootstrap.cache_directory()) == before

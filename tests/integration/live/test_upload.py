@@ -1,4 +1,4 @@
-"""What is sent to a remote host runs there, and is named by what is in it."""
+"""Tests of the content-addressed code archives that are uploaded to remote hosts."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ assert not any("site-packages" in place for place in places), places
 
 
 def unpack_archives(archives: tuple[ssh_upload.CodeArchive, ...], directory: Path) -> list[str]:
-    """The folders that the archives are unpacked in."""
+    """Unpack each archive into a subdirectory, and return their paths."""
     for archive in archives:
         with zipfile.ZipFile(io.BytesIO(archive.to_zip_bytes())) as file:
             file.extractall(directory / archive.name)
@@ -38,7 +38,7 @@ def unpack_archives(archives: tuple[ssh_upload.CodeArchive, ...], directory: Pat
 def test_bare_python_runs_nodes_from_the_archives(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Those of a system of one's own hold the bundled ones, too."""
+    """The archives for a custom system also contain the bundled systems."""
     source_dir = tmp_path / "mine"
     (source_dir / "sent_system").mkdir(parents=True)
     (source_dir / "sent_system/__init__.py").write_text("")
@@ -53,7 +53,7 @@ def test_bare_python_runs_nodes_from_the_archives(
     paths = unpack_archives(
         ssh_upload.build_agent_archives("sent_system.main:Own"), tmp_path / "there"
     )
-    systems = sorted({*REGISTRY} - {"maelstrom"})  # which is a program of the user's
+    systems = sorted({*REGISTRY} - {"maelstrom"})  # Maelstrom needs a user's program.
     process = subprocess.run(
         [sys.executable, "-S", "-P", "-c", BUILD_SYSTEMS_SCRIPT, *systems, "sent_system.main:Own"],
         env={"PYTHONPATH": ":".join(paths)},

@@ -1,4 +1,4 @@
-"""Tests that this machine's kernel cannot run are run in one that can."""
+"""Run the netem tests in User-Mode Linux if the host kernel lacks netem."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from tests.conftest import probe_capabilities
 from tests.support.live import user_mode_linux
 
-TIMEOUT_S = 540.0  # seconds; they take one or two minutes there, and longer where much else runs
+TIMEOUT_S = 540.0  # The tests take one or two minutes, and longer under load.
 
 
 @pytest.mark.timeout(600)

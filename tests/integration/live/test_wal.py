@@ -1,4 +1,4 @@
-"""The write-ahead file keeps whole records only, and a snapshot replaces all or nothing."""
+"""Tests of the write-ahead log: torn records, corruption, snapshots and compaction."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def test_remove_returns_record_count(tmp_path: Path) -> None:
     assert remove_wal(path) == 2 and list(tmp_path.iterdir()) == []
 
 
-# --- a compaction, under way while records come
+# Appends during compaction
 
 
 class TextRecord(Struct, frozen=True, tag=True):
@@ -111,7 +111,7 @@ class TextRecord(Struct, frozen=True, tag=True):
 
 
 class ObservedDisk:
-    """A disk in a loop, and which marks it said are durable."""
+    """A WalWriter on the running loop that records the marks it reports as durable."""
 
     def __init__(self, path: Path) -> None:
         self.durable_marks: list[int] = []
@@ -125,7 +125,7 @@ class ObservedDisk:
 
     async def wait_until(self, condition: Callable[[], bool]) -> None:
         async with asyncio.timeout(10):
-            while not condition():  # noqa: ASYNC110 (files and threads tell no event)
+            while not condition():  # noqa: ASYNC110 (there is no event to wait for)
                 await asyncio.sleep(0.001)
 
 
@@ -149,7 +149,7 @@ def test_appends_during_compaction_are_durable_and_preserved(
         monkeypatch.setattr(WalFile, "write_staged", blocking_write)
         assert observed.disk.compact(TextRecord("all")) == 0
         await observed.wait_durable(observed.disk.append(TextRecord("b")))
-        assert read_records(path) == ["a", "b"]  # what a node that is killed now finds
+        assert read_records(path) == ["a", "b"]  # What a node killed now would recover.
         observed.disk.append(TextRecord("c"))
         release.set()
         inode = path.stat().st_ino
@@ -184,7 +184,7 @@ def test_snapshot_supersedes_pending_compaction(
         observed.disk.append(TextRecord("a"))
         observed.disk.compact(TextRecord("all"))
         observed.disk.append(TextRecord("b"))
-        # a second one is a snapshot
+        # A second compaction is written as a snapshot.
         await observed.wait_durable(observed.disk.compact(TextRecord("more")))
         await observed.wait_durable(observed.disk.append(TextRecord("c")))
         release.set()

@@ -1,4 +1,4 @@
-"""Frames come out of a stream as they went in, wherever the stream is cut."""
+"""Tests of frame encoding and decoding with arbitrary chunking and corrupt input."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A backup, and a cluster that begins anew from it."""
+"""Tests of the backup and restore fault."""
 
 from __future__ import annotations
 

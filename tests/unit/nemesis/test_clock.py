@@ -1,4 +1,4 @@
-"""Faults of clocks: whose jump how far, and that each package resets what it moved."""
+"""Tests of clock faults: their targets, their offsets, and resetting them."""
 
 from __future__ import annotations
 

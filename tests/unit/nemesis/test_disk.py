@@ -1,4 +1,4 @@
-"""Faults of disks: what is broken, who ends of it, and that each package mends what it broke."""
+"""Tests of disk faults, the node exits that they cause, and healing them."""
 
 from __future__ import annotations
 
@@ -46,8 +46,12 @@ def test_node_that_exited_on_full_disk_is_restarted_on_heal() -> None:
     healed = cluster.inject_fault(fault, "mend-disk")
     assert healed.proof == {"refused": 1, "ended": 1} and healed.targets == ("n1", "n2")
     assert cluster.actions == [
-        FillDisk("n1"), FillDisk("n2"), HealDisk("n1", "full"), HealDisk("n2", "full"), StartNode("n1")
-    ]  # fmt: skip
+        FillDisk("n1"),
+        FillDisk("n2"),
+        HealDisk("n1", "full"),
+        HealDisk("n2", "full"),
+        StartNode("n1"),
+    ]
     assert cluster.is_healed
 
 
@@ -72,7 +76,8 @@ def test_failed_restart_is_retried() -> None:
 
 
 @pytest.mark.parametrize(("make_fault", "f", "torn"), [
-    (disk.make_lose_unsynced_nemesis, "lose-unsynced", False), (disk.make_torn_write_nemesis, "torn-write", True),
+    (disk.make_lose_unsynced_nemesis, "lose-unsynced", False),
+    (disk.make_torn_write_nemesis, "torn-write", True),
 ])  # fmt: skip
 def test_crashed_nodes_restart_on_disk_heal(make_fault: object, f: str, torn: bool) -> None:
     cluster, fault = FakeFaultCluster(3), make_fault()  # type: ignore[operator]

@@ -1,4 +1,4 @@
-"""A command that an operator runs while clients go on."""
+"""Tests of the `exec` fault, which runs an operator's command under load."""
 
 from __future__ import annotations
 

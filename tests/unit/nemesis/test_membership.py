@@ -1,4 +1,4 @@
-"""Shrink and grow: who is removed, who never is, and that all come back."""
+"""Tests of the membership fault, which removes nodes and adds them back."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def test_shrink_preserves_a_running_majority() -> None:
         "skipped",
         "removing n3 would leave only 2 of 4 members running",
     )
-    # the one that is down may go
+    # The node that is down can be removed.
     assert cluster.inject_fault(MembershipNemesis(), "shrink", ["n1"]).targets == ("n1",)
 
 

@@ -1,4 +1,4 @@
-"""Moves: a range begins to move, and is waited for."""
+"""Tests of the `move-shards` fault."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ REJECTED = ActionResult(False, "refused", {"type": "fail", "value": None})
 def apply_fault(
     fault: ShardMoveNemesis, f: str, *outcomes: ActionResult, seed: int = 1
 ) -> tuple[list[Any], dict[str, Any]]:
-    """What is asked for, and what the op's completion reports, with these answers."""
+    """Run a fault operation, responding to its actions with `outcomes`.
+
+    Returns the `(f, value)` of each request that got an outcome, and the completion's value.
+    """
     op = Op(0, 0, "nemesis", "info", f, {"package": "move", "targets": "one"})
     planned = fault.plan_actions(op, FakeFaultCluster(3).view(), Random(seed))
     actions: list[RunAdminOp] = []

@@ -1,4 +1,4 @@
-"""Packages: when faults begin and end, how several run at once, and that all is healed."""
+"""Tests of fault packages: scheduling, composition and final healing."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from weaklink.nemesis.package import compose_packages
 
 TARGETS = ("one", "minority", "majority", "leader", "follower", "primaries", "all", ["n1", "n2"])
 FAULTS = ("partition", "kill", "pause", "packet", "slow", "restart", "upgrade", "restore")
-OUTAGE_FAULTS = ("kill", "partition", "pause")  # what takes a node out
+OUTAGE_FAULTS = ("kill", "partition", "pause")  # Faults that make a node unavailable.
 ROLES = {"n1": Role("leader", 2), "n2": Role("follower", 2), "n3": Role("head", 1)}
 
 
@@ -70,7 +70,7 @@ def test_trigger_starts_fault_on_matching_observation():
     )
     source = gen.time_limit(60 * SECOND, gen.nemesis(fault_package.generator))
     interpreter = Interpreter(source, 1, lambda op: None)
-    interpreter.on_observation(role_event("role", ["leader", 1]), 0)  # before the run has begun
+    interpreter.on_observation(role_event("role", ["leader", 1]), 0)  # Before the run starts.
     assert interpreter.start(0) == [WakeCommand(60 * SECOND)]
     assert interpreter.on_observation(role_event("role", ["follower", 2]), SECOND) == ()
     for now, event in (
@@ -140,7 +140,7 @@ def test_interval_is_the_mean_of_the_gaps():
 
 def test_default_interval_comes_from_plan():
     reports = run_fault_packages(FakeFaultCluster(), [make_fault_package("pause")], 400 * SECOND)
-    assert 60 < len(reports) < 100  # 5 s
+    assert 60 < len(reports) < 100  # The default interval is 5 s.
 
 
 def test_start_and_stop_alternate_and_every_start_is_applied():
@@ -331,7 +331,7 @@ def test_quorum_safe_targets_leave_a_majority_up_and_connected() -> None:
         for i, f in enumerate(OUTAGE_FAULTS)
     ]
     for n in (3, 5):
-        targets_by_fault: dict[str, tuple[str, ...]] = {}  # by fault
+        targets_by_fault: dict[str, tuple[str, ...]] = {}
         outage_sizes = []
         for _, report in run_fault_packages(FakeFaultCluster(n), faults, 300 * SECOND):
             targets_by_fault[report.fault] = report.targets if report.state == "installed" else ()

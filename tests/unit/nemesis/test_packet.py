@@ -1,4 +1,4 @@
-"""Packet faults: which links are disturbed, and how."""
+"""Tests of packet faults and the links that they affect."""
 
 from __future__ import annotations
 

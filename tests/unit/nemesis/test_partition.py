@@ -1,4 +1,4 @@
-"""Partitions: every shape cuts the links it should, and no others."""
+"""Tests that each partition shape cuts exactly the intended links."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ ROLES = {"n1": Role("leader", 3), "n2": Role("follower", 3), "n3": Role("followe
 def start_partition(
     targets, nodes=5, managers=0, seed=1, roles: Mapping[str, Role] = ROLES, clients=False
 ) -> tuple[FakeFaultCluster, set, str]:
-    """The links that a partition cuts, and its words."""
+    """Start a partition, and return the cluster, the cut links and the partition's description."""
     cluster = FakeFaultCluster(nodes, managers, roles, seed)
     report = cluster.inject_fault(PartitionNemesis(clients=clients), "start-partition", targets)
     links = {
@@ -27,12 +27,12 @@ def start_partition(
 
 
 def visible_nodes(cluster: FakeFaultCluster, links: set, node: str) -> set[str]:
-    """Whom a node hears, itself included."""
+    """Return the nodes from which `node` receives messages, including itself."""
     return {n for n in cluster.nodes if n == node or (n, node) not in links}
 
 
 def connected_components(cluster: FakeFaultCluster, links: set) -> list[set[str]]:
-    """The groups within which everyone hears everyone; no link between them is left."""
+    """Return the fully connected groups, smallest first, and assert that they are disjoint."""
     groups: list[set[str]] = []
     for node in (*cluster.nodes, *cluster.managers):
         visible = {
@@ -104,7 +104,7 @@ def test_one_way_cuts_one_direction_of_one_node(n, seed):
 
 
 def test_one_way_covers_every_node_and_direction():
-    """Each of three nodes hears nobody, or nobody hears it."""
+    """Each of three nodes can lose either its inbound or its outbound links."""
     assert len({start_partition("one-way", 3, seed=seed)[2] for seed in range(60)}) == 6
 
 

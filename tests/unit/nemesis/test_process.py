@@ -1,4 +1,4 @@
-"""Kill and pause: whom they hit, and that each package ends what it began and no more."""
+"""Tests that the kill and pause faults select their targets and heal only their own effects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Members that are exchanged for new ones."""
+"""Tests of the `replace` fault, which replaces members with empty nodes."""
 
 from __future__ import annotations
 

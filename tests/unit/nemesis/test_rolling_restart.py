@@ -1,4 +1,4 @@
-"""What operators do: restarts and upgrades, one node after another, and the way back."""
+"""Tests of rolling restarts, upgrades and rollbacks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Targets: whom a word names, now."""
+"""Tests of resolving fault targets to nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Kill with a wipe: a node comes back empty only when it votes no more."""
+"""Tests of kill with wipe, which must remove a node from the membership before wiping it."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_killed_majority_is_not_wiped_until_quorum_is_restored() -> None:
     cluster.inject_fault(fault, "kill", ["n1", "n2"])
     report = cluster.inject_fault(fault, "start")
     assert cluster.is_healed and not cluster.wiped_members
-    assert report.proof["wiped"] == 1  # the second: with the first up again it could be removed
+    assert report.proof["wiped"] == 1  # Only n2 can be removed, once n1 is up again.
 
 
 def test_node_removed_by_another_package_is_not_added_back() -> None:

@@ -1,4 +1,4 @@
-"""Queues, counters, banks and locks that a store has itself: valid, and found out when it errs."""
+"""Tests of the queue, counter, bank and lock workloads for stores that implement them natively."""
 
 from __future__ import annotations
 
@@ -24,8 +24,11 @@ from weaklink.workloads.external_program import PROGRAM_WORKLOADS
 
 
 class FakeServiceStore:
-    """All four, in memory. Of the changes a share is answered and not done (`bug_probability`); now
-    and then one has no answer, be it done or not."""
+    """An in-memory queue, counter, bank and lock.
+
+    With `bug_probability`, an update is acknowledged but not applied correctly. Independently, 2%
+    of operations time out, and half of those take effect.
+    """
 
     def __init__(self, bug_probability: float, rng: Random) -> None:
         self.bug_probability, self.rng = bug_probability, rng
@@ -38,7 +41,7 @@ class FakeServiceStore:
         is_buggy, is_lost = self.rng.random() < self.bug_probability, self.rng.random() < 0.02
         is_applied = not is_lost or self.rng.random() < 0.5
         completion = getattr(self, op.f)(op, is_buggy) if is_applied else op
-        if is_lost and self.holder == op.process:  # its session ends
+        if is_lost and self.holder == op.process:  # Its session ends.
             self.holder = None
         return [CompleteOp(info(op, "timeout") if is_lost else completion)]
 
@@ -97,7 +100,7 @@ def run_and_check(name: str, seed: int, bug_probability: float = 0, **options: A
                 else store
             )
         effects = list(clients[op.process].invoke(op, 0))
-        while not any(isinstance(effect, CompleteOp) for effect in effects):  # it waits
+        while not any(isinstance(effect, CompleteOp) for effect in effects):  # Waiting for a timer.
             (timer,) = (effect for effect in effects if isinstance(effect, SetTimer))
             effects = list(clients[op.process].on_timer(timer.name, timer.delay))
         return next(effect.op for effect in effects if isinstance(effect, CompleteOp))

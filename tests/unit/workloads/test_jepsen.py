@@ -1,4 +1,4 @@
-"""Jepsen's workloads on a store in memory, which is valid, and found out when it forgets."""
+"""Tests of Jepsen's workloads on an in-memory store and on the bundled systems."""
 
 from __future__ import annotations
 
@@ -41,8 +41,11 @@ PLANS = {
 
 
 class FakeTxnStore:
-    """Lists and registers, and the client of all of them. Of the transactions a share is answered
-    and `loss_probability`; now and then one has no answer, be it done or not."""
+    """An in-memory store of lists and registers that also acts as its own client.
+
+    With `loss_probability`, a transaction is acknowledged but not applied. Independently, 2% of
+    transactions time out, and half of those take effect.
+    """
 
     def __init__(self, loss_probability: float, rng: Random) -> None:
         self.values: dict[Any, Any] = {}
@@ -51,7 +54,7 @@ class FakeTxnStore:
 
     def invoke(self, op: Op, now: int) -> Iterable[Effect]:
         values, results = dict(self.values), []
-        micro_ops = op.value if op.f == "txn" else [[op.f[0], op.key, op.value]]  # read or write
+        micro_ops = op.value if op.f == "txn" else [[op.f[0], op.key, op.value]]  # A read or write.
         for f, key, value in micro_ops:
             if f != "r":
                 values[key] = [*values.get(key, ()), value] if f == "append" else value
@@ -104,7 +107,7 @@ def test_store_that_loses_acknowledged_writes_is_invalid(name: str, seeds: Seeds
 
 
 def run_workload_plan(name: str, *overrides: str) -> Mapping[str, Any]:
-    """The verdicts on a run of the workload's plan, with these changes."""
+    """Run the workload's bundled plan with overrides, and return the results by check."""
     plan = load_plan(find_bundled_plan(PLANS[name]), overrides)
     assert plan.workload.name == name
     return run_plan(plan, RunOptions(started=datetime(2026, 1, 1, tzinfo=UTC))).results

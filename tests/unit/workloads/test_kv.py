@@ -1,4 +1,4 @@
-"""The kv workload: what clients do, seen against a store that never fails."""
+"""Tests of the kv workload against an in-memory store."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ NODES = ("n1", "n2", "n3")
 
 
 class FakeKvStore:
-    """A store of values of any kind; after a while an answer is lost."""
+    """An in-memory store of registers, lists and counters.
+
+    `failing` is the probability of a timeout, and `twice` that of applying a write twice.
+    """
 
     def __init__(self, failing: float = 0.0, twice: float = 0.0) -> None:
         self.values: dict[Any, Any] = {}
@@ -40,7 +43,7 @@ class FakeKvStore:
         return info(op, "timeout") if lost else ok(op, value)
 
     def apply_write(self, op: Op) -> Any:
-        """Carry out a change; returns what is answered."""
+        """Apply a write and return its response value."""
         before = self.values.get(op.key)
         if op.f == "append":
             self.values[op.key] = [*(before or []), op.value]

@@ -1,4 +1,4 @@
-"""The lease-lock recipe: what it asks of the system, and what it makes of the answers."""
+"""Tests of the lease-lock recipe's requests and its handling of responses."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from weaklink.workloads.lease_lock import LeaseLockClient, LeaseLockSettings
 
 
 class RecordingClient:
-    """The system's client, of which only what it was asked is of interest."""
+    """A fake system client that records its operations."""
 
     def __init__(self) -> None:
         self.ops: list[Op] = []
@@ -35,7 +35,7 @@ class RecordingClient:
 
 
 class LeaseLockHarness:
-    """A client of the recipe, and the system that it asks."""
+    """A lease-lock client on top of a RecordingClient."""
 
     def __init__(self, *, fenced: bool = False) -> None:
         self.inner = RecordingClient()
@@ -44,7 +44,7 @@ class LeaseLockHarness:
         )
 
     def execute(self, op: Op, respond: Any) -> Op:
-        """What comes of an operation, where the one that it asks for is answered so."""
+        """Run an operation and return its completion. `respond` completes the inner operation."""
         effects = list(self.recipe.invoke(op, 0))
         if any(isinstance(e, SetTimer) and e.delay == 100 * MS for e in effects):
             effects = list(self.recipe.on_timer("recipe", 100 * MS))

@@ -1,4 +1,4 @@
-"""The recipe trampoline: steps, waits, freezing and dying, against a ZooKeeper of one server."""
+"""Tests of RecipeClient's steps, waits, pauses and crashes against a fake ZooKeeper server."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ RecipeScript = Callable[[RecipeClient, Op], RecipeCoroutine]
 
 
 class ScriptedRecipe(RecipeClient):
-    """A recipe that runs the script it is given."""
+    """A recipe that runs a given script."""
 
     def __init__(
         self, inner: ClientStateMachine, script: RecipeScript, limit: Nanos = 10 * SECOND
@@ -39,7 +39,7 @@ class ScriptedRecipe(RecipeClient):
 def run_script(
     script: RecipeScript, limit: Nanos = 10 * SECOND, **env_options: Any
 ) -> tuple[FakeZkSimulation, Op]:
-    """What comes of one operation of a recipe in a world of its own."""
+    """Run one operation of the script in a new simulation, and return it and the completion."""
     env = FakeZkSimulation(**env_options)
     env.add_client("c0", wrap=lambda core: ScriptedRecipe(core, script, limit))
     env.invoke("c0", invoke("recipe", process=0))
@@ -143,12 +143,12 @@ def test_crashed_client_never_resumes() -> None:
     def script(recipe: RecipeClient, op: Op) -> RecipeCoroutine:
         yield SubOp("create", ["/a", 1, "e"])
         yield CrashClient()
-        raise AssertionError("a dead client went on")
+        raise AssertionError("a crashed client resumed")
 
     env = FakeZkSimulation(session_timeout=SECOND)
     env.add_client("c0", wrap=lambda core: ScriptedRecipe(core, script))
     env.invoke("c0", invoke("recipe", process=0))
-    env.schedule(5 * SECOND, lambda: None)  # or the world would end before the session does
+    env.schedule(5 * SECOND, lambda: None)  # Keep the simulation running until the session expires.
     env.run(until=60 * SECOND)
     completion = next(op for op in env.history if op.f == "recipe" and op.type == INFO)
     assert completion.error == "client died"

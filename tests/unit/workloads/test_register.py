@@ -1,4 +1,4 @@
-"""The register workloads: what clients do, seen against a register that never fails."""
+"""Tests of the register workloads against an in-memory store."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ NODES = ("n1", "n2", "n3")
 
 
 class FakeRegisterStore:
-    """Registers that answer as they should, after a while fewer than all the time."""
+    """Correct in-memory registers whose operations time out with a given probability."""
 
     def __init__(self, timeout_probability: float = 0.0) -> None:
         self.values: dict[Any, Any] = {}
@@ -112,7 +112,7 @@ def test_role_readers_follow_latest_reported_roles(name: str) -> None:
     (pending_read,) = interpreter.start(0)
 
     def nodes_read() -> set[Any]:
-        """The nodes that fifty reads turn to."""
+        """Return the nodes targeted by the next 50 reads."""
         nonlocal pending_read
         nodes = set()
         for now in range(50):
@@ -120,11 +120,11 @@ def test_role_readers_follow_latest_reported_roles(name: str) -> None:
             nodes.add(pending_read.op.node)
         return nodes
 
-    assert nodes_read() == set(NODES)  # nobody leads
+    assert nodes_read() == set(NODES)  # There is no leader yet.
     interpreter.on_observation(observation("role", ["leader", 1], node="n1"), 50)
     assert nodes_read() == {"n1"}
     interpreter.on_observation(observation("role", ["leader", 2], node="n3"), 50)
-    assert nodes_read() == {"n1", "n3"}  # n1 still believes that it leads
+    assert nodes_read() == {"n1", "n3"}  # n1 still reports that it is the leader.
     interpreter.on_observation(observation("role", ["follower", 2], node="n1"), 50)
     assert nodes_read() == {"n3"}
 

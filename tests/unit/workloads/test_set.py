@@ -1,4 +1,4 @@
-"""The workload `set`: its final reads wait for replicas that are behind."""
+"""Tests that the final reads of the `set` workload wait for lagging replicas."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from weaklink.workloads.set import MAX_FINAL_READ_ROUNDS, build_set_workload
 
 
 def run_final_reads(stale_reads: int) -> list[Op]:
-    """The final reads, where n2 has shown too little so many times."""
+    """Return the successful final reads, of which the first `stale_reads` on n2 are stale."""
     n2_reads = 0
 
     def respond(op: Op, rng: Random) -> Op:

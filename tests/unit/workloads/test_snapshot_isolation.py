@@ -1,4 +1,4 @@
-"""The workloads bank and long-fork: what they ask for, and the mistakes that their checkers see."""
+"""Tests of the bank and long-fork workloads and the anomalies that they detect."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_partially_applied_transfer_is_detected(bug: str, verdict: str) -> None:
 
 
 class LaggingReplicas:
-    """Two copies of a store; each write is at one of them, and at the other after `lag` more."""
+    """Two replicas. A write is applied to one, and reaches the other `lag` writes later."""
 
     def __init__(self, lag: int) -> None:
         self.lag = lag

@@ -1,4 +1,4 @@
-"""The load workload: who writes, who reads, and how often."""
+"""Tests of the load workload's readers, writers and rates."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from weaklink.workloads import REGISTRY
 
 
 def generate_invocations(seconds: float = 1, **options: Any) -> list[Op]:
-    """What six threads ask of a store that takes 10 ms for everything."""
+    """Return the invocations of six threads against a store with a latency of 10 ms."""
     workload = build_workload(REGISTRY["load"], nodes=("n1",), rng=Random(1), **options)
     generator = gen.clients(gen.time_limit(round(seconds * SECOND), workload.generator))
     return get_invocations(run_generator(generator, 6, latency=lambda rng: 10 * MS))

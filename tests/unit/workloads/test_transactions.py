@@ -1,4 +1,4 @@
-"""The append workload: transactions that a system takes as they are."""
+"""Tests of the append workload on systems with native transactions."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 class FakeListStore:
-    """Lists; a transaction is done whole, or, with `torn`, now and then only its last part."""
+    """An in-memory list store. With probability `torn`, only the last micro-operation applies."""
 
     def __init__(self, torn: float = 0.0) -> None:
         self.lists: dict[Any, list[Any]] = {}

@@ -1,4 +1,4 @@
-"""The workload `tree`, against a ZooKeeper of one server that never fails."""
+"""Tests of the `tree` workload against a fake ZooKeeper server."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ WRITES = ("create", "setData", "delete", "multi")
 
 
 class FakeZooKeeperService:
-    """The one server, asked at the moment of each completion; some answers get lost."""
+    """A fake server that applies each operation at its completion, and loses some responses."""
 
     def __init__(self, timeout_probability: float = 0.0) -> None:
         self.server = FakeZkServer()
@@ -57,7 +57,7 @@ def run_workload(workload, seconds: float = 5, timeout_probability: float = 0.0)
 
 
 def count_outcomes(history: list[Op], f: str) -> Counter[str]:
-    """How often operations of one kind came out ok, or with which error."""
+    """Count the completions of `f` by error code, with "ok" for successes."""
     completions = [op for op in history if op.f == f and op.type != INVOKE]
     codes = [
         op.error if isinstance(op.error, str) else op.error[0]

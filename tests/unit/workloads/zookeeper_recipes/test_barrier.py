@@ -1,4 +1,4 @@
-"""The double barrier as clients see it, against a ZooKeeper of one server in memory."""
+"""Tests of the double barrier recipe against a fake ZooKeeper server."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def run_and_check(workload: Workload, **run_options: Any) -> dict[str, str]:
 
 
 class BarrierScenario:
-    """A world, and participants that are told what to do when (ms); process i is participant i."""
+    """A simulation with scheduled barrier operations. By default, process i is participant i."""
 
     def __init__(self, size: int = 2, **settings: Any) -> None:
         self.world = FakeZkSimulation(timeout=SECOND, session_timeout=SECOND)
@@ -112,7 +112,7 @@ def test_replacement_client_enters_after_old_znode_expires():
     scenario.schedule(200, 12, "enter", participant=2)
     scenario.schedule(300, 1, "enter")
     completions = scenario.run_to_completion()
-    # the dead one's znode was still there, and counts
+    # The crashed client's znode still existed, and counted.
     assert summarize(completions)[0] == (1, "enter", OK)
     assert summarize(completions)[1] == (12, "enter", OK)
     assert completions[1].value["czxid"] > completions[0].value["ready"]
@@ -137,7 +137,7 @@ def test_enter_times_out_without_other_participants():
     assert (completion.type, completion.error) == (INFO, "timeout")
 
 
-# As a workload, under its own generator
+# The complete workload, with its generator
 
 
 def test_barrier_is_valid_with_crashed_and_paused_clients(seeds: Seeds):

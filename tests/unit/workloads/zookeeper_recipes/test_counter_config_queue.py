@@ -1,4 +1,4 @@
-"""Counters, configurations and queues as clients see them, against a ZooKeeper in memory."""
+"""Tests of the counter, configuration and queue recipes against a fake ZooKeeper server."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def run_and_check(workload: Workload, **run_options: Any) -> CheckResult:
 
 
 class RecipeScenario:
-    """A world, and clients that are told what to do when."""
+    """A simulation with scheduled client operations."""
 
     def __init__(self, workload: Workload, **env_options: Any) -> None:
         self.world = FakeZkSimulation(timeout=SECOND, **env_options)
@@ -64,7 +64,7 @@ class RecipeScenario:
         return lambda core: wrap(core, name, Random(name))
 
     def run_to_completion(self, until_s: float = 30) -> list[tuple[Any, str, str, Any]]:
-        """Completions in order: process, f, type and value."""
+        """Run the simulation, and return `(process, f, type, value)` for each completion."""
         self.world.run(round(until_s * SECOND))
         return [(op.process, op.f, op.type, op.value) for op in self._completions()]
 
@@ -87,7 +87,7 @@ def test_concurrent_increments_return_distinct_values() -> None:
         value for _, f, op_type, value in completions if (f, op_type) == ("increment", OK)
     ) == [1, 2, 3]
     assert completions[-1] == (3, "read", OK, 3)
-    assert scenario.world.server.request_counts["setData"] == 3  # one of them in vain
+    assert scenario.world.server.request_counts["setData"] == 3  # One of them fails.
 
 
 def test_indeterminate_increment_reports_attempted_value() -> None:
@@ -112,7 +112,7 @@ def test_reader_restarts_when_its_watch_fires() -> None:
     scenario = RecipeScenario(make_workload("config"))
     scenario.schedule(0, 0, "configure", 1)
     scenario.schedule(100, 1, "read")
-    # its writes arrive while the reader is at the second part
+    # The writes arrive while the reader is reading the second part.
     scenario.schedule(101, 0, "configure", 2)
     completions = scenario.run_to_completion()
     assert completions[-1] == (1, "read", OK, [2, 2, 2, 2, 2])
@@ -172,7 +172,7 @@ def test_configuration_writes_are_pipelined() -> None:
     scenario.schedule(0, 0, "configure", 1)
     scenario.schedule(100, 0, "configure", 2)
     scenario.run_to_completion()
-    assert scenario.world.history[-1].time == 102 * MS  # one way and back, for seven writes
+    assert scenario.world.history[-1].time == 102 * MS  # One round trip for seven writes.
 
 
 # Queues
@@ -209,7 +209,7 @@ def test_take_waits_for_an_item_and_fails_on_timeout() -> None:
     completions = scenario.run_to_completion()
     assert [(f, op_type, value) for process, f, op_type, value in completions if process == 1] == [
         ("take", OK, [0, 7]),
-        ("take", OK, [2, 8]),  # numbers count the deletes, too
+        ("take", OK, [2, 8]),  # Sequence numbers also count deletes.
         ("take", "fail", None),
     ]
 
@@ -225,10 +225,10 @@ def test_indeterminate_take_reports_its_item() -> None:
 
 
 def _is_delete_response(message: Any) -> bool:
-    return getattr(message, "seq", 0) == 3  # after getChildren and getData
+    return getattr(message, "seq", 0) == 3  # After getChildren and getData.
 
 
-# As workloads, under their own generator
+# The complete workloads, with their generators
 
 
 @EACH_KIND
@@ -265,7 +265,7 @@ def test_variant_of_another_workload_is_rejected() -> None:
         VARIANTS["queue-blind-delete"].apply(make_workload("counter"))
 
 
-# The counter's herd
+# The herd effect on a counter
 
 
 @pytest.mark.parametrize("n", [1, 2, 10, 30])

@@ -1,4 +1,4 @@
-"""Leader election as clients see it, against a ZooKeeper of one server in memory."""
+"""Tests of the leader election recipe against a fake ZooKeeper server."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def run_and_check(workload: Workload, **run_options: Any) -> dict[str, str]:
 
 
 class ElectionScenario:
-    """A world, and candidates that are told what to do when (ms)."""
+    """A simulation with scheduled operations of election candidates."""
 
     def __init__(self, **settings: Any) -> None:
         self.world = FakeZkSimulation(timeout=SECOND, session_timeout=SECOND)
@@ -124,7 +124,7 @@ def test_non_leader_sends_no_write():
     assert not scenario.world.server.request_counts
 
 
-# As a workload, under its own generator
+# The complete workload, with its generator
 
 
 def test_election_is_valid_with_crashed_and_paused_leaders(seeds: Seeds):

@@ -1,4 +1,4 @@
-"""The herd effect: exactly as many messages as the recipes say."""
+"""Tests that the lock recipes send exactly the predicted number of messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Transactions over lists as clients see them, against a ZooKeeper in memory."""
+"""Tests of the list-append recipe against a fake ZooKeeper server."""
 
 from __future__ import annotations
 

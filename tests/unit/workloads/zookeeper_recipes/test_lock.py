@@ -1,4 +1,4 @@
-"""Locks as clients see them, against a ZooKeeper of one server in memory."""
+"""Tests of the lock recipes against a fake ZooKeeper server."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def run_and_check(workload: Workload, **run_options: Any) -> dict[str, str]:
 
 
 class LockScenario:
-    """A world with the queue made, and clients that are told what to do when."""
+    """A simulation with scheduled lock operations, in which the parent znode already exists."""
 
     def __init__(self, kind: str, session: float | None = None, **settings: Any) -> None:
         timeout = None if session is None else round(session * SECOND)
@@ -74,7 +74,7 @@ class LockScenario:
         self.world.invoke(name, op, at=round(at_ms * MS))
 
     def run_to_completion(self, until_s: float = 30) -> list[Op]:
-        """Completions, in order, of all but the setup."""
+        """Run the simulation, and return the completions of all clients except the setup client."""
         self.world.run(round(until_s * SECOND))
         completions = [op for op in self.world.history if op.type != "invoke" and op.process != 99]
         return [op for op in completions if isinstance(op.process, int)]
@@ -130,7 +130,7 @@ def test_acquire_timeout_leaves_no_znode(kind: str):
     remaining = [
         p for p in scenario.world.server.znodes if p.startswith("/lock") and p != "/locks-1"
     ]
-    assert len(remaining) == 1  # the holder's
+    assert len(remaining) == 1  # The holder's znode.
 
 
 def test_scalable_lock_wakes_only_the_next_in_the_queue():
@@ -154,7 +154,7 @@ def test_simple_lock_wakes_all_waiters():
 def test_timed_out_waiter_does_not_block_the_queue():
     scenario = LockScenario("scalable")
     scenario.schedule(20, 0, "acquire")
-    scenario.schedule(40, 1, "acquire")  # gives up at 5 s
+    scenario.schedule(40, 1, "acquire")  # Times out after 5 s.
     scenario.schedule(4000, 2, "acquire")
     scenario.schedule(6000, 0, "release")
     completions = scenario.run_to_completion()
@@ -240,11 +240,11 @@ def test_znode_from_indeterminate_create_is_found_and_removed():
     scenario = LockScenario("scalable", session=4)
     scenario.world._should_drop = lose
     scenario.schedule(20, 0, "acquire")
-    (acquired,) = scenario.run_to_completion(until_s=3)  # before the old session has run out
+    (acquired,) = scenario.run_to_completion(until_s=3)  # Before the old session expires.
     assert lost and acquired.type == OK
     (remaining,) = scenario.world.server.znodes["/locks-1"].children
     assert remaining.startswith("c0.2-") and scenario.recipe_for(0).request_count == 6
-    assert scenario.world.server.request_counts["sync"] == 1  # the look must not be an old one
+    assert scenario.world.server.request_counts["sync"] == 1  # The lookup must not be stale.
 
 
 def test_own_znode_from_earlier_attempt_is_removed():
@@ -257,7 +257,10 @@ def test_own_znode_from_earlier_attempt_is_removed():
 
 
 def reject_first_request(f: str, scenario: LockScenario, process: int) -> list[Any]:
-    """The client's first `f` is not even sent: no server had a session for it, but one lives."""
+    """Fail the client's first `f` without sending it, although its session is still alive.
+
+    Returns a list that receives the rejected operation.
+    """
     rejected: list[Any] = []
     inner = scenario.recipe_for(process).inner
     original_invoke = inner.invoke
@@ -293,10 +296,10 @@ def test_acquire_timeout_retries_unsent_delete():
     rejected = reject_first_request("delete", scenario, 1)
     _, busy = scenario.run_to_completion()
     assert rejected and (busy.process, busy.error[0]) == (1, "busy")
-    assert len(scenario.world.server.znodes["/locks-1"].children) == 1  # the holder's
+    assert len(scenario.world.server.znodes["/locks-1"].children) == 1  # The holder's znode.
 
 
-# As workloads, under their own generator
+# The complete workloads, with their generators
 
 
 @EACH_KIND
@@ -308,7 +311,7 @@ def test_fenced_lock_is_valid(kind: str, seeds: Seeds):
         )
         assert "invalid" not in results.values(), results
         seen |= set(results.values())
-    assert seen == {"valid"}  # seldom too few got the lock to say
+    assert seen == {"valid"}  # Rarely, too few acquires succeed for a verdict.
 
 
 @EACH_KIND
