@@ -31,7 +31,7 @@ class DataLoss(Mutation):
     surviving nodes might still have all the data.
     """
 
-    description = "a node comes back without its data"
+    description = "a node restarts without its data"
     inapplicable_reason = "no node is killed, or too few at the same time"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:

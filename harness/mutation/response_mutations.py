@@ -223,7 +223,7 @@ class DuplicateRequest(WriteMutation):
 class FracturedRead(Mutation):
     """Shows a multi-key read only some of the writes of a committed transaction."""
 
-    description = "half of a transaction is shown"
+    description = "a read sees half a transaction"
     inapplicable_reason = "no read covers several keys that one transaction wrote"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:

@@ -41,7 +41,7 @@ def test_thorough_plan_detects_every_mutation(
 ) -> None:
     assert run_mutate(tmp_path, reads=0.5, targets="all") == EXIT_OK
     output = capsys.readouterr().out
-    assert output.count("  detected") == 4 and "half of a transaction is shown       not" in output
+    assert output.count("  detected") == 4 and "a read sees half a transaction       not" in output
     assert list(tmp_path.iterdir()) == [tmp_path / "some.yaml"]  # nothing is kept
 
 
