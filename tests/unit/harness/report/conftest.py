@@ -1,4 +1,4 @@
-"""Histories by hand, and the anomalies that pictures are drawn of, as fixtures."""
+"""Fixtures that provide hand-built histories and example anomalies."""
 
 from __future__ import annotations
 
@@ -18,7 +18,6 @@ from weaklink.harness.history.history import History
 
 @pytest.fixture
 def builder() -> AnomalyBuilder:
-    """An empty history to add to."""
     return AnomalyBuilder()
 
 
@@ -33,12 +32,11 @@ def builder() -> AnomalyBuilder:
     ids=lambda f: f.__name__,
 )
 def example_anomaly(request: pytest.FixtureRequest) -> tuple[History, Anomaly]:
-    """Each example history with its anomaly."""
+    """Return each example history with its anomaly."""
     history_and_anomaly: tuple[History, Anomaly] = request.param()
     return history_and_anomaly
 
 
 @pytest.fixture(scope="session")
 def stale_read_anomaly() -> tuple[History, Anomaly]:
-    """The stale read."""
     return stale_read_example()

@@ -1,4 +1,4 @@
-"""An anomaly's page: what is embedded is right, nothing breaks out, and it stays small."""
+"""Tests for the anomaly page: embedded data, HTML escaping, size limits and JavaScript layout."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ HTML_INJECTION = "</script><script>alert(1)</script>\"'<!--\u2028 &amp; ü ∀"
 
 
 class ScriptCollector(HTMLParser):
-    """Tags with their attributes, and the text of scripts."""
+    """A parser that collects tags with their attributes, and the text of each script."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -83,7 +83,7 @@ def first_anomaly(history: History, model: str) -> Anomaly:
 
 
 def make_stale_read(value: Any = 4) -> tuple[History, Anomaly]:
-    """A stale read as the checker tells it, with a fault behind."""
+    """Return a history with a partition and a stale read, and the checker's anomaly for it."""
     b = AnomalyBuilder()
     b.add_fault(
         "start-partition", 50 * MS, {"fault": "partition", "state": "installed", "shape": "x"}
@@ -188,10 +188,10 @@ JsEvaluator = Callable[[str], Any]
 
 @pytest.fixture(scope="module")
 def eval_js() -> Iterator[JsEvaluator]:
-    """Says what an expression gives with the page's own functions as `m`."""
+    """Yield a function that evaluates JavaScript, with the page's module bound to `m`."""
     node = shutil.which("node")
     if node is None:
-        pytest.skip("no node on this machine")
+        pytest.skip("Node.js is not installed")
     code = (
         f"const m = require({json.dumps(str(TEMPLATES_DIR / 'anomaly.js'))});"
         "require('readline').createInterface({input: process.stdin})"
@@ -248,8 +248,8 @@ def test_labels_go_inside_long_bars_and_above_short_counterexample_bars(
 
 def test_model_state_changes_at_each_step_and_stops_at_illegal_op(eval_js: JsEvaluator) -> None:
     page_data = embedded_data(render_page(*make_stale_read()))
-    expression = f"m.computeStateCells({json.dumps(page_data['linearizations'][0])}, {json.dumps(page_data['ops'])})"
-    cells = eval_js(expression)
+    linearization, ops = json.dumps(page_data["linearizations"][0]), json.dumps(page_data["ops"])
+    cells = eval_js(f"m.computeStateCells({linearization}, {ops})")
     assert [cell["state"] for cell in cells["cells"]] == ["nothing", "4", "7"]
     assert 100 * MS < cells["stop"]["point"] < 120 * MS
     assert cells["stop"]["why"] == "returned 4, but the value is 7"

@@ -1,4 +1,4 @@
-"""An anomaly as text: a small timeline that any terminal shows."""
+"""Tests for the text timeline of an anomaly, as shown in the terminal."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def test_timeline_is_ascii_except_for_history_values(
     non_ascii = {
         c for line in format_timeline(anomaly, index_calls(history)) for c in line if ord(c) > 127
     }
-    assert non_ascii <= {"ü"}  # a value of the history itself
+    assert non_ascii <= {"ü"}  # This character occurs in a value in the history.
 
 
 def test_timeline_needs_only_the_counterexample_calls(
@@ -56,9 +56,17 @@ def test_cas_chain_is_folded_and_irrelevant_response_is_marked(builder: Any) -> 
     hidden = tuple(b.history_index(link) for link in links[:-1])
     chain = FoldedChain(b.history_index(first), b.history_index(links[-1]), hidden)
     anomaly = Anomaly(
-        base_anomaly.description, base_anomaly.violating_op, base_anomaly.counterexample, base_anomaly.window_ops, base_anomaly.window, base_anomaly.edges,
-        verified=True, folded_chains=(chain,), optional_ops=(b.history_index(first),), start_states=("1", "another value"),
-    )  # fmt: skip
+        base_anomaly.description,
+        base_anomaly.violating_op,
+        base_anomaly.counterexample,
+        base_anomaly.window_ops,
+        base_anomaly.window,
+        base_anomaly.edges,
+        verified=True,
+        folded_chains=(chain,),
+        optional_ops=(b.history_index(first),),
+        start_states=("1", "another value"),
+    )
     text = format_timeline(anomaly, index_calls(history))
     assert text[0] == (
         "3 operations and 2 compare-and-sets between them that no order allows, from any starting "

@@ -1,4 +1,4 @@
-"""A run says where its clients, not its system, look wrong."""
+"""Tests for the warnings that point to a problem with the clients rather than the system."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from weaklink.harness.report.warnings import (
 
 
 def make_history(last_read_value: Any, *, writes_succeed: bool = True) -> History:
-    """Ten writes, which are acknowledged or not, and ten reads that return `last_read_value`."""
+    """Return ten writes and ten reads. Only the last read returns `last_read_value`.
+
+    The other reads return None.
+    """
     ops: list[Op] = []
     for i in range(10):
         write = invoke("write", i, process=0, key=1)
@@ -83,7 +86,8 @@ def test_warns_about_quorum_loss_and_names_unavailable_nodes() -> None:
     ok_ops = [answered(time, time + 1, 0, "read", 1) for time in (2900, 4300)]
     nodes = ["n1", "n2", "n3"]
     assert list(map(str, warn_lost_majority(build_history(*faults, *ok_ops), nodes))) == [
-        "no majority was up from 3 s to 4.2 s, so no client was served: n1 was down and n3 was cut off"
+        "no majority was up from 3 s to 4.2 s, so no client was served: n1 was down and n3 was "
+        "cut off"
     ]
     assert (
         warn_lost_majority(

@@ -1,4 +1,4 @@
-"""Watch events and what became of sessions: on whose lane, with which words, in every picture."""
+"""Tests for the placement and labels of watch and session event markers in plots."""
 
 from __future__ import annotations
 

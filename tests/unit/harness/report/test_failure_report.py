@@ -1,4 +1,4 @@
-"""A failure's brief: what it says of each kind of failure, and what it must not claim."""
+"""Tests for the failure report: its content, attribution and ruled-out causes."""
 
 from __future__ import annotations
 
@@ -265,7 +265,7 @@ def test_causes_are_ruled_out_only_with_evidence(tmp_path: Path) -> None:
     assert all(claim in ruled_out(True, Verdict.VALID) for claim in claims)
     assert not any(claim in ruled_out(None, Verdict.UNKNOWN) for claim in claims)
     assert "harness" not in ruled_out(True, Verdict.VALID, notes=[STALL_NOTE])
-    assert "same seed" not in ruled_out(True, Verdict.VALID)  # nobody ran it again
+    assert "same seed" not in ruled_out(True, Verdict.VALID)  # The seed was not rerun.
 
 
 def test_run_with_expected_verdict_has_no_failure_report(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Fault bands: what is paired with what."""
+"""Tests for pairing fault start and stop operations into the bands shown in plots."""
 
 from __future__ import annotations
 

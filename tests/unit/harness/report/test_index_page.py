@@ -1,4 +1,4 @@
-"""The morning's page and the list of runs, whatever state their folders are in."""
+"""Tests for the triage page and the run list, including corrupt run directories."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def write_run(root: Path, plan: str, started: str, **overrides: Any) -> Path:
 
 
 class TableRowParser(HTMLParser):
-    """The text of each row of the table, and all links."""
+    """A parser that collects the text of each table row, and all links."""
 
     def __init__(self, text: str) -> None:
         super().__init__()
@@ -92,7 +92,7 @@ def test_corrupt_and_partial_run_directories_are_listed_as_unfinished(tmp_path: 
     ).rows
     assert len(rows) == 6 and all("unfinished" in row for row in rows)
     assert any("deep/results.json: Expected `object`, got `null`" in row for row in rows)
-    assert sum("results.json" not in row for row in rows) == 1  # which is still running
+    assert sum("results.json" not in row for row in rows) == 1  # The run that is still in progress.
 
 
 def test_index_is_written_when_there_are_no_runs(tmp_path: Path) -> None:
@@ -113,7 +113,7 @@ def test_page_lists_assertions_that_no_run_in_the_session_covered(tmp_path: Path
 
 
 def write_triage_page(root: Path) -> Path:
-    """A page with a cause in each state, over sixteen nights."""
+    """Write a triage page with sixteen sessions and one failure group in each state."""
     from PIL import Image
 
     recent_sessions = {"new": "......x", "regressed": "xx....x", "ongoing": "xxxxxxx"}

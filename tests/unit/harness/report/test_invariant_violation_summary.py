@@ -1,4 +1,4 @@
-"""A broken invariant is said first, in the terminal, on the page and in the list of runs."""
+"""An invariant violation is reported first in the terminal, the run page and the run list."""
 
 from __future__ import annotations
 

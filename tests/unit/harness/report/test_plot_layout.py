@@ -1,4 +1,4 @@
-"""The parts of pictures: texts, scales, what is left out, and that nothing covers anything."""
+"""Tests for plot layout: text fitting, time scales, truncation and overlap avoidance."""
 
 from __future__ import annotations
 

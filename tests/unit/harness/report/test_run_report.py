@@ -1,4 +1,4 @@
-"""A run's page and pictures: what is written, what it says, and that nothing stops it."""
+"""Tests for a run's HTML report and plots, including degenerate histories and render errors."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from weaklink.harness.report.plots.swimlanes import index_calls
 from weaklink.harness.runner.plan_info import describe_system
 from weaklink.harness.store.run_result import CheckOutcome, compare_with_expected
 
-pytestmark = pytest.mark.xdist_group("drawn")  # the run is drawn once
+pytestmark = pytest.mark.xdist_group("drawn")  # Render the shared report only once.
 
 PLAN = Plan(
     name="stale",
@@ -75,7 +75,7 @@ def render_report(
 
 
 class ParsedRunPage(HTMLParser):
-    """Checks that tags nest, and collects what a browser would load and the ids there are."""
+    """A parser that checks tag nesting, and collects URLs, element IDs and text."""
 
     VOID_TAGS = frozenset({"meta", "br", "img", "input", "link"})
 
@@ -104,7 +104,7 @@ class ParsedRunPage(HTMLParser):
                 self.ids.append(value or "")
 
     def handle_endtag(self, tag: str) -> None:
-        assert self.open_tags and self.open_tags.pop() == tag, f"</{tag}> closes nothing"
+        assert self.open_tags and self.open_tags.pop() == tag, f"</{tag}> has no matching start tag"
 
     def handle_data(self, data: str) -> None:
         self.text += data
@@ -118,7 +118,7 @@ def parse_report(directory: Path) -> ParsedRunPage:
 
 @pytest.fixture(scope="module")
 def anomalous_run() -> tuple[History, tuple[Anomaly, ...]]:
-    """Examples, the first two of one key."""
+    """Return a history with four example anomalies, the first two on the same key."""
     cycle_history, anomaly = six_op_cycle_example()
     return concatenate_examples(
         [
@@ -132,7 +132,7 @@ def anomalous_run() -> tuple[History, tuple[Anomaly, ...]]:
 
 @pytest.fixture(scope="module")
 def report_dir(tmp_path_factory: pytest.TempPathFactory, anomalous_run: Any) -> Path:
-    """The folder of that run, drawn."""
+    """Render the report of `anomalous_run`, and return its directory."""
     directory = tmp_path_factory.mktemp("drawn")
     assert render_report(directory, *anomalous_run) == []
     return directory
@@ -226,7 +226,7 @@ def test_anomaly_plot_shows_summary_ops_fault_and_reasons(report_dir: Path) -> N
             Op(3, 1, 1, OK, "read", {"a": [1]}),
         ],
     ],
-    ids=["empty", "nothing-ends", "odd-letters-in-no-time"],
+    ids=["empty", "unfinished-ops", "special-characters"],
 )
 def test_degenerate_histories_render_without_warnings(tmp_path: Path, ops: list[Op]) -> None:
     anomaly = Anomaly(

@@ -1,4 +1,4 @@
-"""Terminal and page say which bug was planted, and whether any checker has seen it."""
+"""Tests for the notes that name a seeded bug and say whether a checker detected it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The messages around the first error: which are drawn, what becomes of a damaged file."""
+"""Tests for message selection in the space-time diagram, and for damaged message logs."""
 
 from __future__ import annotations
 
@@ -21,8 +21,10 @@ from weaklink.harness.store.message_log import MESSAGES_FILE, MessageLogWriter, 
 def write_message_log(
     directory: Path, *entries: tuple[int, str, str, dict[str, Any]], unreachable_node: str = ""
 ) -> None:
-    """Messages, each sent at this ms by a node to another; those to `unreachable_node` never
-    arrive."""
+    """Write a log of `(time_ms, source, dest, body)` messages.
+
+    Messages to `unreachable_node` are marked as lost.
+    """
     log = MessageLogWriter(directory)
     for time_ms, source, dest, body in entries:
         line = json.encode({"src": source, "dest": dest, "body": body})

@@ -1,4 +1,4 @@
-"""What a plan asks of a system, a workload or a driver that cannot do it is refused early."""
+"""Tests for building a test from a plan, and for rejecting unsupported combinations early."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from weaklink.systems.toy import ToySystem
 
 
 def make_plan(system: str = "craq", *, workload: str = "register", **fault: Any) -> Plan:
-    """A plan with at most one fault."""
+    """Return a plan with the given fault, if any."""
     nemesis = (ComponentSpec(fault.pop("fault"), fault),) if fault else ()
     return Plan("x", ComponentSpec(system), ComponentSpec(workload), nemesis=nemesis)
 
@@ -169,7 +169,7 @@ def test_nft_backend_is_rejected_on_localhost() -> None:
         nemesis=faults,
     )
     assert [field for field, _ in plan_errors(base_plan)] == ["driver_options.network_backend"]
-    assert plan_errors(replace(base_plan, hosts="namespaces")) == []  # the hosts may have netem
+    assert plan_errors(replace(base_plan, hosts="namespaces")) == []  # The hosts may have netem.
     assert plan_errors(replace(base_plan, hosts="namespaces", driver_options={})) == []
 
 
@@ -194,12 +194,13 @@ def test_admin_client_is_not_wrapped_by_workload() -> None:
         1,
         wrap_client=workload.for_system(system.supports).wrap_client,
     )
-    assert setup.create_client("c0", "n1", random_stream(1, "c0"))[0] == "mine"  # type: ignore[index]
+    client = setup.create_client("c0", "n1", random_stream(1, "c0"))
+    assert client[0] == "mine"  # type: ignore[index]
     assert not isinstance(setup.system.client("admin1", "n1", random_stream(1, "c0")), tuple)
 
 
 def test_expectation_for_unused_checker_is_rejected() -> None:
-    """It would come out as expected whatever the system did."""
+    """The expectation would otherwise be met regardless of the system's behavior."""
     invalid = replace(make_plan(), expect={"transactions": "invalid"})
     assert plan_errors(invalid) == [("expect.transactions", "unknown-name")]
     assert plan_errors(replace(invalid, checkers=("transactions",))) == []
@@ -310,7 +311,7 @@ BUILD_STEPS = ["workload", "system", "fault", "validated", "checker"]
 
 @pytest.fixture
 def build_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """What has been built of the plan counted.yaml, which is in the present folder."""
+    """Write counted.yaml to the working directory, and return a live log of its build steps."""
     (tmp_path / "counted.py").write_text(COUNTING_PLUGIN)
     (tmp_path / "counted.yaml").write_text(
         "{system: 'counted:system', workload: 'counted:workload', checkers: ['counted:checker'],"

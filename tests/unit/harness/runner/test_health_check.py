@@ -1,4 +1,4 @@
-"""A run in which nothing works ends early; faults, elections and refusals are no reason."""
+"""Tests for the health check that aborts a run in which an operation never succeeds."""
 
 from __future__ import annotations
 
@@ -53,10 +53,10 @@ def test_system_without_leader_gets_a_grace_period() -> None:
     "ops",
     [
         [ok_op(5), *failed_ops(100, MALFORMED_RESPONSE_ERROR)],
-        failed_ops(100, "precondition-failed", "cas"),  # as the rules say
+        failed_ops(100, "precondition-failed", "cas"),  # A legitimate CAS result.
         failed_ops(100, ["busy", "another has it"], "acquire"),
         failed_ops(100, "refused", "acquire"),
-        [*failed_ops(15, "timeout"), *failed_ops(15, "connection-lost")],  # in no one way
+        [*failed_ops(15, "timeout"), *failed_ops(15, "connection-lost")],  # No dominant error.
         failed_ops(10, MALFORMED_RESPONSE_ERROR),
         [*fault_ops("kill"), *failed_ops(100, "timeout")],
         [

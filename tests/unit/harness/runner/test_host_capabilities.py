@@ -1,4 +1,4 @@
-"""What is said of a machine, from what was found there; and that looking leaves nothing behind."""
+"""Tests for probing a host's capabilities and reporting the available features."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from weaklink.harness.runner.host_capabilities import FeatureStatus, evaluate_fe
 
 
 def make_probe_results(**missing: str) -> dict[str, list[str]]:
-    """Findings of a machine that has all there is, except what is named."""
+    """Return probe results in which everything is available except the `missing` items."""
     results = {name: ["yes", f"{name} 1.0"] for name in capability_probe.PROBES}
     return results | {name.replace("_", "-"): ["no", detail] for name, detail in missing.items()}
 

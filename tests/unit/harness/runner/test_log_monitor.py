@@ -1,4 +1,4 @@
-"""What nodes write to their files becomes lines of the history."""
+"""Tests for turning assertion files and forbidden log lines into history operations."""
 
 import asyncio
 import json
@@ -26,12 +26,12 @@ from weaklink.systems import EXTERNAL_SYSTEMS
 
 
 def assertion_line(message: str, **fields: Any) -> str:
-    """A line as the SDKs write it: of a failed `always`, unless the fields say otherwise."""
+    """Return an Antithesis SDK output line, by default for a failed `always` assertion."""
     defaults = {"assert_type": "always", "condition": False, "hit": True, "must_hit": True}
     return json.dumps({"antithesis_assert": {**defaults, "message": message, **fields}}) + "\n"
 
 
-def start_monitor(directory: Path, rule: LogRules = LogRules()) -> LogMonitor:  # noqa: B008 it is frozen
+def start_monitor(directory: Path, rule: LogRules = LogRules()) -> LogMonitor:  # noqa: B008
     (directory / "n1").mkdir()
     monitor = LogMonitor(Interpreter([], 1, id), directory, {"n1": rule})
     monitor.poll(0)
@@ -85,7 +85,7 @@ def test_assertions_survive_restart_torn_line_and_truncation(
     first, second = (tmp_path / "n1" / f"assertions-{start}.jsonl" for start in (1, 2))
     first.write_text(assertion_line("a") + '{"antithesis_setup": {}}\n')
     monitor.poll(10)
-    # by a second process, which is killed
+    # A second process overwrites the file and is killed in the middle of a line.
     first.write_text(assertion_line("b") + assertion_line("torn")[:70])
     monitor.poll(20)
     append(first, assertion_line("c") + assertion_line("torn")[:70])
@@ -193,7 +193,7 @@ workload: {operations: {get: {get: /, service: api}}}
 def test_each_node_has_the_patterns_of_the_plan_the_system_and_its_service(tmp_path: Path) -> None:
     file = tmp_path / "plan.yaml"
     file.write_text(SERVICES_PLAN)
-    file.write_text(dump_plan(build.load_plan(file)))  # as a run keeps it
+    file.write_text(dump_plan(build.load_plan(file)))  # Use the form that a run saves.
     rules = build.assemble_test(build.load_plan(file, ["driver=live"])).log_rules
     builtin_patterns = (
         plan_info.build_plan_system(build.load_plan(file))
@@ -234,7 +234,7 @@ def test_invalid_pattern_is_reported_at_its_line(
     assert message.startswith(f"{file}:{expected_error}")
 
 
-# For each database a line that shows a bug, and one that only shows a fault.
+# For each database: a log line that indicates a bug, and one that a fault can cause.
 BUG_AND_FAULT_LOG_LINES = {
     "etcd": (
         "panic: runtime error: invalid memory address or nil pointer dereference",
@@ -287,7 +287,8 @@ def test_each_database_has_patterns_for_its_bugs_and_none_for_faults(
 def test_each_service_has_a_leader_of_its_own() -> None:
     services = {"a": "postgres", "b": "postgres"}
     system = components.build_system(SystemSpec("services", 2, {"services": services}))
-    roles = [asyncio.run(system.role(NodeAddress(node, "", {}))) for node in ("a1", "b1")]  # type: ignore[attr-defined]
+    addresses = [NodeAddress(node, "", {}) for node in ("a1", "b1")]
+    roles = [asyncio.run(system.role(a)) for a in addresses]  # type: ignore[attr-defined]
     assert roles == [Role("leader", 1, 0), Role("leader", 1, 1)]
 
 

@@ -1,4 +1,4 @@
-"""Several processes share the work; one that dies or hangs costs its own piece."""
+"""Tests for the process pool. A worker that crashes or hangs fails only its own task."""
 
 from __future__ import annotations
 
@@ -17,7 +17,11 @@ pytestmark = pytest.mark.timeout(120)
 
 
 def run_task(task: str) -> str:
-    """What a piece of work comes to."""
+    """Return the task in upper case, unless it is a special task.
+
+    Special tasks crash, hang or raise. An absolute path blocks, and creates marker files in that
+    directory on entry and on cleanup.
+    """
     if task == "dies":
         os.kill(os.getpid(), signal.SIGKILL)
     if task == "hangs":

@@ -1,4 +1,4 @@
-"""Variants are planted by name, and workloads wrap the clients of a system."""
+"""Tests for injecting seeded bugs by name, and for validating the pipeline depth."""
 
 from __future__ import annotations
 
@@ -26,12 +26,13 @@ def double_timeout(system: BundledZooKeeper) -> BundledZooKeeper:
 
 @pytest.fixture
 def registered_bug(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """A room with one variant."""
-    module = ModuleType("a_room_of_bugs")
-    module.VARIANTS = {"slower": SeededVariant("waits longer", CORRECT, double_timeout, ())}  # type: ignore[attr-defined]
-    monkeypatch.setitem(__import__("sys").modules, "a_room_of_bugs", module)
-    monkeypatch.setitem(systems.SEEDED_BUG_MODULES, "zookeeper", ("a_room_of_bugs",))
-    monkeypatch.setitem(workloads.SEEDED_BUG_MODULES, "lock", "a_room_of_bugs")
+    """Register a module with one seeded variant, named "slower"."""
+    module = ModuleType("fake_bug_module")
+    variant = SeededVariant("waits longer", CORRECT, double_timeout, ())
+    module.VARIANTS = {"slower": variant}  # type: ignore[attr-defined]
+    monkeypatch.setitem(__import__("sys").modules, "fake_bug_module", module)
+    monkeypatch.setitem(systems.SEEDED_BUG_MODULES, "zookeeper", ("fake_bug_module",))
+    monkeypatch.setitem(workloads.SEEDED_BUG_MODULES, "lock", "fake_bug_module")
     yield
 
 

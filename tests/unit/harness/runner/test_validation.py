@@ -1,4 +1,4 @@
-"""The validator reports all errors at once, each at the line and the path that the user wrote."""
+"""The validator reports all errors together, each at the line and path that the user wrote."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def plan_issues(text: str) -> list[tuple[str, str, str]]:
 
 def test_error_in_a_custom_operation_is_reported_in_the_workload() -> None:
     text = """\
-title: A mistake in an operation
+title: A typo in an operation
 system:
   services:
     api: {command: [python3, -m, http.server, "{client}"]}
@@ -143,7 +143,8 @@ def test_user_defined_system_receives_its_option_struct() -> None:
     text = "system: {name: 'typed_plugin:store', lease: 5ms}\nworkload: register\n"
     load_plan(write_plan(text))
     assert "typed_plugin" not in sys.modules
-    assert load_built_plan(write_plan(text)).system.given.lease == 5 * MS  # type: ignore[attr-defined]
+    system = load_built_plan(write_plan(text)).system
+    assert system.given.lease == 5 * MS  # type: ignore[attr-defined]
     assert plan_issues(text.replace("lease: 5ms", "lease: [], qorum: 1")) == [
         ("x.yaml:1", "system.lease", "wrong-type"),
         ("x.yaml:1", "system.qorum", "unknown-key"),

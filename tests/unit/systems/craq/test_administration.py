@@ -1,4 +1,4 @@
-"""Nodes are taken out and in: the layout's part, the manager's, the administrator's."""
+"""Tests for CRAQ admin operations: adding nodes, removing nodes and moving slots."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ def test_manager_rejects_unknown_node() -> None:
 
 
 def send_admin_request(fixture: ManagerFixture, f: str, node: str) -> CraqAdminReply:
-    """What an administrator is told."""
+    """Send an admin request to the manager, and return its reply."""
     effects = list(fixture.manager.receive("admin", CraqAdminRequest(1, f, node), fixture.now))
     responses = [e.message for e in effects if isinstance(e, Send) and e.to == "admin"]
     fixture.apply_effects([e for e in effects if not (isinstance(e, Send) and e.to == "admin")])
@@ -127,11 +127,11 @@ def send_admin_request(fixture: ManagerFixture, f: str, node: str) -> CraqAdminR
     return response
 
 
-# The client
+# Admin client
 
 
 class AdminClientFixture:
-    """An administrator's client, and what came of it."""
+    """An admin client with a pending `remove-node` operation. Records messages and the result."""
 
     def __init__(self) -> None:
         self.client = Craq(3).client("admin1", "n1", random_stream(1, "admin1"))
@@ -192,7 +192,7 @@ def test_admin_client_reports_range_of_move_that_ended_between_polls() -> None:
     assert admin.completion is not None and admin.completion.value == [3, 9, 0, 1]
 
 
-# Moves
+# Slot migration
 
 
 def test_move_starts_at_first_slot_not_owned_by_target() -> None:

@@ -1,4 +1,4 @@
-"""The planted variants of the chain: each has plans that hunt it, and does what it says."""
+"""Tests for the seeded bugs and harmless variants of CRAQ."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_log_gap_placeholder_has_no_effect_and_sends_no_reply() -> None:
 
 
 def _install_buggy_node(chain: ManualChain, name: str) -> AcceptsGaps:
-    """A node of a chain that takes updates as they come."""
+    """Replace a node with the variant that accepts updates after a gap in its log."""
     chain.now += 1 * MS
     old = chain[name]
     node = AcceptsGaps(name, chain.names, ("m1",), old.timeouts, random_stream(1, name))

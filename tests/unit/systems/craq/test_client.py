@@ -1,4 +1,4 @@
-"""A client: whom it asks, what it learns, and that a request keeps its id."""
+"""Tests for the CRAQ client: routing, configuration discovery, retries and completions."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ CHAIN_CONFIG = ChainConfig(3, ("n3", "n1", "n2"))
 
 
 class CraqClientFixture:
-    """A client of "n2", and what it has said last."""
+    """A client whose home node is n2. Records sent requests and the latest completion."""
 
     def __init__(self, **options: Any) -> None:
         self.client = Craq(3, convert_options(CraqOptions, options)).client(
@@ -47,7 +47,7 @@ class CraqClientFixture:
         self.apply_effects(self.client.on_timer("script", now))
 
     def learn_config(self) -> None:
-        """Make a read to learn the chain by, and forget it."""
+        """Complete a read so that the client learns the configuration, then clear `sent`."""
         self.invoke("read")
         self.receive("n2", Redirect(1, single_chain_layout(CHAIN_CONFIG)))
         self.receive("n2", Reply(1, 3))
@@ -84,9 +84,8 @@ def test_reply_completes_op_with_node_and_position() -> None:
     client.invoke("read")
     client.receive("n2", Reply(2, 3, "", 7, 4))
     assert client.completion is not None
-    assert (client.completion.type, client.completion.value, client.completion.node, client.completion.position) == (
-        "ok", 7, "n2", 4,
-    )  # fmt: skip
+    op = client.completion
+    assert (op.type, op.value, op.node, op.position) == ("ok", 7, "n2", 4)
 
 
 def test_request_keeps_its_id_when_retried_on_another_node() -> None:

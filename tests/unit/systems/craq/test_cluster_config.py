@@ -1,4 +1,4 @@
-"""Layouts: how nodes and slots are shared out, and what belongs where."""
+"""Tests for the assignment of nodes and slots to chains in a cluster layout."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The watchers of a chain and of its slots see each promise being broken."""
+"""Tests that the CRAQ chain and slot ownership checkers detect each invariant violation."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_correct_chain_has_no_violation() -> None:
 
 
 def test_no_violation_when_no_node_is_running() -> None:
-    """A fault at the very start comes while every node still waits for its disk."""
+    """A fault at the start of a run can occur while every node is still reading its disk."""
     ChainInvariants().check({})
 
 
@@ -126,13 +126,13 @@ def test_detects_transaction_committed_in_one_chain_and_aborted_in_another(error
 
 
 def two_chain_layout(**changes: object) -> ClusterLayout:
-    """n1 n2 | n3 n4, the second version."""
+    """Return version 3 of a layout with chains (n1, n2) and (n3, n4), with `changes` applied."""
     first = initial_layout(("n1", "n2", "n3", "n4"), num_chains=2)
     return replace(first, version=3, **changes)
 
 
 def check_layouts(**layouts: ClusterLayout) -> None:
-    """Look at nodes that know these layouts, and hold nothing."""
+    """Check the invariants on nodes that have the given layouts and empty logs."""
     chain = ManualChain()
     for name, layout in layouts.items():
         chain[name].layout = layout
@@ -164,7 +164,7 @@ def test_detects_two_layouts_with_same_version() -> None:
         check_layouts(n2=two_chain_layout(), n3=two_chain_layout(removed=("n4",)))
 
 
-# Entries in words
+# Entry descriptions
 
 ENTRY = ChainEntry(282, 5, "c5", 35, (VersionedWrite(3, 7, [1, 2]),))
 
@@ -196,7 +196,7 @@ def test_entries_with_same_short_description_are_shown_in_full() -> None:
     assert describe_entry_pair(ENTRY, replace(ENTRY, epoch=6))[0] == describe_entry(ENTRY)
 
 
-# --- slots: what is lost, doubled or taken in a move
+# Slot ownership during a migration
 
 
 HALF_SLOTS = NUM_SLOTS // 2
@@ -207,14 +207,14 @@ TAKEOVER = SlotTakeover(7, 0, HALF_SLOTS, 1, True, (CompletedRequest("c1", 1, Tr
 
 
 def make_entry(seq: int, key: Any = None, move: Any = None, writes: Any = ()) -> ChainEntry:
-    """Of c1's write of "a", or of a move."""
+    """Return a migration entry if `move` is given, or else c1's write of "a" to `key`."""
     if move is not None:
         return ChainEntry(seq, 1, "", 0, writes, migration=move)
     return ChainEntry(seq, 1, "c1", seq, (VersionedWrite(key, seq, "a"),), "a", seq)
 
 
 def check_slot_ownership(*entries: tuple[int, ChainEntry]) -> SlotOwnershipChecker:
-    """After these entries of chains were committed."""
+    """Commit each `(chain, entry)` pair, and return the checker that observed the commits."""
     invariants, committed = SlotOwnershipChecker(2), {0: VersionedStore(), 1: VersionedStore()}
     for chain, entry in entries:
         invariants.on_commit(chain, entry, committed[chain].log)
@@ -296,7 +296,7 @@ def test_detects_takeover_part_applied_twice() -> None:
         )
 
 
-# Which requests go with a Handover: the store and the watcher say the same
+# The store and the invariant checker agree on which requests a handover includes
 
 OUTGOING_HANDOVER = SlotHandover(9, 0, 1)
 PREPARE_ENTRY = ChainEntry(
@@ -308,7 +308,10 @@ COMMIT_ENTRY = ChainEntry(
 
 
 def takeover_from_coordinator(id: int, has_result: bool) -> ChainEntry:
-    """The home of a transaction, where it has ended, hands over other keys."""
+    """Return a takeover entry from a transaction's coordinator, for unrelated slots.
+
+    The entry lists request `id` of c1 as completed.
+    """
     done = (CompletedRequest("c1", id, has_result),)
     return ChainEntry(
         2, 1, "", 0, (), migration=SlotTakeover(3, NUM_SLOTS - 1, NUM_SLOTS, 1, True, done)
@@ -316,7 +319,7 @@ def takeover_from_coordinator(id: int, has_result: bool) -> ChainEntry:
 
 
 def handed_over_requests(*log: ChainEntry) -> dict[str, int]:
-    """Client -> the last request that goes with a Handover after this log, as a store has it."""
+    """Return the last request ID of each client in a handover appended after `log`."""
     store = VersionedStore()
     store.extend(log)
     store.append(ChainEntry(len(log) + 1, 1, "", 0, (), migration=OUTGOING_HANDOVER))

@@ -1,4 +1,4 @@
-"""The configuration manager: leases, who is left out, who comes back, and when."""
+"""Tests for the chain manager: leases, eviction of failed nodes, and joins of spares."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ ALL_NODES = ("n1", "n2", "n3")
 
 
 class ManagerFixture:
-    """A manager whose nodes ping as they are told; time goes in steps of its timer."""
+    """A manager with scripted node pings. Time advances in steps of `TICK_INTERVAL`."""
 
     def __init__(self, *stored: ChainConfig, start_time: int = 0) -> None:
         self.now = start_time
         self.manager = ChainManager("m1", ALL_NODES, initial_layout(ALL_NODES), TIMES)
         self.sent: list[tuple[str, LeaseGrant]] = []
         self.last_lease_time: dict[str, int] = {}
-        self.epoch_start_time: dict[int, int] = {}  # epoch -> when
+        self.epoch_start_time: dict[int, int] = {}  # By epoch.
         self.last_reply_time = dict.fromkeys(ALL_NODES, start_time)
         self.apply_effects(
             self.manager.start([single_chain_layout(config) for config in stored], self.now)
@@ -47,7 +47,10 @@ class ManagerFixture:
     def ping(
         self, node: str, *, missed_replies: bool = False, reachable: Any = None, ready: bool = True
     ) -> None:
-        """`missed_replies`: it has had no answer since the last ping that was not deaf."""
+        """Deliver a lease request from `node`.
+
+        With `missed_replies`, the node reports no reply since its last ping without that flag.
+        """
         if not missed_replies:
             self.last_reply_time[node] = self.now
         others = tuple(n for n in ALL_NODES if n != node) if reachable is None else tuple(reachable)
@@ -56,7 +59,7 @@ class ManagerFixture:
         self.apply_effects(self.manager.receive(node, ping, self.now))
 
     def run(self, duration: int, *pinging: str, **ping_options: Any) -> None:
-        """Let time pass while these nodes ping."""
+        """Advance time by `duration` while the `pinging` nodes ping on every tick."""
         deadline = self.now + duration
         while self.now < deadline:
             self.now += TICK_INTERVAL
@@ -237,8 +240,10 @@ def test_spares_join_one_at_a_time() -> None:
 
 
 class MultiChainManagerFixture:
-    """A manager of n1 n2 | n3 n4 with the spares n5 and n6; whoever pings hears all others, and has
-    caught up with the chain that calls it."""
+    """A manager of chains (n1, n2) and (n3, n4), with spares n5 and n6.
+
+    Every pinging node reports that it reaches all others and has caught up with its assigned chain.
+    """
 
     nodes = tuple(f"n{i}" for i in range(1, 7))
 
@@ -253,7 +258,7 @@ class MultiChainManagerFixture:
         return [config.nodes for config in self.manager.layout.chains]
 
     def run(self, duration: int, *failed: str) -> None:
-        """Let time pass while all but these ping."""
+        """Advance time by `duration` while all nodes except `failed` ping on every tick."""
         deadline = self.now + duration
         while self.now < deadline:
             self.now += TICK_INTERVAL

@@ -1,4 +1,4 @@
-"""A replica: writes down the chain, reads anywhere, leases, failures, and coming back."""
+"""Tests for a CRAQ node: replication, reads, leases, failover and rejoining."""
 
 from __future__ import annotations
 
@@ -37,12 +37,12 @@ from weaklink.systems.craq.message import (
 
 
 def only_messages(kind: type) -> object:
-    """Deliver messages of this kind only."""
+    """Return a delivery filter that accepts only messages of type `kind`."""
     return lambda source, to, message: isinstance(message, kind)
 
 
 def deliver_updates_only(chain: ManualChain) -> None:
-    """Let updates go down and no acknowledgement come up."""
+    """Propagate updates down the chain without delivering acknowledgments."""
     chain.deliver_all(only_messages(Update))
 
 
@@ -131,7 +131,7 @@ def test_lost_ack_is_recovered_after_timeout() -> None:
     assert chain["n1"].store.committed_seq == 1
 
 
-# Requests come once, twice, late
+# Duplicate and late requests
 
 
 def test_duplicate_request_gets_the_original_reply() -> None:
@@ -203,7 +203,7 @@ def test_mismatched_cas_fails_and_reports_observed_value() -> None:
     chain.write("a", client="c1")
     chain.deliver_all()
     chain.send_request("cas", ("x", "b"), client="c2")
-    assert len(chain.client_replies) == 1  # not before the refusal has its place in the order
+    assert len(chain.client_replies) == 1  # No reply until the rejection is committed.
     chain.deliver_all()
     assert chain.client_replies[-1] == ("c2", Reply(1, 1, "precondition-failed", "a", 1))
     assert [chain.clean_value(n) for n in chain.names] == ["a"] * 3
@@ -223,7 +223,7 @@ def test_late_duplicate_of_failed_cas_is_not_reevaluated(head: str) -> None:
     chain = ManualChain()
     chain.send_request("cas", ("a", "b"), client="c2")
     chain.deliver_all()
-    chain.write("a", client="c1")  # now the comparison would hold
+    chain.write("a", client="c1")  # The comparison would now succeed.
     chain.deliver_all()
     if head == "n2":
         chain.grant_config(ChainConfig(2, ("n2", "n3")), "n2", "n3")
@@ -560,11 +560,11 @@ def test_whole_chain_recovers_from_disk() -> None:
     assert chain.client_replies[-1] == ("c2", Reply(1, 1, "", "a", 1))
 
 
-# Joining again
+# Rejoining
 
 
 def make_n3_a_spare(chain: ManualChain) -> None:
-    """n3 was dropped and comes back as a spare that copies from n2."""
+    """Evict n3, so that it becomes a spare and catches up from n2."""
     chain.grant_config(ChainConfig(2, ("n1", "n2")))
     chain.deliver_all()
 
@@ -584,7 +584,7 @@ def test_spare_discards_uncommitted_entries() -> None:
     chain = ManualChain()
     chain.write("a", client="c1")
     chain.deliver_all()
-    chain.write("lost", client="c2")  # stays at n1 alone
+    chain.write("lost", client="c2")  # Reaches only n1.
     chain.drop_all()
     chain.grant_config(ChainConfig(2, ("n2", "n3")), "n2", "n3")
     chain.deliver_all()
@@ -614,7 +614,7 @@ def test_joining_tail_serves_nothing_before_the_old_tail_has_stopped_committing(
     joined = ChainConfig(3, ("n1", "n2", "n3"), "n3")
     chain.grant_config(joined, "n3")
     chain.client_replies.clear()
-    chain.write("a", client="c1")  # n1 and n2 are still in epoch 2: n2 commits
+    chain.write("a", client="c1")  # n1 and n2 are still in epoch 2, so n2 commits.
     chain.deliver_all()
     assert chain.client_replies == [("c1", Reply(1, 2, "", "a", 1))]
     chain.send_request("read", node="n3", client="c2")
@@ -652,7 +652,7 @@ def test_duplicate_copy_response_for_old_log_is_ignored() -> None:
     chain = ManualChain()
     chain.write("a", client="c1")
     chain.deliver_all()
-    for value in ("lost", "lost too"):  # they stay at n1 alone
+    for value in ("lost", "lost too"):  # These reach only n1.
         chain.write(value, client=value)
     chain.drop_all()
     chain.grant_config(ChainConfig(2, ("n2", "n3")), "n2", "n3")
@@ -664,13 +664,13 @@ def test_duplicate_copy_response_for_old_log_is_ignored() -> None:
     chain.deliver_all(lambda source, to, message: to == "n3")
     responses = [message for _, to, message in chain.in_flight if to == "n1"]
     chain.deliver_all()
-    assert chain.log_values("n1") == ["a", "b", "c"]  # as long as it was before
+    assert chain.log_values("n1") == ["a", "b", "c"]  # Same length as the old log.
     assert [type(response) for response in responses] == [CatchUpReply]
     chain.deliver("n1", responses[0], "n3")
     assert chain.log_values("n1") == ["a", "b", "c"]
 
 
-# Another chain's spare
+# Reassigned spares
 
 
 def test_spare_assigned_to_another_chain_discards_its_log_before_copying() -> None:
@@ -712,12 +712,14 @@ def test_unassigned_node_redirects_clients_with_the_layout() -> None:
     assert chain.client_replies == [("c1", Redirect(1, idle)), ("c1", Redirect(2, idle))]
 
 
-# Joining elsewhere than at the tail
+# Joining at the head or in the middle
 
 
 def chain_with_lagging_spare() -> ManualChain:
-    """n1 was left out and has copied "a" from the tail; at n2, the head, "b" and "c" of one key are
-    dirty, and have not come to n3."""
+    """Return the chain (n2, n3) with a spare, n1, that has copied only "a".
+
+    The head, n2, also has the dirty versions "b" and "c", which have not reached n3.
+    """
     chain = ManualChain()
     chain.grant_config(ChainConfig(2, ("n2", "n3")), "n2", "n3")
     chain.deliver_all()
@@ -769,7 +771,7 @@ def test_joining_head_retries_lost_state_transfer() -> None:
 
 
 def _deliver_to_n2(chain: ManualChain) -> list[Any]:
-    """Deliver what is under way to n2, and return what it says."""
+    """Deliver in-flight messages to n2, drop the others, and return the messages that n2 sends."""
     before = chain.in_flight
     chain.in_flight = []
     for source, to, message in before:
@@ -785,7 +787,7 @@ def test_joining_head_syncs_with_next_node_when_successor_fails() -> None:
     chain.drop_all()
     chain.grant_config(ChainConfig(4, ("n1", "n3"), "n1"), "n1", "n3")
     chain.deliver_all()
-    assert chain.log_values("n1") == chain.log_values("n3") == ["a"]  # "b" and "c" were at n2 alone
+    assert chain.log_values("n1") == chain.log_values("n3") == ["a"]  # Only n2 had "b" and "c".
     chain.send_request("write", "b", node="n1", client="b")
     chain.deliver_all()
     assert chain.client_replies[-1][0] == "b" and chain.clean_value("n3") == "b"
@@ -794,7 +796,7 @@ def test_joining_head_syncs_with_next_node_when_successor_fails() -> None:
 def test_joining_middle_forwards_nothing_until_synced_with_predecessor() -> None:
     chain = chain_with_lagging_spare()
     chain.grant_config(ChainConfig(3, ("n2", "n1", "n3"), "n1"))
-    # n1 hears not from n2
+    # Hold back messages from n2 to n1.
     chain.deliver_all(lambda source, to, message: to != "n1" or source != "n2")
     assert chain["n1"].catch_up.deferred_sync is not None and not chain["n3"].has_compared_logs
     chain.send_request("read", node="n1", client="c9")

@@ -1,4 +1,4 @@
-"""A chain under everything at once: linearizable always, and soon well again."""
+"""Tests that CRAQ stays linearizable under random faults and recovers promptly."""
 
 from __future__ import annotations
 
@@ -43,13 +43,17 @@ FAULT_KINDS = (
     *("kill", "start", "start", "start", "pause", "resume", "resume", "mend", "mend", "calm"),
     *("cut", "split", "split", "shape", "strike", "strike", "strike", "slow", "deaf", "unmanaged"),
 )
-FAULT_KINDS_WITH_MOVES = (*FAULT_KINDS, "move", "move", "move", "move", "move")  # of two chains
+# Requires two chains.
+FAULT_KINDS_WITH_MOVES = (*FAULT_KINDS, "move", "move", "move", "move", "move")
 KEYS = (0, 1, 2)
 
 
 class CraqRandomNemesis(RandomNemesis):
-    """To the general storm: kills and pauses by role, a slow node, a node that hears nobody or is
-    heard by nobody, and a node cut off from the managers alone."""
+    """A random nemesis with additional CRAQ faults.
+
+    It kills, pauses or slows nodes by role, partitions a node in one direction, isolates a node
+    from the managers, and moves slots.
+    """
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         return super().plan_actions(op, replace(view, nodes=(*view.nodes, *view.managers)), rng)
@@ -112,15 +116,20 @@ def run_with_random_faults(
     system: str = "craq",
     **options: Any,
 ) -> StressRun:
-    """One storm, five seconds in which all is well again, and a read of every key through every
-    node."""
+    """Run with random faults, allow five seconds to recover, then read each key on each node."""
     spec = SystemSpec(system, nodes, options)
     cluster = build_system(spec)
     final_reads = [invoke("read", key=key, node=node) for key in KEYS for node in cluster.nodes]
     generator = StressInterpreter(
-        cluster, register_op_factory(len(KEYS)), random_stream(seed, "storm"), clients=clients, fault_duration=lasts,
-        fault_interval=every, think_time=pause, final_ops=final_reads,
-    )  # fmt: skip
+        cluster,
+        register_op_factory(len(KEYS)),
+        random_stream(seed, "storm"),
+        clients=clients,
+        fault_duration=lasts,
+        fault_interval=every,
+        think_time=pause,
+        final_ops=final_reads,
+    )
     nemesis = CraqRandomNemesis(kinds)
     setup = DriverConfig(spec, cluster, nemesis, seed, clients, options={"check_every": 20})
     return StressRun(generator, SimDriver().drive(setup, generator, lambda status: None))
@@ -142,7 +151,11 @@ SINGLE_CHAIN_OPTIONS: dict[str, dict[str, Any]] = {
 
 
 def assert_correct_and_recovered(run: StressRun, nodes: int = 3) -> None:
-    """No promise broken, linearizable, all nodes back and alike, writes soon acknowledged."""
+    """Assert that the run was correct and that the chain recovered.
+
+    The invariants held, the history is linearizable, all nodes serve reads and have the same state,
+    and writes succeeded soon after the faults were healed.
+    """
     assert run.result.violation is None
     result = check(run.history, CasRegisterModel())
     assert (result.verdict, result.message) == ("valid", None)
@@ -193,8 +206,11 @@ SHARDED_OPTIONS: dict[str, dict[str, Any]] = {
 def assert_shards_correct_and_recovered(
     run: StressRun, chains: int = 1, spares: int = 0, **options: Any
 ) -> None:
-    """No promise broken, linearizable, every chain as long as it is to be and its nodes alike, and
-    every key answers again."""
+    """Assert that the run was correct and that every chain recovered.
+
+    The invariants held, the history is linearizable, the numbers of chains and spares are as
+    configured, the nodes of each chain have the same state, and every key is available again.
+    """
     assert run.result.violation is None
     result = check(run.history, CasRegisterModel())
     assert (result.verdict, result.message) == ("valid", None)
@@ -226,7 +242,8 @@ def test_every_op_completes_without_faults() -> None:
 
 
 @pytest.mark.parametrize(
-    ("bug", "kinds", "seed"),  # the first that shows it; another might where a core has changed
+    # The first seed that exposes the bug. Others are tried in case the implementation changed.
+    ("bug", "kinds", "seed"),
     [
         ("no-lease", ("unmanaged", "split", "mend", "mend"), 3),
         ("dirty-newest", FAULT_KINDS, 5),
@@ -246,11 +263,11 @@ def test_harmless_variant_causes_no_false_positive(bug: str, seeds: Seeds) -> No
         assert check(run.history, CasRegisterModel()).verdict == "valid"
 
 
-# --- read modes: how far reads are behind, by the versions that they tell
+# Read modes: staleness, measured by the version that each read returns
 
 
 class ReadStaleness:
-    """The ok reads of a run, and the versions that were acknowledged before any time."""
+    """The successful reads of a run, and the newest acknowledged version of each key over time."""
 
     def __init__(self, run: StressRun) -> None:
         self.invocations: dict[int, Op] = {}
@@ -268,8 +285,11 @@ class ReadStaleness:
                 versions.append((op.time, newest))
 
     def versions_behind(self, age: Nanos = 0) -> list[int]:
-        """For each read: by how many versions it was behind what had been acknowledged `age`
-        before it began."""
+        """Return how many versions each read lagged behind.
+
+        The reference is the newest version acknowledged more than `age` before the read's
+        invocation.
+        """
         return [
             self._newest_acknowledged(invocation, age) - op.position
             for invocation, op in self.reads
@@ -282,7 +302,7 @@ class ReadStaleness:
 
 
 def measure_staleness(seed: int, **options: object) -> ReadStaleness:
-    kinds = FAULT_KINDS if seed % 2 else ("deaf", "mend")  # who is deaf falls behind
+    kinds = FAULT_KINDS if seed % 2 else ("deaf", "mend")  # A partitioned node falls behind.
     run = run_with_random_faults(seed, kinds=kinds, every=200 * MS, pause=20 * MS, **options)
     assert run.result.violation is None
     return ReadStaleness(run)

@@ -1,4 +1,4 @@
-"""Read modes: what a replica answers from its own store, and for how long."""
+"""Tests for when a replica may serve eventual and bounded-staleness reads locally."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from weaklink.systems.craq.read_path import StalenessBound
 from weaklink.systems.craq.system import Craq, CraqOptions
 
 EVENTUAL = StalenessBound()
-# by a node's own clock 454 ms, since that may be a tenth slow
+# This is 454 ms on a node's clock, which may run 10% slow.
 HALF_SECOND_BOUND = StalenessBound(time=500 * MS)
-LEASE_EXPIRY = 601 * MS  # when the leases of a Chain end
+LEASE_EXPIRY = 601 * MS  # When the initial leases of a ManualChain expire.
 
 
 def chain_with_one_write(tolerance: StalenessBound) -> ManualChain:
-    """A chain in which "k" is "a"."""
+    """Return a chain in which "k" has the committed value "a"."""
     chain = ManualChain(tolerance=tolerance)
     chain.write("a", client="w1")
     chain.deliver_all()
@@ -34,7 +34,7 @@ def chain_with_one_write(tolerance: StalenessBound) -> ManualChain:
 
 
 def write_uncommitted(chain: ManualChain, *values: str) -> None:
-    """Writes that go down and are not acknowledged; the tail has not got them."""
+    """Replicate writes to every node except the tail, so that they stay uncommitted."""
     for i, value in enumerate(values):
         chain.write(value, client=f"w{value}{i}")
     chain.deliver_all(lambda source, to, message: isinstance(message, Update) and to != "n3")
@@ -42,7 +42,7 @@ def write_uncommitted(chain: ManualChain, *values: str) -> None:
 
 
 def read(chain: ManualChain, node_id: str = "n2", epoch: int | None = None) -> Any:
-    """What a read at a node is told, None where nobody has answered yet."""
+    """Send a read to a node, and return the immediate reply, or None if there is none."""
     chain.client_replies.clear()
     chain.send_request("read", node=node_id, client="r", epoch=epoch)
     return chain.client_replies[0][1] if chain.client_replies else None
@@ -65,7 +65,7 @@ def test_eventual_read_is_served_by_node_with_older_epoch() -> None:
 
 
 def test_evicted_node_rejects_eventual_read() -> None:
-    """It may have to drop its log, and to go back."""
+    """An evicted node may have to discard its log, so its reads could go back in time."""
     chain = chain_with_one_write(EVENTUAL)
     chain.grant_config(ChainConfig(2, ("n1", "n3")))
     assert read(chain) == NotReady(1, 2)
@@ -83,7 +83,7 @@ def test_eventual_reads_are_monotonic_across_restart() -> None:
     chain.now += 1 * MS
     chain.start_node("n2")
     chain.grant_config(ChainConfig(1, chain.names), "n2", lease=False)
-    assert chain["n2"].store.committed_seq == 0  # it wrote down only what it knew at the time
+    assert chain["n2"].store.committed_seq == 0  # The persisted commit position lags.
     assert read(chain) == NotReady(1, 1)
     chain.tick("n1", "n2")
     chain.deliver_all()
@@ -127,8 +127,10 @@ def test_evicted_node_rejects_bounded_read() -> None:
 
 
 def test_eventual_reads_are_monotonic_when_node_rejoins_with_new_log() -> None:
-    """It has answered a version that is among the last few. It gets these when it joins; that they
-    are committed it has yet to hear."""
+    """The node served one of the latest versions before it lost its log.
+
+    When it rejoins, it receives those versions before it learns that they are committed.
+    """
     chain = ManualChain(tolerance=EVENTUAL)
     for i in range(MAX_CATCH_UP_ENTRIES + MAX_JOIN_LAG // 2):
         chain.write("a", client="w1", id=i + 1)
@@ -161,7 +163,7 @@ def test_node_that_never_had_a_lease_rejects_bounded_read() -> None:
 
 
 def test_joining_node_does_not_treat_copied_versions_as_recent() -> None:
-    """It was committed without this node, nobody here knows when."""
+    """The copied version was committed without this node, at a time that it cannot know."""
     chain = chain_with_one_write(HALF_SECOND_BOUND)
     chain.grant_config(ChainConfig(2, ("n1", "n3")))
     chain.write("b", client="wb")
@@ -192,11 +194,11 @@ def test_node_never_serves_version_older_than_one_the_tail_reported() -> None:
     for value in ("b", "c"):
         chain.write(value, client=f"w{value}")
     chain.deliver_all(lambda source, to, message: isinstance(message, Update))
-    chain.drop_all()  # n2 hears of no acknowledgement, and is two versions behind
+    chain.drop_all()  # n2 receives no acknowledgment, so it is two versions behind.
     assert read(chain) is None
     chain.deliver_all()
     assert chain.client_replies == [("r", Reply(1, 1, "", "c", 3))]
-    chain.deliver("n2", Ack(1, 2, 3), "n3")  # now it is one version behind
+    chain.deliver("n2", Ack(1, 2, 3), "n3")  # Now n2 is one version behind.
     chain.drop_all()
     assert read(chain) is None
 

@@ -1,4 +1,4 @@
-"""Slots that move from one chain to another: what goes with them, and who answers meanwhile."""
+"""Tests for slot migration between chains: state transfer, and requests during a move."""
 
 from __future__ import annotations
 
@@ -29,18 +29,18 @@ from weaklink.systems.craq.shard_migration import SlotMigrator
 from weaklink.systems.craq.versioned_store import VersionedStore
 
 INITIAL_LAYOUT = initial_layout(("n1", "n2", "n3", "n4"), num_chains=2)  # n1 n2 | n3 n4
-# all of the first chain's
+# Moves all slots of the first chain.
 MOVING_LAYOUT = INITIAL_LAYOUT.with_migration_started(0, NUM_SLOTS // 2, 1)
 MOVE_ID = MOVING_LAYOUT.version
 MOVED_LAYOUT = MOVING_LAYOUT.with_migration_finished()
-# keys of the first chain
+# Keys owned by the first chain.
 SOURCE_KEYS = [key for key in range(100) if key_to_slot(key) < NUM_SLOTS // 2]
 KEY_A, KEY_B = SOURCE_KEYS[:2]
 TARGET_KEY = next(key for key in range(100) if key_to_slot(key) >= NUM_SLOTS // 2)
 
 
 class MigratingChains(ManualChain):
-    """Two chains of two."""
+    """Two chains of two nodes each: (n1, n2) and (n3, n4)."""
 
     def __init__(self) -> None:
         super().__init__(4)
@@ -54,19 +54,19 @@ class MigratingChains(ManualChain):
         self.in_flight.clear()
 
     def commit_write(self, key: Any, value: Any, *, client: str = "c1", id: int = 1) -> None:
-        """A write, all the way."""
+        """Write to the key's initial chain, and deliver all messages."""
         head = "n1" if key_to_slot(key) < NUM_SLOTS // 2 else "n3"
         self.send_request("write", value, node=head, client=client, id=id, key=key)
         self.deliver_all()
 
     def migrate(self) -> None:
-        """The whole move, up to what the manager makes of it."""
+        """Run the migration up to the point where the manager would finish it."""
         self.grant_layout(MOVING_LAYOUT)
         self.deliver_all()
 
 
 def first_delivery(chains: MigratingChains) -> MigrationChunk:
-    """What the source's head delivers first."""
+    """Return the first chunk that the head of the source chain sends."""
     node = chains["n1"]
     assert MOVING_LAYOUT.migration is not None
     return node.migrator.make_chunk(MOVING_LAYOUT.migration, node.store.handovers[MOVE_ID], 1)
@@ -93,9 +93,9 @@ def test_manager_is_notified_only_after_last_part_commits() -> None:
     chains.grant_layout(MOVING_LAYOUT)
     chains.deliver_all(lambda source, to, message: to != "n4")
     assert chains.pings == []
-    # no acknowledgement
+    # Hold back the acknowledgment from the target's tail.
     chains.deliver_all(lambda source, to, message: (source, to) != ("n4", "n3"))
-    # the tail's
+    # Only the tail reports the finished migration.
     assert [ping.finished_migration for ping in chains.pings] == [MOVE_ID] * len(chains.pings) != []
     assert chains["n3"].migrator.finished_migration_id() == 0
     chains.deliver_all()
@@ -148,7 +148,7 @@ def test_replica_with_pending_handover_queries_tail_even_for_clean_key() -> None
     chains.send_request("read", node="n1", client="c2", key=KEY_A)
     assert chains.client_replies == []
     chains.deliver_all(lambda source, to, message: not isinstance(message, Update))
-    # the tail has not committed it
+    # The tail has not committed the handover yet.
     assert chains.client_replies == [("c2", Reply(1, 1, "", "a", 1))]
     chains.send_request("read", node="n1", client="c2", id=2, key=KEY_A)
     chains.deliver_all()
@@ -246,7 +246,7 @@ def test_duplicate_or_out_of_order_part_is_ignored() -> None:
 
 
 def test_duplicate_delivery_ack_triggers_no_further_part(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else each copy is answered by a part, and the answer to that is copied: without end."""
+    """Otherwise each duplicate triggers a chunk whose ack is duplicated in turn, without end."""
     monkeypatch.setattr(SlotMigrator, "chunk_size", 1)
     chains = MigratingChains()
     for key in (KEY_A, KEY_B):
@@ -269,7 +269,7 @@ def test_delivery_for_inactive_move_is_ignored() -> None:
 
 @pytest.mark.parametrize("interim_value", [None, "c"])
 def test_slots_moved_back_keep_state_from_the_other_chain(interim_value: str | None) -> None:
-    """Also where a node hears of it all at once: the same version may be there, gone, and back."""
+    """This also holds on log replay, where one version can be present, removed and restored."""
     chains = MigratingChains()
     chains.commit_write(KEY_A, "a", client="c1")
     chains.migrate()
@@ -286,7 +286,7 @@ def test_slots_moved_back_keep_state_from_the_other_chain(interim_value: str | N
     chains.send_request("read", node="n2", client="c2", key=KEY_A)
     assert chains.client_replies[0][1].value == (interim_value or "a")
     chains.now += 1 * MS
-    chains.start_node("n2")  # from its disk, where the log is not known to be committed
+    chains.start_node("n2")  # The log on disk is not known to be committed.
     chains.grant_layout(moved_back, "n1", "n2")
     chains.deliver_all()
     assert chains.clean_value("n2", KEY_A) == (interim_value or "a")
@@ -295,7 +295,7 @@ def test_slots_moved_back_keep_state_from_the_other_chain(interim_value: str | N
 
 @pytest.mark.parametrize("is_last_part", [True, False])
 def test_late_commit_of_handover_does_not_delete_returning_key(is_last_part: bool) -> None:
-    """A replica may hear of a whole round trip before it hears that any of it is committed."""
+    """A replica may receive a move and its reversal before it learns that either committed."""
     store = VersionedStore()
     writes = (VersionedWrite(KEY_A, 1, "a"),)
     store.append(ChainEntry(1, 1, "c1", 1, writes, "a", 1))
@@ -313,7 +313,7 @@ def test_late_commit_of_handover_does_not_delete_returning_key(is_last_part: boo
 
 
 def test_version_reply_from_before_round_trip_move_is_not_used() -> None:
-    """The version that it names is not there any more, and a newer one is not committed."""
+    """The version in the reply no longer exists, and the newer version is not committed."""
     chains = MigratingChains()
     chains.commit_write(KEY_A, "a", id=1)
     chains.send_request("write", "b", node="n1", id=2, key=KEY_A)

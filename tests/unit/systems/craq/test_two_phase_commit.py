@@ -1,4 +1,4 @@
-"""Transactions over several chains: two phases, locks, and heads that are lost in between."""
+"""Tests for two-phase commit across chains: locking, aborts and head failover."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ ALL_NODES = ("n1", "n2", "n3", "n4")
 
 
 def committed_values(chains: TwoManualChains) -> list[Any]:
-    """The committed values of X in its chain, and of Y in its own."""
+    """Return the committed values of X on n1 and n2, and of Y on n3 and n4."""
     return [chains.clean_value(n, X) for n in ("n1", "n2")] + [
         chains.clean_value(n, Y) for n in ("n3", "n4")
     ]
 
 
 def is_quiescent(chains: TwoManualChains) -> bool:
-    """Whether no node holds a lock or an open transaction, and no version is dirty."""
+    """Return whether no node has a lock, an open transaction or a dirty version."""
     stores = [chains[name].store for name in ALL_NODES]
     cells = [cell for store in stores for cell in store.versions_by_key.values()]
     return not any(s.locks or s.open_txns for s in stores) and not any(c.dirty for c in cells)
 
 
-# What it does
+# Commits
 
 
 def test_transaction_commits_in_both_chains_with_one_reply() -> None:
@@ -69,7 +69,7 @@ def test_protocol_message_is_sent_only_after_its_entry_commits(kind: type) -> No
     if kind is not TxnPrepare:
         chains.deliver_until(TxnPrepare if kind is TxnVote else TxnVote)
         chains.deliver_all(lambda source, to, message: isinstance(message, TxnPrepare | TxnVote))
-    # the head has written it down, and the tail has not
+    # The head has logged the entry, but the tail has not.
     lost = chains.drop_all()
     assert [type(message) for message in lost] == [Update]
     assert chains[head].store.last_seq > chains[tail].store.last_seq
@@ -78,7 +78,7 @@ def test_protocol_message_is_sent_only_after_its_entry_commits(kind: type) -> No
     assert len(chains.client_replies) == 1
 
 
-# What others see meanwhile
+# Concurrent operations
 
 
 @pytest.mark.parametrize("node_id", ["n3", "n4"])
@@ -86,7 +86,8 @@ def test_read_of_a_prepared_key_waits_until_the_end(node_id: str) -> None:
     chains = TwoManualChains()
     chains.txn(*CROSS_CHAIN_TXN)
     chains.deliver_until(TxnDecision)
-    assert [client for client, _ in chains.client_replies] == ["c1"]  # it is committed at home
+    # The coordinator has committed.
+    assert [client for client, _ in chains.client_replies] == ["c1"]
     chains.read(Y, node_id)
     chains.deliver_within_chains()
     assert len(chains.client_replies) == 1
@@ -120,7 +121,7 @@ def test_update_of_locked_key_is_applied_after_unlock(f: str, value: Any) -> Non
     chains.txn(*CROSS_CHAIN_TXN)
     chains.deliver_until(TxnVote)
     chains.update(f, Y, value)
-    chains.update(f, Y, value)  # the client asks again
+    chains.update(f, Y, value)  # The client retries.
     chains.deliver_within_chains()
     assert chains.client_replies == []
     chains.deliver_all()
@@ -152,7 +153,7 @@ def test_unlocked_keys_can_be_updated_during_transaction() -> None:
     assert [client for client, _ in chains.client_replies] == ["c2"]
 
 
-# No
+# Aborts
 
 
 def test_conflicting_transaction_fails_as_busy_without_effect() -> None:
@@ -241,7 +242,7 @@ def test_participant_votes_no_for_key_it_does_not_own() -> None:
     assert chains.in_flight == [("n3", "n1", TxnVote(0, "c1", 1, 1, "busy"))]
 
 
-# Again, late, and after a loss
+# Retries, late messages and failover
 
 
 def test_retried_transaction_gets_the_original_reply() -> None:
@@ -264,8 +265,10 @@ def test_late_prepare_of_finished_transaction_locks_nothing() -> None:
 
 
 def test_late_decision_does_not_roll_back_deduplication_state() -> None:
-    """The client was told at home, and its next request is done in the other chain before the end
-    of the transaction is there; then that request comes a second time."""
+    """The client's next request reaches the participant before the decision does.
+
+    A duplicate of that request must still be recognized after the decision arrives.
+    """
     chains = TwoManualChains()
     chains.txn(*CROSS_CHAIN_TXN)
     chains.deliver_until(TxnDecision)
@@ -297,7 +300,7 @@ def test_new_participant_head_completes_the_transaction(kind: type) -> None:
     chains.reconfigure_chain(1, "n4")
     chains.update("append", Y, 3)
     chains.deliver_within_chains()
-    assert "c2" not in dict(chains.client_replies)  # it knows what is locked
+    assert "c2" not in dict(chains.client_replies)  # The new head knows the locks.
     chains.advance_ticks()
     assert chains.clean_value("n4", Y) == [2, 3]
     assert [reply.value for client, reply in chains.client_replies if client == "c1"] == [

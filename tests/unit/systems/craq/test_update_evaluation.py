@@ -1,4 +1,4 @@
-"""What an update does to its keys: lists, numbers, and several keys at once."""
+"""Tests for evaluating appends, increments and transactions against stored versions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a replica holds: versions clean and dirty, and where two logs part."""
+"""Tests for the versioned store: commit, truncation, restore and log comparison."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def make_entry(seq: int, epoch: int = 1, key: str = "k", version: int = 0) -> Ch
 
 
 def make_store(*epochs: int) -> VersionedStore:
-    """A store whose entries have these epochs."""
+    """Return a store with one entry for each of `epochs`."""
     store = VersionedStore()
     store.extend(make_entry(i + 1, epoch) for i, epoch in enumerate(epochs))
     return store
@@ -46,7 +46,7 @@ def test_truncate_undoes_all_effects_of_removed_entries() -> None:
 
 
 def store_state(store: VersionedStore) -> tuple[Any, ...]:
-    """All there is to know of a store."""
+    """Return the state of a store in a form that can be compared."""
     cells = {
         k: (c.version, c.value, c.dirty)
         for k, c in store.versions_by_key.items()
@@ -64,7 +64,7 @@ def store_state(store: VersionedStore) -> tuple[Any, ...]:
 
 
 def replay_log(log: Sequence[ChainEntry], committed: int) -> VersionedStore:
-    """A store to which this log came entry by entry."""
+    """Build a store by appending `log` entry by entry and committing up to `committed`."""
     store = VersionedStore()
     store.extend(log)
     store.commit(committed)

@@ -1,4 +1,4 @@
-"""The watcher sees each promise that is broken, and accuses nobody else."""
+"""Tests that the Raft invariant checker detects each violation, without false positives."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def check_invariants(*observations: dict[str, KvReplica]) -> None:
 
 
 def make_candidate(node_id: str, voter: str) -> KvReplica:
-    """In term 1 of five nodes, with one vote but its own."""
+    """Return a candidate for term 1 in a five-node cluster, with its own vote and `voter`'s."""
     replica = KvReplica(node_id, ("n1", "n2", "n3", "n4", "n5"), KvStateMachine(), Random(node_id))
     replica.start((BIRTH_RECORD,), 0)
     replica.on_timer(ELECTION_TIMER, 1_000 * MS)
@@ -198,7 +198,7 @@ def test_check_is_incremental() -> None:
 
 
 class AccessCountingList(list[Any]):
-    """A list that counts how often it is looked into."""
+    """A list that counts how often it is indexed."""
 
     count = 0
 
@@ -214,7 +214,7 @@ def make_write(seq: int) -> Any:
 
 
 def test_detects_decreasing_terms_in_a_log() -> None:
-    """The last entry is the same as at the look before."""
+    """The last entry is unchanged since the previous check, so it does not reveal the change."""
     replica = make_follower("n2", "n1", NOOP, put_entry(1, 1, 5), put_entry(1, 2, 5))
     invariants = RaftInvariants()
     invariants.check({"n2": replica})
@@ -235,7 +235,7 @@ def test_detects_use_of_truncated_configuration() -> None:
 
 
 def test_detects_node_that_forgets_a_counted_vote() -> None:
-    """Though it has not been asked for another."""
+    """The violation is detected even though the node never casts a second vote."""
     fresh, voted, forgot_vote = (
         make_replica("n3"),
         make_replica("n3", HardState(1, "n1")),

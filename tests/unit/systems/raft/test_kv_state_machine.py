@@ -1,4 +1,4 @@
-"""The store's state machine: each command, refusals, once only, and snapshots."""
+"""Tests for the key-value state machine: commands, deduplication and snapshots."""
 
 from __future__ import annotations
 

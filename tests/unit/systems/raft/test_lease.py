@@ -1,4 +1,4 @@
-"""A leader's lease: how long it runs, what ends it, and who votes meanwhile."""
+"""Tests for leader leases: duration, revocation and leader stickiness."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def sent_messages(raft: RaftNode[Any], kind: type) -> list[Any]:
 
 
 def make_leader(timing: RaftTimeouts = TIMING, now: int = 1000 * MS) -> RaftNode[Any]:
-    """n1 leads term 1 and has committed in it; nothing since `now` was answered."""
+    """Return n1 as leader of term 1, with its no-op committed and no heartbeat acknowledged."""
     raft = make_node(timing=timing)
     raft._election.on_timer(now)
     raft.receive("n2", RequestVoteReply(1, True, True), now)
@@ -59,13 +59,12 @@ def ack_append(raft: RaftNode[Any], now: int, round_: int = 0) -> None:
 
 
 def send_heartbeat(raft: RaftNode[Any], now: int) -> int:
-    """A heartbeat; returns its round."""
+    """Fire the heartbeat timer, and return the number of the heartbeat round."""
     raft.on_timer("heartbeat", now)
     return int(max(message.round for message in sent_messages(raft, AppendEntries)))
 
 
 def confirms_read_at_once(raft: RaftNode[Any], now: int) -> bool:
-    """Whether a read is confirmed at once."""
     raft.confirmed_reads.clear()
     raft.read_index(7, now)
     return [token for token, _ in raft.confirmed_reads] == [7]
@@ -113,7 +112,7 @@ def test_leadership_transfer_revokes_the_lease() -> None:
     raft.apply_admin_action("transfer", "n2", 1063 * MS)
     assert sent_messages(raft, TimeoutNow)
     assert not confirms_read_at_once(raft, 1064 * MS)
-    ack_append(raft, 1500 * MS, send_heartbeat(raft, 1499 * MS))  # the heir did not come
+    ack_append(raft, 1500 * MS, send_heartbeat(raft, 1499 * MS))  # The target did not take over.
     assert raft.is_active_leader
     assert not confirms_read_at_once(raft, 1501 * MS)
 

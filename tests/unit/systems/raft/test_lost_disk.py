@@ -1,4 +1,4 @@
-"""A node that has lost its disk: it forgets what it promised, and so must promise nothing more."""
+"""Tests for disk loss. A wiped node has forgotten its votes and log, so it must not vote."""
 
 from __future__ import annotations
 
@@ -87,7 +87,10 @@ def test_wiped_node_grants_no_vote() -> None:
 
 
 def wipe_one_of_two_copies(net: RaftTestCluster) -> str:
-    """x is acknowledged, on n1 and n2; n1 is down and n2 has lost its disk; n3 has no x."""
+    """Commit a write on n1 and n2 only, then kill n1 and wipe n2.
+
+    Returns the node that never received the write.
+    """
     net.elect("n1")
     net.isolated = {"n3"}
     net.write(1)
@@ -129,7 +132,7 @@ def test_leader_demotes_wiped_node_to_learner_then_promotes_it() -> None:
     assert net.run(2 * SECOND, lambda: net.voters("n1") == ["n1", "n2", "n3"])
     assert net.up["n1"].raft.config.voters["n3"] == net.up["n3"].raft.identity.disk_id
     net.kill("n2")
-    net.write(5)  # its vote counts again
+    net.write(5)  # This needs n3 for a quorum.
     net.run(1 * SECOND)
     assert len(state_digests(net)) == 1
 
@@ -142,7 +145,9 @@ def test_cluster_survives_wiping_every_node_in_turn() -> None:
         net.restart(node, wiped=True)
         assert net.up[node].raft.log.last_index == 0
         net.elect()
-        assert net.run(5 * SECOND, lambda n=node: is_voter_again(net, n)), f"{node} is not back"
+        assert net.run(5 * SECOND, lambda n=node: is_voter_again(net, n)), (
+            f"{node} did not become a voter again"
+        )
     assert set(identity_kinds(net).values()) == {JOINER}
     net.write(1)
     net.run(1 * SECOND)
@@ -150,7 +155,10 @@ def test_cluster_survives_wiping_every_node_in_turn() -> None:
 
 
 def is_voter_again(net: RaftTestCluster, node: str) -> bool:
-    """Whether it votes again, as the leader and itself see it."""
+    """Return whether the node's current disk is a voter in a committed configuration.
+
+    The configuration is the leader's, and the commit index is the node's.
+    """
     if net.leader is None:
         return False
     members, raft = net.up[net.leader].raft.config, net.up[node].raft
@@ -185,8 +193,10 @@ def test_removed_node_does_not_rejoin_after_disk_loss() -> None:
 
 
 class DiskLossScenario:
-    """Random kills, cuts and lost disks, never of more than a minority that is not back yet, while
-    a client writes; every write has a key of its own."""
+    """Random kills, partitions and disk losses while a client writes to distinct keys.
+
+    At any time, only a minority of nodes is recovering from a disk loss.
+    """
 
     def __init__(self, seed: int, **options: Any) -> None:
         self.rng = Random(seed)

@@ -1,4 +1,4 @@
-"""Members come and go, one at a time, and leadership is handed over; nothing is lost meanwhile."""
+"""Tests for single-server membership changes and leadership transfer."""
 
 from __future__ import annotations
 
@@ -113,7 +113,8 @@ def test_removed_leader_steps_down_once_removal_commits() -> None:
     net.send(leader, _admin_request("remove-node", leader), "admin")
     assert net.up[leader].raft.has_leader_role
     assert net.run(5 * SECOND, lambda: net.leader not in (None, leader))
-    assert net.now - before < 200 * MS  # it has told another to lead
+    # Faster than an election timeout: leadership was transferred.
+    assert net.now - before < 200 * MS
     net.run(1 * SECOND)
     assert not net.up[leader].raft.has_leader_role
     net.kill(leader)
@@ -150,7 +151,7 @@ def test_change_waits_for_previous_change_to_commit() -> None:
 
 
 def test_new_leader_changes_nothing_before_it_has_committed_in_its_term() -> None:
-    """The fix to the thesis: else two majorities that do not meet could be in force at once."""
+    """Without this correction to the Raft dissertation, two disjoint majorities could exist."""
     net = RaftTestCluster(nodes=4, spares=1)
     net.elect()
     new_leader = next(
@@ -268,7 +269,7 @@ def test_only_founding_members_enroll_with_each_other() -> None:
 
 
 def ops_with_admin_changes() -> Any:
-    """Registers, and now and then a change of members or of leader."""
+    """Return a factory of register operations, membership changes and leadership transfers."""
     make_register_op = register_op_factory(pin_probability=0.1)
 
     def make_op(rng: Random, number: int, system: System, thread: int) -> Op:

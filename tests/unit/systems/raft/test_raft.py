@@ -1,4 +1,4 @@
-"""The consensus core alone: a node is given messages and timers; its effects are looked at."""
+"""Tests for a single Raft node, which feed it messages and timers and inspect its effects."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ MEMBERS = ("n1", "n2", "n3")
 
 
 class DummyCommand(Struct, frozen=True):
-    """A command that means nothing."""
+    """A command with no semantics."""
 
     value: int
 
@@ -44,7 +44,7 @@ def make_entry(term: int, seq: int = 0) -> RaftEntry[DummyCommand]:
 def make_node(
     *terms: int, term: int = 0, vote: str | None = None, members: Sequence[str] = MEMBERS
 ) -> RaftNode[DummyCommand]:
-    """n1, started with a log of entries of these terms."""
+    """Start n1 with one log entry for each of `terms`."""
     stored: list[WalRecord] = [HardState(term or max((0, *terms)), vote)]
     if terms:
         stored.append(LogSuffix(1, tuple(make_entry(t, i) for i, t in enumerate(terms, 1))))
@@ -61,7 +61,7 @@ def start_node(
 
 
 def deliver(raft: RaftNode[DummyCommand], source: str, message: Any, now: int = 0) -> list[Any]:
-    """The messages a node sends when it hears one."""
+    """Deliver a message, and return the `(destination, message)` pairs that the node sends."""
     raft.receive(source, message, now)
     return sent_messages(raft)
 
@@ -75,7 +75,7 @@ def persisted_records(effects: Sequence[Any]) -> list[WalRecord]:
 
 
 def win_election(raft: RaftNode[DummyCommand], now: int = 1_000 * MS) -> list[Any]:
-    """Let it win an election with n2's votes; returns the effects."""
+    """Make the node win an election with n2's votes, and return its effects."""
     raft.on_timer(ELECTION_TIMER, now)
     raft.receive("n2", RequestVoteReply(raft.term + 1, True, True), now)
     raft.receive("n2", RequestVoteReply(raft.term, True, False), now)
@@ -87,7 +87,7 @@ def log_terms(raft: RaftNode[DummyCommand]) -> list[int]:
     return [e.term for e in raft.log.entries]
 
 
-# --- votes
+# Elections
 
 
 def test_node_votes_once_per_term() -> None:
@@ -212,7 +212,7 @@ def test_leader_reports_its_role_and_starts_term_with_no_op() -> None:
     ]
 
 
-# --- the log
+# Log replication
 
 
 def test_follower_rejects_append_from_older_term() -> None:
@@ -280,7 +280,7 @@ def test_follower_commits_only_entries_matched_with_leader() -> None:
 def test_match_with_earlier_leader_does_not_apply_to_new_leader() -> None:
     raft = make_node(1)
     raft.receive("n2", AppendEntries(1, 1, 1, (make_entry(1), make_entry(1)), 1, 1), 0)
-    # its log is longer, and may differ before
+    # The new leader's log is longer, and may differ at earlier indexes.
     raft.receive("n3", AppendEntries(2, 4, 2, (), 1, 1), 0)
     raft.receive("n3", CommitNotice(2, 3), 0)
     assert raft.commit_index == 1
@@ -308,7 +308,7 @@ def test_late_rejection_does_not_rewind_follower_progress() -> None:
 
 
 def test_duplicate_rejection_triggers_no_further_append() -> None:
-    """Else each copy is answered, and the answer copied: there were 20 million messages in 18 s."""
+    """Replying to each duplicate amplifies traffic: one run sent 20 million messages in 18 s."""
     raft = make_node(1, 1, 1)
     win_election(raft)
     rejection = AppendRejected(2, 3, 3, 1)
@@ -331,7 +331,7 @@ def test_leader_detects_lost_append_and_resends() -> None:
     assert append.prev_log_index == 1 and len(append.entries) == 6
 
 
-# --- commit
+# Commitment
 
 
 def test_leader_commits_entries_replicated_on_a_majority() -> None:
@@ -356,7 +356,7 @@ def test_leader_does_not_commit_entry_on_two_of_five_nodes() -> None:
 
 
 def test_leader_does_not_commit_entries_of_an_older_term_by_counting() -> None:
-    """Figure 8 of the paper: entry 2 is on a majority, and may still be replaced."""
+    """Figure 8 of the Raft paper: entry 2 is on a majority, but may still be overwritten."""
     raft = make_node(1, 2, term=3)
     win_election(raft)
     raft.receive("n2", AppendAccepted(4, 2, 0), 1_000 * MS)
@@ -382,7 +382,7 @@ def test_single_node_leader_commits_immediately_after_persisting() -> None:
     ]
 
 
-# --- leadership
+# Leadership
 
 
 def test_leader_without_quorum_contact_steps_down() -> None:
@@ -410,11 +410,11 @@ def test_leader_follows_a_higher_term() -> None:
     assert (raft.term, raft.role, raft.leader) == (5, "follower", "n3")
 
 
-# --- read index
+# Read index
 
 
 def leader_ready_for_reads() -> RaftNode[DummyCommand]:
-    """A leader that has committed in its own term."""
+    """Return a leader that has committed an entry in its own term."""
     raft = make_node(1)
     win_election(raft)
     raft.receive("n2", AppendAccepted(2, 2, 0), 1_000 * MS)

@@ -1,4 +1,4 @@
-"""The register store in storms: kills, pauses, cuts, loss, doubles and reordering at random."""
+"""Tests for the Raft store under random kills, pauses, partitions and packet faults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node with a state machine: clients' requests, forwarding, and applying each once."""
+"""Tests for a Raft replica: client requests, forwarding and deduplication."""
 
 from __future__ import annotations
 
@@ -45,14 +45,13 @@ def make_replica(*stored: WalRecord, members: Sequence[str] = MEMBERS) -> KvRepl
 
 
 def make_single_node_leader() -> KvReplica:
-    """The only node of its service, leading."""
     replica = make_replica(members=("n1",))
     replica.on_timer(ELECTION_TIMER, NOW)
     return replica
 
 
 def make_leader() -> KvReplica:
-    """n1, leading three nodes; its no-op is committed."""
+    """Return n1 as the leader of three nodes, with its no-op committed."""
     replica = make_replica()
     replica.on_timer(ELECTION_TIMER, NOW)
     replica.receive("n2", RequestVoteReply(1, True, True), NOW)
@@ -63,7 +62,7 @@ def make_leader() -> KvReplica:
 
 
 def make_follower() -> KvReplica:
-    """n1, following n2, with the first entry applied."""
+    """Return n1 as a follower of n2, with the first entry applied."""
     replica = make_replica()
     replica.receive("n2", AppendEntries(1, 0, 0, (RaftEntry(1, "", 0, None),), 1, 1), NOW)
     assert replica.last_applied == 1

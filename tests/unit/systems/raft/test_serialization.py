@@ -1,4 +1,4 @@
-"""Every message and record goes over the wire and into the file, and comes back as it was."""
+"""Tests that every Raft message and WAL record survives a serialization round trip."""
 
 from __future__ import annotations
 

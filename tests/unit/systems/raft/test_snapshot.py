@@ -1,4 +1,4 @@
-"""Snapshots: what takes the place of the log's beginning, and how it gets to who is behind."""
+"""Tests for log compaction and for sending snapshots to lagging followers."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from weaklink.systems.raft.replicated_service import MAX_SNAPSHOT_DEFERRAL_FACTO
 
 
 def cluster_with_lagging_node(seed: int = 0) -> tuple[RaftTestCluster, str]:
-    """Three nodes, one of which was down while the others left entries out."""
+    """Return a three-node cluster, and a stopped node that is missing compacted entries."""
     net = RaftTestCluster(seed, snapshot_every=20)
     leader = net.elect()
     lagging = next(n for n in net.up if n != leader)

@@ -1,4 +1,4 @@
-"""A client of the ZooKeeper-like service, answered by hand: its operations, and its session."""
+"""Tests for the operations and session handling of the ZooKeeper client, with scripted replies."""
 
 from __future__ import annotations
 
@@ -52,10 +52,10 @@ STAT_DICT = {
 
 
 class ZooKeeperClientFixture:
-    """A client at n2 whose operations have 1 s and whose session 6 s.
+    """A client of n2 with a 1 s operation timeout and a 6 s session timeout.
 
-    `sent` is what it has sent, with to whom, `completions` what it has completed, `observations`
-    what it has observed; timers fire as `advance` lets time pass.
+    It records `(destination, message)` pairs in `sent`, completed operations in `completions`, and
+    events in `observations`. Timers fire during `advance`.
     """
 
     def __init__(self, *ops: Op, syncs: bool = False, connected: bool = True) -> None:
@@ -75,22 +75,22 @@ class ZooKeeperClientFixture:
         return self._apply_effects(self.client.invoke(op, self.now))
 
     def last_sent(self, kind: type) -> Any:
-        """The last message of this kind."""
+        """Return the last sent message of type `kind`."""
         return next(m for _, m in reversed(self.sent) if type(m) is kind)
 
     @property
     def last_server(self) -> str:
-        """To whom the last message went."""
+        """The destination of the last message."""
         return self.sent[-1][0]
 
     @property
     def requests(self) -> list[Any]:
-        """What was asked for in the last Request of each number, in order."""
+        """The body of the latest request with each sequence number, in sequence order."""
         bodies = {m.seq: m.body for _, m in self.sent if type(m) is SessionRequest}
         return [bodies[seq] for seq in sorted(bodies)]
 
     def accept_session(self, zxid: int = 1, session: str = "0x1") -> ZooKeeperClientFixture:
-        """The server that was asked takes the session."""
+        """Accept the client's last connect request."""
         hello = self.last_sent(ConnectRequest)
         self._item_number = 0
         return self.deliver(ConnectResponse(hello.connection_id, hello.session or session, zxid))
@@ -101,7 +101,7 @@ class ZooKeeperClientFixture:
     def reply(
         self, position: int, result: ZkResult, seq: int | None = None
     ) -> ZooKeeperClientFixture:
-        """An answer, to the last request if none is named."""
+        """Reply to request `seq`, by default the last one."""
         return self.deliver_item(
             SessionReply(seq or self.last_sent(SessionRequest).seq, position, result)
         )
@@ -109,7 +109,7 @@ class ZooKeeperClientFixture:
     def deliver_item(
         self, notice: StreamPayload, number: int | None = None
     ) -> ZooKeeperClientFixture:
-        """The next item of the session's stream, or another."""
+        """Deliver item `number` of the session's stream, by default the next one."""
         self._item_number = number or self._item_number + 1
         return self.deliver(
             StreamItem(
@@ -122,7 +122,7 @@ class ZooKeeperClientFixture:
         return self._apply_effects(self.client.receive(server, message, self.now))
 
     def advance(self, ms: int) -> ZooKeeperClientFixture:
-        """Let time pass."""
+        """Advance time by `ms` milliseconds, and fire the timers that become due."""
         end = self.now + ms * MS
         while due := [(t, name) for name, t in self._timers.items() if t <= end]:
             self.now, name = min(due, key=lambda timer: (timer[0], timer[1] == DEADLINE_TIMER))
@@ -144,7 +144,7 @@ class ZooKeeperClientFixture:
         return self
 
 
-# --- operations turned into requests, and answers into operations
+# Mapping operations to requests, and replies to completions
 
 
 DATA_RESULT = ZkSuccess([4, STAT])
@@ -271,7 +271,7 @@ def test_server_errors_except_out_of_order_are_definite_failures(name: str) -> N
     client = ZooKeeperClientFixture(invoke("create", ["/a", 1])).reply(9, ZkFailure(name))
     kind, _, error = last_outcome(client)
     code = error if isinstance(error, str) else error[0]
-    if name == "OutOfOrder":  # of a write before it nobody knows, so this one may come yet
+    if name == "OutOfOrder":  # An earlier write is indeterminate, so this one may still apply.
         assert (kind, error) == ("info", "connection-lost")
         return
     assert kind == "fail" and IS_DEFINITE_FAILURE[code]
@@ -294,7 +294,7 @@ def test_oversized_write_fails_without_being_sent() -> None:
     )
 
 
-# --- time
+# Timeouts
 
 
 def test_write_timeout_is_info_and_ends_the_session() -> None:
@@ -356,7 +356,7 @@ def test_completions_carry_the_operation_that_was_invoked() -> None:
     assert all(isinstance(op, Op) for op in client.completions)
 
 
-# --- a session: pipelined, kept alive, moved, and lost
+# Sessions
 
 
 READ, WRITE = invoke("read", key=3), invoke("write", 5, key=3)
@@ -367,7 +367,7 @@ def watch_events(client: ZooKeeperClientFixture) -> list[object]:
     return [op.value for op in client.observations if op.f == "watch"]
 
 
-# --- the stream
+# Response stream
 
 
 def test_replies_are_processed_in_stream_order() -> None:
@@ -388,7 +388,7 @@ def test_duplicate_stream_item_is_processed_once() -> None:
 def test_late_message_from_earlier_attach_is_ignored() -> None:
     client = ZooKeeperClientFixture(READ)
     old_attach = client.last_sent(ConnectRequest).connection_id
-    client.advance(600)  # asked again, then elsewhere
+    client.advance(600)  # The client retries, then tries another server.
     assert client.last_sent(ConnectRequest).connection_id > old_attach
     client.accept_session()
     assert client.client.receive("n2", SessionRejected(old_attach, "expired"), client.now) == []
@@ -401,7 +401,7 @@ def test_buffered_item_from_earlier_attach_is_discarded() -> None:
     assert [op.value for op in client.completions] == [4]
 
 
-# --- what is kept over a move
+# State that survives a move to another server
 
 
 def test_unanswered_request_is_retried_then_sent_to_next_server() -> None:
@@ -467,7 +467,7 @@ def test_read_before_pending_write_fails_when_session_moves() -> None:
     assert lost == [("read", "fail", "connection-lost")]
     client.accept_session()
     sent = [m.seq for to, m in client.sent if type(m) is SessionRequest and to == "n3"]
-    assert sent == [1, 2, 3]  # the numbers have no gap
+    assert sent == [1, 2, 3]  # The sequence numbers have no gap.
 
 
 def test_read_before_pending_write_fails_on_reattach_to_same_server() -> None:
@@ -476,7 +476,7 @@ def test_read_before_pending_write_fails_on_reattach_to_same_server() -> None:
     assert [(op.f, op.error) for op in client.completions] == [("read", "connection-lost")]
 
 
-# --- servers that do not take it
+# Rejected and ended sessions
 
 
 def test_client_tries_next_server_if_server_is_behind() -> None:
@@ -484,7 +484,7 @@ def test_client_tries_next_server_if_server_is_behind() -> None:
     assert client.last_server == "n3"
     assert client.reject_session("behind").last_server == "n1"
     before = len(client.sent)
-    client.reject_session("behind")  # all were: a little later again
+    client.reject_session("behind")  # All servers are behind, so the client backs off.
     assert len(client.sent) == before
     assert client.advance(300).last_sent(ConnectRequest).connection_id == 4
 
@@ -525,7 +525,7 @@ def test_ops_pipelined_after_close_fail() -> None:
     assert client.observations[-1].value == "closed"
 
 
-# --- keeping it alive
+# Keepalive
 
 
 def test_idle_session_pings_at_a_third_of_its_timeout() -> None:

@@ -1,4 +1,4 @@
-"""A session at its server: requests in order whatever order they come in, and its stream."""
+"""Tests for a server's per-client connection: request ordering and the response stream."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ READ, WRITE = GetData("/a"), Create("/a")
 
 
 def make_connection(*bodies: Any, first_seq: int = 1) -> ClientConnection:
-    """A session whose requests are these, from number `first_seq` on."""
+    """Return a connection with `bodies` enqueued as requests, numbered from `first_seq`."""
     hello = ConnectRequest("0x1", 2, 6000, 5, 5, first_seq, ())
     connection = ClientConnection("c0", ConnectResponse(2, "0x1", 7), 6000, hello, 0)
     for seq, body in enumerate(bodies, first_seq):

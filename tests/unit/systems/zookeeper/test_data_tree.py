@@ -1,4 +1,4 @@
-"""The tree of znodes: each operation, each refusal by name, all or nothing, and its limits."""
+"""Tests for the znode tree: operations, error codes, atomic multis and size limits."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ SIZE_LIMIT = 10_000
 
 
 def make_tree(*ops: Any, limit: int = SIZE_LIMIT) -> DataTree:
-    """A tree to which these were done, at zxids 1, 2, ... and ten times that in ms."""
+    """Return a tree with `ops` applied at zxids 1, 2, ... and times 10, 20, ... ms."""
     znodes = DataTree(limit)
     for zxid, op in enumerate(ops, 1):
         assert isinstance(znodes.apply_write(op, zxid, 10 * zxid, "0x1"), ZkSuccess), op
@@ -32,7 +32,7 @@ def make_tree(*ops: Any, limit: int = SIZE_LIMIT) -> DataTree:
 
 
 def tree_state(znodes: DataTree) -> tuple[Any, ...]:
-    """All there is to know of a tree."""
+    """Return the state of a tree in a form that can be compared."""
     children = {path: dict(names) for path, names in znodes.children.items() if names}
     owned = {owner: dict(paths) for owner, paths in znodes.ephemerals.items() if paths}
     return dict(znodes.znodes), children, owned, znodes.size_bytes, znodes.digest
@@ -44,7 +44,7 @@ def stat(znodes: DataTree, path: str) -> Any:
     return result.value
 
 
-# --- what is done
+# Successful operations
 
 
 def test_stat_of_a_znode_and_of_its_parent() -> None:
@@ -92,7 +92,7 @@ def test_ephemerals_of_one_owner_are_deleted_at_one_zxid() -> None:
     assert znodes.ephemerals.get("0x1") is None
 
 
-# --- what is refused
+# Rejected operations
 
 REJECTED_WRITES = [
     (Create("/x/y"), "NoNode"),
@@ -117,7 +117,7 @@ REJECTED_WRITES = [
 
 
 def sample_tree() -> DataTree:
-    """/a and /a/b, as created; /e, ephemeral, at version 1."""
+    """Return a tree with /a and /a/b at version 0, and an ephemeral /e at version 1."""
     return make_tree(Create("/a", 1), Create("/a/b"), Create("/e", flags="e"), SetData("/e", 2))
 
 
@@ -155,7 +155,7 @@ def test_query_of_missing_or_invalid_path_is_rejected(query: Any) -> None:
     assert make_tree().query(type(query)("x")) == ZkFailure("BadArguments")
 
 
-# --- limits
+# Size limits
 
 
 def test_one_megabyte_limit_counts_bytes_not_characters() -> None:

@@ -1,4 +1,4 @@
-"""The leader's part: writes into the log in each session's order, and silent sessions ended."""
+"""Tests for the leader's session tracker: per-session write order and session expiry."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ OP = Create("/a")
 
 
 class ZooKeeperLeaderFixture:
-    """A leader since 0 of a log in which sessions 0x1 and 0x2 (6 s) are open, at n1."""
+    """A leader since time 0, with sessions 0x1 and 0x2 open at n1 (timeout: 6 s)."""
 
     def __init__(self, last_seq: int = 0) -> None:
         self.machine = ZooKeeperStateMachine()
@@ -90,7 +90,7 @@ def test_write_from_previous_server_of_session_is_not_proposed() -> None:
 
 def test_write_is_proposed_again_after_session_moves() -> None:
     leader = ZooKeeperLeaderFixture()
-    leader.write(1, 0)  # it may come to nothing, as the session's move may be before it in the log
+    leader.write(1, 0)  # This has no effect if the session's move precedes it in the log.
     leader.machine.apply(RaftEntry(1, "0x1", 0, AttachSession(2, "n2")), 9)
     leader.write(1, 0, attach=2)
     assert [txn.connection_id for _, _, txn in leader.log] == [1, 2]

@@ -1,4 +1,4 @@
-"""The ZooKeeper-like service in storms, and the stale reads that it does not deny."""
+"""Tests for the bundled ZooKeeper under random faults, including its permitted stale reads."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_zookeeper_is_correct_under_random_faults(read_mode: str, seeds: Seeds) 
 
 def test_short_sessions_and_frequent_snapshots_are_safe_under_faults(seeds: Seeds) -> None:
     options = {"snapshot_every": 15, "keep_log": True, "session_timeout": "400ms"}
-    expired_attaches = 0  # moves of sessions that had ended
+    expired_attaches = 0  # Attempts to move a session that had expired.
     for seed in seeds(6):
         mode = ("plain", "sync")[seed % 2]
         run = run_register_workload(seed, mode, **options)
@@ -72,7 +72,10 @@ def test_short_sessions_and_frequent_snapshots_are_safe_under_faults(seeds: Seed
 
 
 def merge_server_logs(run: StressRun) -> list[dict[str, Any]]:
-    """All lines that any server still has: who was sent a snapshot lacks what was before."""
+    """Merge the logs of all servers, and assert that they agree.
+
+    A server that installed a snapshot lacks the entries before it.
+    """
     by_index = {line["index"]: line for dump in run.dumps for line in dump.log}
     assert sorted(by_index) == list(range(1, len(by_index) + 1))
     for dump in run.dumps:
@@ -92,7 +95,7 @@ def read_at_n3_or_write(rng: Random, number: int, system: System, thread: int) -
 
 
 def run_with_n3_isolated(seed: int, read_mode: str) -> StressRun:
-    """Two of five clients read at n3 only, which is cut off from about 0.5 s to 3 s."""
+    """Run five clients, two of which read only at n3. Isolate n3 from about 0.5 s to 3 s."""
     return run_stress_test(
         "zookeeper",
         seed,
@@ -105,7 +108,7 @@ def run_with_n3_isolated(seed: int, read_mode: str) -> StressRun:
 
 
 def ok_ops_during_partition(run: StressRun, f: str) -> list[Op]:
-    """The operations that were answered when n3 had been cut off for a while."""
+    """Return the successful `f` operations between 1.5 s and 3 s, while n3 is isolated."""
     completions = [op for op in run.client_ops if (op.f, op.type) == (f, OK)]
     return [op for op in completions if 1500 * MS < op.time < 3 * SECOND]
 
@@ -114,7 +117,7 @@ def test_partitioned_follower_keeps_serving_stale_reads(seeds: Seeds) -> None:
     for seed in seeds(2):
         run = run_with_n3_isolated(seed, "plain")
         if not any(op.f == "read" and op.type == OK and op.time < SECOND for op in run.client_ops):
-            continue  # nobody led yet when it was cut off, so its clients had no sessions
+            continue  # n3 was isolated before the first election, so its clients have no session.
         reads = ok_ops_during_partition(run, "read")
         assert len(reads) > 50 and {op.node for op in reads} == {"n3"}
         assert len({op.position for op in reads}) == 1
@@ -146,11 +149,11 @@ def test_oracle_detects_lost_or_duplicated_acknowledged_write() -> None:
     assert len(violations) == 1 and "expected error duplicate" in violations[0]
 
 
-# --- everything the tree can do
+# All tree operations
 
 
 def random_tree_op(rng: Random, number: int, system: System, thread: int) -> Op:
-    """Of few znodes: ephemeral, sequential and plain ones, watched, changed together, left."""
+    """Return a random operation on a few znodes, including watches, multis and session closes."""
     path = rng.choice(("/a/x", "/a/y", "/a/z"))
     roll = rng.random()
     if number < 10 or roll < 0.05:
@@ -183,9 +186,9 @@ def run_tree_workload(seed: int) -> StressRun:
         nodes=CLUSTER_SIZES[seed % len(CLUSTER_SIZES)],
         make_op=random_tree_op,
         fault_interval=200 * MS,
-        recovery=3 * SECOND,  # long enough for silent sessions to end
+        recovery=3 * SECOND,  # Long enough for idle sessions to expire.
         options={
-            "session_timeout": ("600ms", "1500ms")[seed // 2 % 2],  # faults outlast the short ones
+            "session_timeout": ("600ms", "1500ms")[seed // 2 % 2],  # Faults outlast 600 ms.
             "keep_log": True,
             "snapshot_every": (0, 60)[seed % 2],
         },
@@ -208,7 +211,7 @@ def test_tree_workload_satisfies_guarantees_under_random_faults(seeds: Seeds) ->
         log = merge_server_logs(run)
         assert all((d.log[-1], d.digest) == (log[-1], run.dumps[0].digest) for d in run.dumps)
 
-        # ephemerals die with their sessions
+        # Ephemeral znodes are deleted when their session ends.
         close_zxids = {
             line["value"]: line["position"] for line in log if line["type"] == "closeSession"
         }
@@ -221,7 +224,7 @@ def test_tree_workload_satisfies_guarantees_under_random_faults(seeds: Seeds) ->
         owners = {znode[6] for znode in state["znodes"].values()} - {None}
         assert owners <= set(state["sessions"])
 
-        # nothing is done twice
+        # No request is applied twice.
         apply_counts = Counter(
             (line["session"], line["seq"]) for line in log if line["session"] and not line["error"]
         )

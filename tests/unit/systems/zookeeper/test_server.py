@@ -1,6 +1,7 @@
-"""A server: reads from its own state in each session's order, watches, fencing, and refusals.
+"""Tests for a ZooKeeper server: sessions, request order, watches and fencing.
 
-n1 follows n2, whose log is put in by hand; so a test says itself what is committed when.
+In most tests n1 follows n2, whose messages are scripted, so the test controls when each entry
+commits.
 """
 
 from __future__ import annotations
@@ -63,13 +64,12 @@ def zxid(index: int) -> int:
     return make_position(1, index)
 
 
-# the sessions that the first entries open
+# The sessions that the first two log entries open.
 SESSION, OTHER_SESSION = (f"0x{zxid(1):x}", f"0x{zxid(2):x}")
 
 
 class FollowerFixture:
-    """n1 with what it has sent to clients (`to_clients`) and, for the service, to n2
-    (`to_leader`)."""
+    """The follower n1. Records its messages to clients and its session messages to the leader."""
 
     def __init__(self, *, open_sessions: bool = True) -> None:
         self.server = ZooKeeperServer(
@@ -87,7 +87,7 @@ class FollowerFixture:
             self.replicate(RaftEntry(1, "c9", 1, OpenSession(TIMEOUT_MS, "n3")))
 
     def replicate(self, *entries: RaftEntry[Any], commits: bool = True) -> FollowerFixture:
-        """n2 sends these entries, or none, and commits them."""
+        """Deliver `entries` from the leader. Without entries, this is a heartbeat."""
         prev_index, self._last_index = self._last_index, self._last_index + len(entries)
         commit = self._last_index if commits else prev_index
         append = AppendEntries(1, prev_index, 1 if prev_index else 0, entries, commit, 1)
@@ -96,7 +96,7 @@ class FollowerFixture:
     def commit_write(
         self, op: Any, session: str = OTHER_SESSION, attach: int = 1
     ) -> FollowerFixture:
-        """n2 commits the next write of a session."""
+        """Commit `op` as the next write of `session`."""
         last = self.server.machine.sessions[session].last_write_seq
         return self.replicate(RaftEntry(1, session, last + 1, SessionTxn(attach, last, op), 5))
 
@@ -104,7 +104,7 @@ class FollowerFixture:
         return self._apply_effects(self.server.receive(source, message, self.now))
 
     def request(self, body: Any, *, watch: bool = False, prev: int = 0) -> FollowerFixture:
-        """The next request of the session."""
+        """Deliver the next request of `SESSION`."""
         self._seq += 1
         return self.receive(SessionRequest(SESSION, 1, self._seq, prev, 0, body, watch))
 
@@ -122,17 +122,17 @@ class FollowerFixture:
 
     @property
     def stream(self) -> list[Any]:
-        """What was said in the session's stream, in order, without repetitions."""
+        """The payloads of the session's stream, in order and without duplicates."""
         items = {m.stream_seq: m.payload for _, m in self.to_clients if type(m) is StreamItem}
         return [items[number] for number in sorted(items)]
 
 
 def reply_positions(follower: FollowerFixture) -> list[tuple[int, int]]:
-    """(number, index) of each answer."""
+    """Return the sequence number and the log index of each reply."""
     return [(a.seq, a.zxid & 0xFFFFFFFF) for a in follower.stream if isinstance(a, SessionReply)]
 
 
-# --- sessions
+# Sessions
 
 
 def test_session_is_accepted_once_its_creation_commits() -> None:
@@ -187,7 +187,7 @@ def test_session_expiry_is_streamed_and_removes_its_watches() -> None:
     follower = FollowerFixture().commit_write(Create("/a")).request(GetData("/a"), watch=True)
     follower.replicate(RaftEntry(1, SESSION, 0, ExpireSession()))
     assert follower.stream[-1] == SessionExpiredNotice(zxid(4))
-    # its watches are gone
+    # The session's watches no longer fire.
     assert follower.commit_write(SetData("/a", 1)).stream[-1] == SessionExpiredNotice(zxid(4))
 
 
@@ -206,13 +206,13 @@ def test_server_without_leader_ignores_pings_and_eventually_reads() -> None:
     follower.now = 2 * SECOND
     count = len(follower.to_clients)
     assert len(follower.receive(SessionPing(SESSION, 1, 0)).to_clients) == count
-    assert len(follower.request(GetData("/")).to_clients) == count + 1  # old, as promised
+    assert len(follower.request(GetData("/")).to_clients) == count + 1  # A stale read is allowed.
     follower.now = TIMEOUT_MS * MS + 1
-    # its client has expired meanwhile
+    # The session may have expired by now, so the server does not reply.
     assert len(follower.request(GetData("/")).to_clients) == count + 1
 
 
-# --- the order of a session's requests
+# Request order within a session
 
 
 def test_read_is_served_immediately_from_local_state() -> None:
@@ -270,7 +270,7 @@ def test_unacknowledged_reply_is_resent_on_retry() -> None:
     assert type(follower.to_clients[-1][1]) is SessionPong
 
 
-# --- watches
+# Watches
 
 
 @pytest.mark.parametrize(
@@ -344,7 +344,7 @@ def test_missed_deletion_fires_once_for_two_watches_on_reconnect() -> None:
     assert len(follower.stream) == 1
 
 
-# --- another leader, and a snapshot
+# Leader changes and snapshots
 
 
 def test_pending_requests_are_resent_to_new_leader() -> None:
@@ -416,11 +416,11 @@ def test_server_detaches_session_of_long_silent_client() -> None:
     assert follower.server.connections == {}
 
 
-# --- a server that leads
+# Leader behavior
 
 
 def make_leader() -> ZooKeeperServer:
-    """n1 alone, which leads since 1 s."""
+    """Return the only server of a cluster, elected leader at 1 s."""
     server = ZooKeeperServer("n1", ("n1",), ZooKeeperStateMachine(), Random(1), tick=SECOND)
     server.start((), 0)
     server.on_timer(ELECTION_TIMER, SECOND)
@@ -450,7 +450,7 @@ def test_leader_logs_sessions_and_writes_forwarded_by_followers() -> None:
         server.receive("n2", ForwardedWrite(session, 1, 1, 0, Create("/a", 1, "e")), SECOND)
     assert server.machine.tree.znodes["/a"].ephemeral_owner == session
     assert [line["type"] for line in server.dump().log] == ["noop", "createSession", "create"]
-    assert server.connections == {}  # it is at n2
+    assert server.connections == {}  # The client is connected to n2.
 
 
 def test_leader_expires_session_that_no_server_reports() -> None:

@@ -1,4 +1,4 @@
-"""The ZooKeeper-like service in the shell: its commands, its answers, and clients that stay."""
+"""Tests for the ZooKeeper shell: command parsing, response formatting and client sessions."""
 
 from __future__ import annotations
 
@@ -204,7 +204,7 @@ def test_read_and_write_sets_use_matching_keys() -> None:
 
 
 def run_on_zookeeper(scenario: Any) -> list[Op]:
-    """Three clients that two threads share each, at n1, n2 and n3."""
+    """Run a scenario with one client each at n1, n2 and n3, and two threads per client."""
     spec = SystemSpec("zookeeper", 3, SHELL.options)
     system = SHELL.prepare(components.build_system(spec))
     return run_scenario(SimDriver(), scenario, system=system, concurrency=6, pipeline=2).ops

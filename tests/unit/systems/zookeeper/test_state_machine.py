@@ -1,4 +1,4 @@
-"""The service's state machine: sessions and their writes, snapshots, and random requests."""
+"""Tests for the ZooKeeper state machine: sessions, write order, snapshots and random requests."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ OUT_OF_ORDER = ZkFailure("OutOfOrder")
 
 
 class StateMachineFixture:
-    """A machine, and what is put into its log, at zxids 1, 2, ...; session 0x1 is open."""
+    """A state machine that applies entries at zxids 1, 2, ... Session 0x1 is already open."""
 
     def __init__(self, machine: ZooKeeperStateMachine | None = None) -> None:
         self.machine = machine or ZooKeeperStateMachine()
@@ -52,7 +52,7 @@ class StateMachineFixture:
         return self.last_applied[2]
 
     def txn(self, seq: int, op: Any, *, prev: int | None = None, attach: int = 1) -> Any:
-        """A write of session 0x1; its result."""
+        """Apply a write of session 0x1, and return its result."""
         session = self.machine.sessions.get("0x1")
         if prev is None:
             prev = session.last_write_seq if session else 0
@@ -60,7 +60,7 @@ class StateMachineFixture:
 
     @property
     def last_dump_entry(self) -> dict[str, Any]:
-        """The last entry as a dump shows it."""
+        """The last applied entry, as it appears in a dump."""
         return self.machine.describe_entry(*self.last_applied)
 
 
@@ -118,7 +118,7 @@ def test_late_attach_does_not_move_the_session() -> None:
     fixture = StateMachineFixture()
     fixture.apply("0x1", 0, AttachSession(3, "n3"))
     assert fixture.apply("0x1", 0, AttachSession(2, "n2")).result == MOVED
-    # the same, twice
+    # Repeating the current attach succeeds.
     assert fixture.apply("0x1", 0, AttachSession(3, "n3")).result == ZkSuccess("0x1")
     assert fixture.machine.sessions["0x1"].server == "n3"
 
@@ -167,7 +167,8 @@ def test_snapshot_holds_tree_sessions_owners_and_results() -> None:
     )
     assert restored.tree.size_bytes == fixture.machine.tree.size_bytes
     fixture.machine = restored
-    assert fixture.txn(2, Create("/a/e", None, "e"), prev=1).value[0] == "/a/e"  # as before
+    # The cached result.
+    assert fixture.txn(2, Create("/a/e", None, "e"), prev=1).value[0] == "/a/e"
     fixture.apply("0x1", 0, ExpireSession())
     assert sorted(restored.tree.znodes) == ["/", "/a"]
 
@@ -202,7 +203,7 @@ def test_snapshot_is_unaffected_by_concurrent_writes() -> None:
     assert restored.digest == digest != fixture.machine.digest
 
 
-# --- random requests
+# Random requests
 
 
 PATHS = ("/a", "/b", "/a/x", "/a/y", "/b/x", "/a/x/q", "/", "/a//", "/c")
@@ -227,7 +228,7 @@ def random_write(rng: Random) -> Any:
 
 
 def assert_tree_consistent(tree: DataTree) -> None:
-    """Size, digest, children and owners are what the znodes say."""
+    """Assert that size, digest, children and ephemeral owners agree with the znodes."""
     children: dict[str, set[str]] = {}
     owned: dict[str, set[str]] = {}
     size = digest = 0
@@ -261,11 +262,11 @@ def test_tree_stays_consistent_and_rejected_writes_change_nothing(seeds: Seeds) 
 
 
 class RandomEntryGenerator:
-    """Entries of a log: sessions that come, go and move, and writes in and out of their order."""
+    """A generator of log entries that open, move and end sessions, and write in or out of order."""
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
-        self._last_seq: dict[str, int] = {}  # by session: its last write
+        self._last_seq: dict[str, int] = {}  # The last write of each session.
 
     def next_entry(self, zxid: int) -> RaftEntry[Any]:
         rng, roll = self._rng, self._rng.random()
