@@ -1,4 +1,4 @@
-"""Watches: which change fires which, once, and what a session that comes again has missed."""
+"""Tests for watches: which changes trigger them, and events missed while disconnected."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from weaklink.systems.zookeeper.message import CHILD_WATCH, DATA_WATCH, EXIST_WA
 from weaklink.systems.zookeeper.server import WatchManager, distinct_watches, find_missed_event
 
 WATCH_KINDS = (DATA_WATCH, EXIST_WATCH, CHILD_WATCH)
-# made at 3, its children's last change at 5
+# Created at zxid 3, with the last data change at 7 and the last child change at 5.
 ZNODE_A: Znode = Znode(None, 3, 7, 5, 0, 0, None, 0, 0, 0)
 
 
