@@ -14,6 +14,10 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
 from weaklink.harness.base.options import OptionErrors, Options, convert_options
+from weaklink.harness.base.renamed_members import (
+    RENAMED_STATE_MACHINE_MEMBERS,
+    reject_renamed_members,
+)
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.nemesis import ClusterView, Nemesis
@@ -186,6 +190,7 @@ class DriverConfig(Struct, frozen=True):
     def create_client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
         """Create a workload client: the system's client, inside `wrap_client` if that is set."""
         client = self.system.client(client_id, home, rng)
+        reject_renamed_members(client, RENAMED_STATE_MACHINE_MEMBERS)
         return self.wrap_client(client, client_id, rng) if self.wrap_client else client
 
 
