@@ -556,7 +556,7 @@ class _TreeBuilder:
             if name not in self.environ and default is None:
                 message = f"the environment has no variable {name!r}"
                 self.report_issue(location, field, message, OptionCode.UNSET_VARIABLE)
-            if self.environ.get(name) == "...":  # Printed commands show secret values as dots.
+            if self.environ.get(name) == "...":  # Earlier releases printed values as dots.
                 hint = (
                     f"replace the dots in {name}=... with the real value, or omit that assignment"
                 )

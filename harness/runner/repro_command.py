@@ -38,7 +38,7 @@ def format_repro_command(plan: Plan, overrides: PlanOverrides) -> str:
             argv += ["--set", assignment]
     if overrides.results_dir != Path("results"):
         argv += ["--results-dir", str(overrides.results_dir)]
-    return shlex.join([*_env_placeholders(plan), *argv])
+    return _format_env_prefix(plan) + shlex.join(argv)
 
 
 def format_replay_command(run_dir: Path, plan: Plan | None = None) -> str:
@@ -47,19 +47,18 @@ def format_replay_command(run_dir: Path, plan: Plan | None = None) -> str:
     If `plan` is given, the command lists its environment variables. Pass only a plan that this
     process ran, not one from a run directory, which is untrusted input.
     """
-    return shlex.join(
-        [*(_env_placeholders(plan) if plan else ()), executable_name(), "replay", str(run_dir)]
-    )
+    prefix = _format_env_prefix(plan) if plan else ""
+    return prefix + shlex.join([executable_name(), "replay", str(run_dir)])
 
 
-def _env_placeholders(plan: Plan) -> list[str]:
-    """Return `NAME=...` for each environment variable that the plan uses.
+def _format_env_prefix(plan: Plan) -> str:
+    """Return `NAME="${NAME?}" ` for each environment variable that the plan uses.
 
-    The values are omitted because they may be secrets.
+    The values are omitted because they may be secrets. If a variable is not set, the shell reports
+    that instead of running a different test.
     """
-    return [
-        f"{name}=..." for name in find_variable_names(plan.variables.values()) if name in os.environ
-    ]
+    names = find_variable_names(plan.variables.values())
+    return "".join(f'{name}="${{{name}?}}" ' for name in names if name in os.environ)
 
 
 def executable_name() -> str:

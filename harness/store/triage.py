@@ -38,7 +38,8 @@ RESOLVED_DISPLAY_SESSIONS = 7  # For how many sessions a resolved failure is sti
 RETENTION_PERIOD = timedelta(days=90)  # Counted from the last occurrence.
 
 _WEAKLINK_COMMAND = re.compile(
-    r"((?:\w+=\.\.\. )*)\S*weaklink( (?:run|fuzz|explore|replay|maelstrom) .*)"
+    r'((?:\w+=(?:"\$\{\w+\?\}"|\.\.\.) )*)'  # Earlier releases wrote NAME=... for a variable.
+    r"(\S*weaklink( (?:run|fuzz|explore|replay|maelstrom) .*))"
 )
 
 
@@ -384,9 +385,9 @@ def _safe_repro_command(saved_command: str, run_dir: Path | None, executable: st
     """
     with suppress(ValueError):
         if (match := _WEAKLINK_COMMAND.fullmatch(saved_command)) and shlex.join(
-            shlex.split(saved_command)
-        ) == saved_command:
-            return f"{match[1]}{shlex.quote(executable)}{match[2]}"
+            shlex.split(match[2])
+        ) == match[2]:
+            return f"{match[1]}{shlex.quote(executable)}{match[3]}"
     return shlex.join([executable, "replay", str(run_dir)]) if run_dir else ""
 
 

@@ -492,7 +492,7 @@ def test_reproduce_command_names_variables_but_hides_their_values(
     monkeypatch.setenv("BUG", "split")
     monkeypatch.setenv("PASSWORD", "hunter2")
     (plan,) = load_plans(["kvd.yaml"], PlanOverrides())
-    prefix = "BUG=... PASSWORD=... weaklink"
+    prefix = 'BUG="${BUG?}" PASSWORD="${PASSWORD?}" weaklink'
     assert (
         format_repro_command(plan, PlanOverrides())
         == f"{prefix} run kvd.yaml --driver live --seed 0"
@@ -734,7 +734,7 @@ def test_check_prints_and_plots_counterexample(capsys: Output) -> None:
     Path("stale.jsonl").write_text(STALE_HISTORY)
     assert main(["check", "stale.jsonl", "--model", "register", "--plot-dir", "pics"]) == 1
     out = capsys.readouterr().out
-    assert "that no order allows (checked in isolation):" in out and "cannot be placed" in out
+    assert "that no order allows (checked in isolation):" in out and "cannot be linearized" in out
     assert Path("pics/stale/anomalies/1.svg").read_text().startswith("<?xml")
     assert main(["check", "stale.jsonl", "--model", "register", "--json"]) == 1
     (anomaly,) = json.loads(capsys.readouterr().out)["anomalies"]
@@ -836,7 +836,7 @@ def test_check_verifies_strict_serializability_of_list_append(capsys: Output) ->
     assert main(["check", "bad.edn", "--model", "list-append", "--json"]) == 1
     (result,) = read_json_lines(capsys)
     assert result["data"]["statement"] == (
-        "not strict serializable, but strong session serializable"
+        "does not satisfy strict serializable, but satisfies strong session serializable"
     )
     assert "T1 had returned 2 ms before T2 was called" in result["message"]
 

@@ -60,3 +60,10 @@ def test_moved_command_names_its_replacement(
 )
 def test_saved_command_is_offered_in_either_spelling(saved: str) -> None:
     assert _safe_repro_command(saved, None, "weaklink") == saved
+
+
+def test_saved_command_may_name_variables_but_not_run_other_programs() -> None:
+    for saved in ('BUG="${BUG?}" weaklink run a.yaml', "BUG=... weaklink run a.yaml"):
+        assert _safe_repro_command(saved, None, "weaklink") == saved
+    for saved in ('BUG="${BUG?$(id)}" weaklink run a.yaml', 'B="${B?}" weaklink run $(id)'):
+        assert _safe_repro_command(saved, None, "weaklink") == ""
