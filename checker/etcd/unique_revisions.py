@@ -25,7 +25,7 @@ READ_OP = "read"
 WRITE_OPS = ("write", "cas", "add")
 REVISION_REUSED = ConsistencyRule(
     FindingCode.REVISION_REUSED,
-    "revision given twice",
+    "revision reused",
     "one revision of a key had two different values",
 )
 

@@ -85,7 +85,7 @@ class AvailabilityChecker:
             rule = ConsistencyRule(
                 FindingCode.OUTAGE_TOO_LONG,
                 "outage",
-                f"no request succeeded for {length}; {limit_text}",
+                f"no operation succeeded for {length}; {limit_text}",
             )
             message = (
                 f"no operation succeeded for {length}, starting at "

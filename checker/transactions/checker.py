@@ -356,14 +356,19 @@ def _summarize_levels(
     held = [level for level in LEVELS if results[level].verdict == Verdict.VALID]
     below = {weaker for level in held for weaker in implied_levels(level)[1:]}
     strongest = next((level.name for level in held if level not in below), "none")
-    templates = {Verdict.INVALID: "not {}", Verdict.UNKNOWN: "whether {} is not known"}
+    templates = {
+        Verdict.INVALID: "does not satisfy {}",
+        Verdict.UNKNOWN: "may or may not satisfy {}",
+    }
     not_valid = [level for level in requested if results[level].verdict != Verdict.VALID]
     denials = [templates[results[level].verdict].format(level.name) for level in not_valid]
     satisfied = (
         " and ".join(level.name for level in requested if level not in not_valid) or strongest
     )
     statement = (
-        ", ".join([*denials, *([f"but {satisfied}"] if held else [])]) if denials else strongest
+        ", ".join([*denials, *([f"but satisfies {satisfied}"] if held else [])])
+        if denials
+        else strongest
     )
     if LINEARIZABLE_KEYS in requested and not denials and strongest != DEFAULT_LEVEL:
         statement = f"{strongest} and {LINEARIZABLE_KEYS.name}" if held else LINEARIZABLE_KEYS.name

@@ -72,7 +72,10 @@ class OkFractionChecker:
             history,
             [
                 Violation(
-                    ConsistencyRule(FindingCode.SUCCESS_RATE_TOO_LOW, "too few ok", headline), cause
+                    ConsistencyRule(
+                        FindingCode.SUCCESS_RATE_TOO_LOW, "success rate too low", headline
+                    ),
+                    cause,
                 )
             ],
             data,

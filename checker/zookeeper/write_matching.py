@@ -51,13 +51,13 @@ ACKNOWLEDGED_WRITE_LOST = ConsistencyRule(
 )
 SESSION_WRITE_SKIPPED = ConsistencyRule(
     FindingCode.SESSION_WRITE_SKIPPED,
-    "lost write passed over",
+    "session continued after a lost write",
     "a session's write was lost, and its later writes went through",
     "Z2",
 )
 FAILED_WRITE_VISIBLE = ConsistencyRule(
     FindingCode.FAILED_WRITE_VISIBLE,
-    "refused write done",
+    "failed write took effect",
     "a write took effect, though it was rejected",
     "Z3",
 )

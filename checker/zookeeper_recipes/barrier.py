@@ -64,7 +64,7 @@ LEFT_EARLY = ConsistencyRule(
 )
 ROUNDS_OVERLAP = ConsistencyRule(
     FindingCode.BARRIER_ROUNDS_OVERLAP,
-    "rounds mixed",
+    "rounds overlap",
     "a client began a new round of the barrier while another was still in the old one",
 )
 

@@ -56,7 +56,7 @@ CONFIG_MIXED = ConsistencyRule(
 )
 UNWRITTEN_CONFIG = ConsistencyRule(
     FindingCode.UNWRITTEN_VALUE,
-    "configuration from nowhere",
+    "configuration never written",
     "a client read a configuration that no client had written",
 )
 STALE_CONFIG = ConsistencyRule(

@@ -71,7 +71,7 @@ from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.op import INFO
 
 TOKEN_REUSED = ConsistencyRule(
-    FindingCode.TOKEN_REUSED, "token given twice", "a fencing token was given out twice"
+    FindingCode.TOKEN_REUSED, "token reused", "a fencing token was given out twice"
 )
 TOKEN_NOT_INCREASING = ConsistencyRule(
     FindingCode.TOKEN_NOT_INCREASING,
@@ -440,8 +440,8 @@ def _explain_partial_update(history: History, acquire: Call, read: Call) -> Viol
     edges += [make_edge(call, read, "wr", str(call.invoke.value)) for call in writers]
     rule = ConsistencyRule(
         FindingCode.PARTIAL_UPDATE_VISIBLE,
-        "half-done work",
-        "a client that held the lock found half-done work",
+        "partial update visible",
+        "a client that held the lock found partial update visible",
     )
     return Violation(rule, message, read, (acquire, *writers), edges).with_rule_name
 

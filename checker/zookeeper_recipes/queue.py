@@ -54,7 +54,7 @@ DUPLICATE_DELIVERY = ConsistencyRule(
 )
 UNEXPECTED_ITEM = ConsistencyRule(
     FindingCode.ELEMENT_UNEXPECTED,
-    "item from nowhere",
+    "item never enqueued",
     "the queue delivered an item that had not been enqueued",
 )
 OUT_OF_ORDER = ConsistencyRule(

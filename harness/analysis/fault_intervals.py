@@ -209,7 +209,7 @@ class QuorumLoss(Struct, frozen=True):
 
 
 NODE_STATUS_BY_FAULT = {  # The status of the affected nodes, by start operation.
-    "start-partition": "cut off",
+    "start-partition": "isolated",
     "pause": "paused",
     "kill": "down",
     "lose-unsynced": "down",

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Mapping
 
 from weaklink.harness.analysis.fault_intervals import parse_role_report
+from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS
@@ -20,9 +21,9 @@ CoveragePoint = tuple[str, str]  # A cluster state, and an active fault or "".
 def find_coverage_points(history: History) -> frozenset[CoveragePoint]:
     """Return each cluster state of a run, both alone and paired with each active fault.
 
-    A state counts the live nodes by their last reported role: "2 follower, 1 leader". A fault is
-    described by its kind and the roles of its targets when it began: "partition of leader". Node
-    names and epochs are omitted, so that the points of different runs can be merged.
+    A state counts the live nodes by their last reported role: "2 follower nodes, 1 leader node". A
+    fault is described by its kind and the roles of its targets when it began: "partition of
+    leader". Node names and epochs are omitted, so that the points of different runs can be merged.
     """
     roles: dict[NodeId, str] = {}
     down: dict[str, tuple[NodeId, ...]] = {}  # Killed nodes, by package.
@@ -66,4 +67,4 @@ def _apply_fault_report(
 
 def _format_role_counts(roles: Mapping[NodeId, str]) -> str:
     counts = sorted(Counter(roles.values()).items())
-    return ", ".join(f"{count} {name}" for name, count in counts) or NO_ROLES
+    return ", ".join(pluralize(count, f"{name} node") for name, count in counts) or NO_ROLES

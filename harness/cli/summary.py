@@ -183,8 +183,11 @@ def _list_reasons(check: CheckOutcome, results: Mapping[str, CheckOutcome]) -> l
     if check.anomalies:  # The report has the full descriptions.
         return [headline or sanitize_line(check.anomalies[0])]
     message = sanitize_line(explain_outcome(check, results))
-    if headline.lower().rstrip(".") in message.lower():
+    if all(clause in message.lower() for clause in headline.lower().rstrip(".").split("; ")):
         return [message] if message else []
+    topic, _, detail = headline.partition(": ")
+    if detail and message.startswith(detail):
+        return [f"{topic}: {message}"]
     return [headline] if message.lower() in headline.lower() else [headline, message]
 
 

@@ -192,18 +192,18 @@ def _describe_znode_op(f: str, path: str, rest: list[Any]) -> PhraseTemplate:
 def _describe_outcome(call: Call) -> PhraseTemplate:
     f, completion = call.invoke.f, call.last_op
     if call.is_indeterminate:
-        return PhraseTemplate("had no answer", "?")
+        return PhraseTemplate("got no response", "?")
     if f in REMOVAL_OPS and (
         completion.value is None if call.is_ok else completion.error == "empty"
     ):
         return PhraseTemplate("found nothing", "→ nothing")
     if call.is_failed and completion.observed is not UNSET:
-        return PhraseTemplate("was refused, having seen {},", "✗ saw {}", [completion.observed])
+        return PhraseTemplate("failed, having observed {},", "✗ saw {}", [completion.observed])
     if call.is_failed:
         reason = (
             [] if completion.code is None else [UnquotedText(format_op_error(completion.code, 20))]
         )
-        return PhraseTemplate("was refused", "✗" + " {}" * len(reason), reason)
+        return PhraseTemplate("failed", "✗" + " {}" * len(reason), reason)
     is_echo = completion.value == call.invoke.value and f != "increment"
     if f not in QUERY_OPS and (completion.value is None or is_echo):
         return PhraseTemplate("was acknowledged", "✓")

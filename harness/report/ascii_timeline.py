@@ -141,7 +141,7 @@ def _format_remark(anomaly: Anomaly, index: int, call: Call, timed: bool) -> str
     """Format the last column of a row: the operation's interval, and why it is marked."""
     remarks = [format_call_interval(call)] if timed else []
     if index == anomaly.violating_op:
-        remarks.append(sanitize_line(anomaly.violation_label) or "cannot be placed")
+        remarks.append(sanitize_line(anomaly.violation_label) or "cannot be linearized")
     elif index in anomaly.optional_ops:
         remarks.append(EARLY_EFFECT_NOTE if anomaly.start_states else "its result does not matter")
     return "; ".join(filter(None, remarks))

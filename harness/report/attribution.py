@@ -233,22 +233,22 @@ def find_ruled_out_causes(
         if (kind := find_fault_kind(e.f)) and e.f in kind.start_ops
     ]
     if not fault_starts:
-        yield from ["A fault: none was injected."] if outcomes else []
+        yield from ["No fault was injected."] if outcomes else []
     elif (
         anomaly is not None and anomaly.verified and anomaly.window[1] < fault_starts[0].invoked_at
     ):
-        yield "A fault: none had begun yet."
+        yield "The anomaly occurred before the first fault began."
     elif verdicts.get("faults-applied") == Verdict.VALID and all(
         e.state == "installed" for e in fault_starts
     ):
         count = pluralize(len(fault_starts), "fault")
-        yield f"Faults that did not happen: all were confirmed ({count})."
+        yield f"Every injected fault was confirmed to have taken effect ({count})."
     if anomaly is not None and history.is_timed and history.is_time_ordered:
-        yield "Clients' clocks: one clock timed all operations, and no fault moves that clock."
+        yield "Clock skew did not distort the history: one fault-free clock timed all operations."
     if anomaly is not None and anomaly.verified:
-        yield "A bug in the checker's search: these operations also fail when checked in isolation."
+        yield "The checker's result was confirmed: these operations also fail in isolation."
     if verdicts.get("node-crashes") == Verdict.VALID:
-        yield "A crash: no node exited unexpectedly."
+        yield "No node exited unexpectedly."
     is_harness_healthy = not any(
         outcome.has_code(FindingCode.CHECKER_CRASHED) for outcome in outcomes.values()
     )
@@ -260,9 +260,9 @@ def find_ruled_out_causes(
     suspicious_codes = (NoteCode.CONTROLLER_STALLED, NoteCode.UNCONFIRMED_VIOLATION)
     if is_harness_healthy and not any(note.code in suspicious_codes for note in notes):
         stall = "time was simulated" if is_simulated else "the controller never stalled"
-        yield f"A problem in the harness: no checker crashed, and {stall}."
+        yield f"The harness shows no sign of a problem: no checker crashed, and {stall}."
     if trace is not None:
-        yield "Nondeterminism: a second run with the same seed was identical up to the failure."
+        yield "The run is deterministic: a rerun with the same seed matched up to the failure."
     passed_checks = [
         check_name
         for check_name, verdict in verdicts.items()
@@ -275,4 +275,4 @@ def find_ruled_out_causes(
             if verdicts.get(INVARIANTS_CHECK) == Verdict.INVALID
             else ""
         )
-        yield f"Other failures: these checks passed{until}: {', '.join(passed_checks)}."
+        yield f"These other checks passed{until}: {', '.join(passed_checks)}."

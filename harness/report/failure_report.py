@@ -347,7 +347,7 @@ def _describe_operations(
     anomaly: Anomaly, calls: Mapping[int, Call], history: History, faults: Sequence[FaultInterval]
 ) -> tuple[ReportedOperation, ...]:
     positions, operations = dict(anomaly.position_labels), []
-    violation = sanitize_line(anomaly.violation_label) or "cannot be placed"
+    violation = sanitize_line(anomaly.violation_label) or "cannot be linearized"
     for i in select_counterexample_ops(anomaly, calls, MAX_OPERATIONS):
         call = calls[i]
         position = call.completion.position if call.completion else UNSET

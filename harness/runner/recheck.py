@@ -84,7 +84,7 @@ def recheck_run(
                 findings=convert(stored.get("findings", ()), tuple[Finding, ...]),
             )
     if "convergence" not in results and not run.history.node_states:
-        notes += ("convergence was not checked: the nodes' final states were not saved",)
+        notes += ("convergence was not checked, because the nodes' final states were not saved",)
     return RecheckedRun(run, results, compare_all_with_expected(results, run.plan), notes)
 
 

@@ -455,12 +455,11 @@ def _collect_notes(
     yield from warn_duplicate_deliveries(check_results)
     if not hash_seed.is_hash_seed_fixed() and plan_info.simulates_user_code(plan, system):
         yield RunNote(NoteCode.HASH_SEED_NOT_FIXED, hash_seed.RANDOM_HASH_SEED_WARNING)
-    if (run.lacks_node_states or not system.reports_state) and not plan.properties:
-        can_configure = get_system_traits(plan.system.name).plan_defines_client
-        hint = ": set the system's `dump` to enable it" if can_configure else ""
-        message = (
-            f"convergence was not checked: the nodes of this system do not report their state{hint}"
-        )
+    traits = get_system_traits(plan.system.name)
+    lacks_states = run.lacks_node_states or not system.reports_state
+    if lacks_states and traits.can_report_state and not plan.properties:
+        hint = "; set the system's `dump` to enable the check" if traits.plan_defines_client else ""
+        message = f"convergence was not checked, because the nodes do not report their state{hint}"
         yield RunNote(NoteCode.CONVERGENCE_NOT_CHECKED, message)
     if sent := metrics.get("messages_between_nodes"):
         message = f"{sent / max(len(history.calls), 1):.3g} messages between nodes per operation"

@@ -36,7 +36,9 @@ _PAGE = re.compile(rb"<style>:root \{ color-scheme: light dark; --ink:")
 _PLOT = re.compile(rb'/svg" version="1.1">\s*<defs>')  # Matplotlib's output without its metadata
 _FAILURE_REPORT_FILES = {
     "failure.html": _PAGE,
-    "failure.md": re.compile(rb"\n\*\*Likely to blame: "),
+    "failure.md": re.compile(
+        rb"\n\*\*Likely (cause|to blame): "
+    ),  # The latter is from earlier releases.
     "failure.json": re.compile(rb'\A\{\s*"summary":.*"attribution":', re.DOTALL),
 }
 _REPORT_FILES = {

@@ -209,7 +209,7 @@ def describe_outcome(name: str, outcome: CheckOutcome) -> str:
         return f"no verdict from {check}: {first_clause(outcome.message or 'it gave no reason')}"
     summary = first_clause(outcome.message or f"{check} failed")
     if name == "invariants" and not outcome.has_code(ErrorCode.NODE_CRASHED):
-        summary = f"an invariant is broken: {summary}"
+        summary = f"an invariant was violated: {summary}"
     return _truncate_headline(outcome.summary) or summary
 
 

@@ -219,12 +219,12 @@ class InteractiveShell:
         )
         sessions = ""
         if self._command_set.has_sessions:
-            sessions = "have a session at each node and "
+            sessions = "Each node has a client session. "
             for index, client in enumerate(self._clients):
                 self._send_request(index, ShellRequest(CONNECT, client.home_node))
         self._quiet = False
         self._terminal.write_line(
-            f"{self._name} is up. You {sessions}talk to {self._clients[0].home_node}; `help` "
+            f"{self._name} is up. {sessions}Requests go to {self._clients[0].home_node}; `help` "
             "lists the commands."
         )
         self._terminal.write_line(self._format_node_table())

@@ -130,7 +130,7 @@ def _plot_invariant_violation(
 ) -> list[RenderedAnomaly]:
     """Plot the causal trace of an invariant violation. Return [] if the run has no trace."""
     path = run_dir / ANOMALIES_DIR / f"{INVARIANTS_CHECK}.svg"
-    title, sentence = "An invariant is broken", sanitize_line(result.message or "")
+    title, sentence = "An invariant was violated", sanitize_line(result.message or "")
 
     def plot() -> None:
         trace = load_causal_trace(run_dir)

@@ -160,7 +160,7 @@ def describe_verdict_row(row: VerdictRow) -> str:
     If the check states which consistency model held, its statement replaces the default wording.
     """
     if row.name == INVARIANTS_CHECK and row.verdict == Verdict.INVALID:
-        text = "an invariant is broken"
+        text = "an invariant was violated"
     else:
         default_text = describe_verdict(row.name, row.verdict, is_property=row.is_property)
         text = row.data.get("statement") or default_text

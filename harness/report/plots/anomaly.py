@@ -266,7 +266,7 @@ class _AnomalyPlot:
 
     def _draw_violation_tag(self, bar: OperationBar, y: float) -> None:
         """Draw the red label below the violating operation."""
-        text = sanitize_line(self.anomaly.violation_label) or "cannot be placed"
+        text = sanitize_line(self.anomaly.violation_label) or "cannot be linearized"
         tag_width = measure_text(text, 8, "bold") + 12
         end = min(bar.x1, self.right)
         x = min(max((bar.x0 + end - tag_width) / 2, self.left), self.right - tag_width)

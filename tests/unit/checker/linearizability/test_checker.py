@@ -484,7 +484,8 @@ def test_time_limit_gives_unknown_with_progress_and_hard_operations(
         "linearizable until "
     )
     assert (
-        '; hardest to order: cas 0 -> 1 of key "x" by process 1 (had no answer), ' in result.message
+        '; hardest to order: cas 0 -> 1 of key "x" by process 1 (got no response), '
+        in result.message
     )
     (undecided,) = result.data["undecided"]
     assert undecided["key"] == "x" and undecided["operations"] == 285

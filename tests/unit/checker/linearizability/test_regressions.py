@@ -106,7 +106,9 @@ def test_the_anomaly_that_rules_a_level_out_is_named(capsys: pytest.CaptureFixtu
     """Snapshot isolation allows G2, so the report must name G-single."""
     flags = "--model", "list-append", "--consistency-models", "snapshot-isolation"
     code, text = run_check(capsys, "g-single-called-g2.jsonl", *flags)
-    assert code == 1 and ": not snapshot isolation, but strong prefix\n" in text
+    assert (
+        code == 1 and ": does not satisfy snapshot isolation, but satisfies strong prefix\n" in text
+    )
     assert "G-single" in text and "G2" not in text
 
 

@@ -327,7 +327,10 @@ def test_weaker_isolation_level_can_be_requested() -> None:
 def test_result_lists_which_requested_levels_are_violated() -> None:
     result = check_history(CASES["write skew"][2], level="snapshot-isolation,serializable")
     assert result.verdict == Verdict.INVALID
-    assert result.data["statement"] == "not serializable, but snapshot isolation"
+    assert (
+        result.data["statement"]
+        == "does not satisfy serializable, but satisfies snapshot isolation"
+    )
 
 
 def test_write_conflict_on_unread_key_violates_snapshot_isolation() -> None:

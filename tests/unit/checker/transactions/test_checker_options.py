@@ -68,7 +68,7 @@ INITIAL_NINE_ARGS = "starts-at-nine.edn --model rw-register"
             0,
             ["serializable and linearizable for each"],
         ),
-        (TWO_LEVELS_ARGS + "strict-serializable", 1, ["not strict serializable"]),
+        (TWO_LEVELS_ARGS + "strict-serializable", 1, ["not satisfy strict serializable"]),
         (INITIAL_NINE_ARGS, 1, ["if registers start at 9, pass that value with --initial-value"]),
         (INITIAL_NINE_ARGS + " --initial-value 9", 0, [": strict serializable"]),
         (
@@ -91,7 +91,10 @@ def test_check_command_applies_level_allow_and_initial_flags(
 def test_stale_read_is_serializable_but_not_linearizable_per_key() -> None:
     stale = txn_history(list_txn(0, 1, 2, "ay1 ax1"), list_txn(1, 3, 4, "rx"))
     result = TransactionChecker("serializable,linearizable-keys").check(stale, UnlimitedBudget())
-    assert result.data["statement"] == "not linearizable for each key, but serializable"
+    assert (
+        result.data["statement"]
+        == "does not satisfy linearizable for each key, but satisfies serializable"
+    )
     assert "so not linearizable for each key: T1 had returned 1 ms before T2" in str(result.message)
 
 

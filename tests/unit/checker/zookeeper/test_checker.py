@@ -146,7 +146,7 @@ ANOMALIES_BY_BUG = {  # what each is called, and the rule that it breaks
     },
     "sync-not-awaited": {"stale after sync": "Z5", "read older than its session": "Z2"},
     "sync-raises-nothing": {"stale after sync": "Z5"},
-    "passes-lost-write": {"lost write passed over": "Z2"},
+    "passes-lost-write": {"session continued after a lost write": "Z2"},
     "read-moves-back": {"read moved back": "Z2"},
     "read-passes-own-write": {"missed its own write": "Z2"},
     "skips-entry": {"reply differs from the state": "Z3"},
@@ -297,7 +297,7 @@ def test_z3_detects_rejected_write_applied_in_log() -> None:
     history = FakeZkEnsemble(3).run(200)
     index = find_completion(history, lambda invocation, op: op.f == "setData" and op.type == "ok")
     corrupted = replace_op(history, index, type="fail", error="no-node")
-    assert "refused write done" in anomaly_names(corrupted)
+    assert "failed write took effect" in anomaly_names(corrupted)
 
 
 def test_z4_detects_write_observed_before_invocation() -> None:

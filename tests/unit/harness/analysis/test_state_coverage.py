@@ -30,10 +30,10 @@ def test_states_are_recorded_with_the_faults_active_in_them() -> None:
     ]
     ops = [replace(op, index=index, time=index) for index, op in enumerate(events)]
     assert find_coverage_points(History(ops)) == {
-        ("1 leader", ""),
-        ("1 follower, 1 leader", ""),
-        ("1 follower, 1 leader", "partition of leader"),
-        ("2 leader", ""),
-        ("2 leader", "partition of leader"),
-        ("1 leader", "kill of leader"),
+        ("1 leader node", ""),
+        ("1 follower node, 1 leader node", ""),
+        ("1 follower node, 1 leader node", "partition of leader"),
+        ("2 leader nodes", ""),
+        ("2 leader nodes", "partition of leader"),
+        ("1 leader node", "kill of leader"),
     }

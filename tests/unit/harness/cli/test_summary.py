@@ -80,10 +80,23 @@ def test_valid_auxiliary_checks_are_summarized() -> None:
     ("strongest", "statement", "suffix"),
     [
         ("strict serializable", "strict serializable", ""),
-        ("serializable", "not strict serializable, but serializable", ""),
+        ("serializable", "does not satisfy strict serializable, but satisfies serializable", ""),
         ("serializable", "read committed", " (strongest model known to hold: serializable)"),
     ],
 )
 def test_strongest_model_is_named_once(strongest: str, statement: str, suffix: str) -> None:
     check = replace(VALID, data={"strongest": strongest, "statement": statement})
     assert format_checks({"transactions": check}) == [f"transactions  valid: {statement}{suffix}"]
+
+
+@pytest.mark.parametrize(
+    ("headline", "message"),
+    [
+        ("never recovered: no add succeeded", "no add succeeded, though the last fault ended"),
+        ("no add succeeded; the limit is 1 s", "no add succeeded, from 2 s; the limit is 1 s"),
+    ],
+)
+def test_headline_that_overlaps_the_message_is_not_repeated(headline: str, message: str) -> None:
+    check = CheckOutcome(Verdict.INVALID, Verdict.VALID, message, summary=headline)
+    (line,) = format_checks({"availability": check})
+    assert line.count("no add succeeded") == 1 and line.endswith(message)

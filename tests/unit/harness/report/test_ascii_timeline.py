@@ -20,7 +20,7 @@ def test_bars_show_real_time_order(stale_read_anomaly: tuple[History, Anomaly]) 
     bars = {line.split()[2]: line for line in output if "process" in line}
     assert len(bars) == 3
     assert bars["2"].rindex("|") < bars["3"].index("|")
-    assert "|===|" in bars["3"] and bars["3"].endswith("cannot be placed")
+    assert "|===|" in bars["3"] and bars["3"].endswith("cannot be linearized")
 
 
 def test_timeline_is_ascii_except_for_history_values(
@@ -120,7 +120,7 @@ def test_short_op_late_in_history_shows_its_duration(builder: Any) -> None:
         b.build_anomaly(history, [write, read], read, [], "said"), index_calls(history)
     )
     assert text[1].endswith("10 ns to 20 ns")
-    assert text[2].endswith("5547.000 s, for 12 us; cannot be placed")
+    assert text[2].endswith("5547.000 s, for 12 us; cannot be linearized")
 
 
 def test_json_summary_preserves_history_values(builder: Any) -> None:

@@ -87,7 +87,7 @@ def test_warns_about_quorum_loss_and_names_unavailable_nodes() -> None:
     nodes = ["n1", "n2", "n3"]
     assert list(map(str, warn_lost_majority(build_history(*faults, *ok_ops), nodes))) == [
         "no majority was up from 3 s to 4.2 s, so no client was served: n1 was down and n3 was "
-        "cut off"
+        "isolated"
     ]
     assert (
         warn_lost_majority(

@@ -166,7 +166,7 @@ def test_plot_shows_anomaly_name_and_log_positions(tmp_path: Path) -> None:
         "log 1.10: noop",
     ):
         assert expected in text, expected
-    assert "cannot be placed" not in text
+    assert "cannot be linearized" not in text
 
 
 def test_history_without_events_has_no_marker_legend(tmp_path: Path) -> None:

@@ -100,12 +100,12 @@ def test_ops_are_ordered_and_annotated_with_node_roles_and_faults(
     ]
     assert report.operations[0].cluster_state.nodes[0] == ReportedNodeState("n1", "leader", 1, ())
     assert report.operations[2].cluster_state.nodes == (
-        ReportedNodeState("n1", "leader", 1, ("cut off",)),
+        ReportedNodeState("n1", "leader", 1, ("isolated",)),
         ReportedNodeState("n2", "leader", 2, ()),
         ReportedNodeState("n3", "follower", 1, ()),
     )
     assert report.conflict_edges[0].startswith("2 before 3")
-    assert "n1: leader, term 1, cut off" in (tmp_path / "failure.md").read_text()
+    assert "n1: leader, term 1, isolated" in (tmp_path / "failure.md").read_text()
 
 
 def test_logs_are_taken_from_around_the_time_of_the_finding(
@@ -243,7 +243,7 @@ def test_attribution_follows_codes_and_fields(
     assert report.attribution.component == component
     assert (
         report.summary
-        and f"Likely to blame: the {component}" in (tmp_path / "failure.html").read_text()
+        and f"Likely cause: the {component}" in (tmp_path / "failure.html").read_text()
     )
 
 
@@ -261,7 +261,12 @@ def test_causes_are_ruled_out_only_with_evidence(tmp_path: Path) -> None:
         }
         return " ".join(write_failure_report(tmp_path, results, history, **kwargs).ruled_out)
 
-    claims = ("Faults that did not", "in isolation", "no node exited", "A problem in the harness")
+    claims = (
+        "confirmed to have taken effect",
+        "in isolation",
+        "No node exited",
+        "The harness shows no",
+    )
     assert all(claim in ruled_out(True, Verdict.VALID) for claim in claims)
     assert not any(claim in ruled_out(None, Verdict.UNKNOWN) for claim in claims)
     assert "harness" not in ruled_out(True, Verdict.VALID, notes=[STALL_NOTE])

@@ -37,9 +37,10 @@ def test_page_reports_violation_first_and_explains_the_early_stop() -> None:
     table = rows(RESULTS)
     text, tone = summarize_verdicts(RESULTS)
     assert (
-        format_heading(RESULTS) == f"An invariant is broken: {VIOLATION_MESSAGE.partition(';')[0]}"
+        format_heading(RESULTS)
+        == f"An invariant was violated: {VIOLATION_MESSAGE.partition(';')[0]}"
     )
-    assert text == "An invariant is broken; linearizable until then"
+    assert text == "An invariant was violated; linearizable until then"
     assert tone == "bad"
     assert [row.name for row in table] == ["invariants", "linearizable", "faults-applied"]
     assert table[2].message == f"the run was stopped early: {NOT_HEALED_MESSAGE}"
@@ -50,9 +51,11 @@ def test_page_reports_expected_invariant_violation() -> None:
         **RESULTS,
         "invariants": CheckOutcome(Verdict.INVALID, Verdict.INVALID, VIOLATION_MESSAGE),
     }
-    assert summarize_verdicts(expected)[0].startswith("An invariant is broken, as the plan expects")
+    assert summarize_verdicts(expected)[0].startswith(
+        "An invariant was violated, as the plan expects"
+    )
     invariants_only = {"invariants": expected["invariants"]}
-    assert format_heading(invariants_only).startswith("As expected: an invariant is broken: ")
+    assert format_heading(invariants_only).startswith("As expected: an invariant was violated: ")
 
 
 def test_run_list_shows_invariant_violation_as_summary(tmp_path: Path) -> None:

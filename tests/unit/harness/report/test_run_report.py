@@ -202,7 +202,7 @@ def test_anomaly_plot_shows_summary_ops_fault_and_reasons(report_dir: Path) -> N
         "read → 4",
         "write 9 ?",
         "cas 7→8 ✗ busy",
-        "cannot be placed",
+        "cannot be linearized",
         "overwritten: read a value that the other replaced",
     ):
         assert expected in " ".join(text.split())

@@ -116,7 +116,7 @@ def test_unwritten_value_is_explained() -> None:
     saw = {"error": "precondition-failed", "observed": 2}
     refused = [(2, 3, "invoke", "cas", [1, 2]), (3, 3, "fail", "cas", [1, 2], saw)]
     assert first_anomaly(build_history(ok_op(0, 1, 0, "write", 1), refused)).description == (
-        "cas 1 -> 2 by process 3 was refused, having seen 2, at 3 ms, "
+        "cas 1 -> 2 by process 3 failed, having observed 2, at 3 ms, "
         "which no other operation tried to write"
     )
     early = first_anomaly(build_history(ok_op(0, 1, 0, "read", 9), ok_op(6, 7, 1, "write", 9)))
