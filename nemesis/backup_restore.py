@@ -48,12 +48,14 @@ class BackupRestoreNemesis:
         return self._restore(view)
 
     def _backup(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
+        """Yield the action that takes a backup on one of the nodes that `op` targets."""
         nodes, self._skip_reason = target.select_nodes(op, view, rng, view.is_running)
         for node in rng.sample(nodes, min(len(nodes), 1)):
             if (yield Backup(node)).applied:
                 self._nodes = view.nodes
 
     def _restore(self, view: ClusterView) -> ActionGenerator:
+        """Yield the actions that stop the backed-up nodes, restore their data and restart them."""
         nodes, self._nodes = self._nodes, ()
         for node in nodes:
             if node in view.up:
@@ -98,4 +100,5 @@ class RestoreOptions(TargetedOptions):
 
 
 def restore_fault(options: RestoreOptions) -> FaultDefinition:
+    """Define the `restore` fault, which takes a backup and later restarts all nodes from it."""
     return FaultDefinition(BackupRestoreNemesis(options.grace_period), "backup", "restore")

@@ -22,6 +22,14 @@ class NodeFaultNemesis:
     def __init__(
         self, kind: str, start_f: str, required_actions: frozenset[type], description: str = ""
     ) -> None:
+        """Create the nemesis.
+
+        Args:
+            kind: The fault's name in reports, such as "kill" or "clock".
+            start_f: The name of the operation that starts the fault.
+            required_actions: The action types that the driver must support.
+            description: Text that follows the affected nodes' names in a report.
+        """
         self.required_actions = required_actions
         self._kind, self._start_f, self._description = kind, start_f, description
         self._affected: tuple[NodeId, ...] = ()
@@ -51,8 +59,10 @@ class NodeFaultNemesis:
         )
 
     def _describe(self, applied: Sequence[Action]) -> str:
+        """Return the report's description of the actions that injected this fault."""
         return " ".join(filter(None, (*get_action_nodes(applied), self._description)))
 
 
 def get_action_nodes(actions: Sequence[Action]) -> tuple[NodeId, ...]:
+    """Return the node that each action applies to. Every action must have a `node`."""
     return tuple(action.node for action in actions)  # type: ignore[union-attr]

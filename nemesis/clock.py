@@ -76,15 +76,18 @@ class ClockNemesis(NodeFaultNemesis):
         return [self._make_action(node, rng) for node in nodes]
 
     def _make_action(self, node: NodeId, rng: Random) -> Action:
+        """Return the action that bumps or strobes the clock of `node`."""
         if isinstance(self._change, ClockStrobe):
             return StrobeClock(node, self._change.delta, self._change.period)
         return BumpClock(node, self._change.sample(rng))
 
     def _describe(self, applied: Sequence[Action]) -> str:
+        """Describe how each node's clock was changed, as in "n1 +20 ms, n2 -1.5 s"."""
         return ", ".join(map(_describe_action, applied))
 
 
 def _describe_action(action: Action) -> str:
+    """Describe a clock bump or strobe by its node and offset, as in "n1 +20 ms"."""
     if isinstance(action, StrobeClock):
         period = format_duration(action.period)
         return f"{action.node} {_format_offset(action.delta)} every other {period}"
@@ -122,6 +125,7 @@ class BumpClockOptions(TargetedOptions):
 
 
 def bump_clock_fault(options: BumpClockOptions) -> FaultDefinition:
+    """Define the `bump-clock` fault, which makes wall clocks jump once."""
     return FaultDefinition(
         ClockNemesis(ClockJump(options.delta or None, options.jitter or 0)),
         "bump-clock",
@@ -142,6 +146,7 @@ class StrobeClockOptions(TargetedOptions):
 
 
 def strobe_clock_fault(options: StrobeClockOptions) -> FaultDefinition:
+    """Define the `strobe-clock` fault, which makes wall clocks jump back and forth."""
     return FaultDefinition(
         ClockNemesis(ClockStrobe(options.delta, options.period)), "strobe-clock", "reset-clock"
     )

@@ -40,11 +40,19 @@ def complete_start(
     evidence: Mapping[str, Any] | None = None,
     blocked: Mapping[NodeId, Sequence[NodeId]] | None = None,
 ) -> Op:
-    """Build the completion of an op that starts a fault.
+    """Return the history record that reports the result of `op`, which starts a fault.
 
-    The state is "installed" if any action was applied. Otherwise it is "skipped", with the actions'
-    reasons or else `skip_reason`. `evidence` defaults to the sum over `results`. `blocked` maps
-    each node to the nodes whose messages it drops.
+    The reported state is "installed" if any action was applied, and "skipped" otherwise.
+
+    Args:
+        op: The nemesis operation.
+        fault: The fault's name in reports.
+        results: The results of the operation's actions.
+        targets: The affected nodes.
+        description: What the fault did, for reports.
+        skip_reason: Why the fault was skipped, if no action gives a reason.
+        evidence: Counts that show the fault's effect. The default is the sum over `results`.
+        blocked: Maps each node to the nodes whose messages it drops.
     """
     applied = any(result.applied for result in results)
     reasons = [result.reason for result in results if result.reason]
@@ -74,10 +82,10 @@ def complete_stop(
     skip_reason: str = NOTHING_TO_HEAL,
     evidence: Mapping[str, Any] | None = None,
 ) -> Op:
-    """Build the completion of an op that stops a fault.
+    """Return the history record that reports the result of `op`, which stops a fault.
 
-    The state is "healed", with evidence that the fault took effect. If there were no actions, it is
-    "skipped" with `skip_reason`. `evidence` defaults to the sum over `results`.
+    The reported state is "healed", or "skipped" with `skip_reason` if `results` is empty.
+    `evidence` holds counts that show the fault's effect; the default is the sum over `results`.
     """
     reasons = [result.reason for result in results if result.reason]
     return _make_completion(
@@ -94,18 +102,25 @@ def complete_stop(
 
 
 def get_package_name(op: Op) -> str:
-    """Return the name of the nemesis package that `op` belongs to."""
+    """Return the name of the scheduled fault (the nemesis package) that emitted `op`."""
     return str(op.value["package"])
 
 
 def _reported_package_name(op: Op, fault: str) -> str:
-    """Return the op's package name, or "" if it is the same as `fault`."""
+    """Return the name of the nemesis package that emitted `op`, for its fault report.
+
+    Return "" if the name equals `fault`, so that the report does not repeat it.
+    """
     name = get_package_name(op)
     return "" if name == fault else name
 
 
 def sum_evidence(results: Sequence[ActionResult]) -> dict[str, Any]:
-    """Combine the evidence of `results`: sum counts, and tally all other values."""
+    """Add up the evidence that actions gave of their effect, into counts by name.
+
+    Integers, such as numbers of dropped messages, are summed. For any other value, and for signals
+    and exit codes, the occurrences are counted, as in `{"killed": 2}`.
+    """
     total: dict[str, Any] = {}
     for result in results:
         for name, value in result.evidence.items():
@@ -144,4 +159,5 @@ def replace_evidence(op: Op, evidence: Mapping[str, Any]) -> Op:
 
 
 def _make_completion(op: Op, report: FaultReport) -> Op:
+    """Return `op` as a completed nemesis operation whose value is `report`."""
     return replace(op, type=INFO, value=msgspec.to_builtins(report))

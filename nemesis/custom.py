@@ -77,7 +77,7 @@ class CustomNemesis:
         self._undo_actions: list[Action] = []  # In reverse order of application.
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
-        """Return the fault function's actions, or on a stop the actions that undo them."""
+        """Return the actions of the user's fault function or, for a stop op, their inverses."""
         return list(self._undo_actions) if op.f == STOP_FAULT else list(self._fault_fn(view, rng))
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
@@ -105,6 +105,7 @@ class CustomNemesis:
 
 
 def _invert_actions(actions: Iterable[Action]) -> Iterable[Action]:
+    """Yield the actions that undo `actions`, skipping any that cannot be undone."""
     for action in actions:
         if isinstance(action, DropLinks | ShapeLinks):
             yield HealLinks(action.tag)
@@ -115,6 +116,7 @@ def _invert_actions(actions: Iterable[Action]) -> Iterable[Action]:
 
 
 def _affected_nodes(action: Action) -> Sequence[str]:
+    """Return the node that `action` applies to, or the endpoints of the links it affects."""
     if isinstance(action, DropLinks | ShapeLinks):
         return [end for link in action.links for end in link]
     return [action.node] if hasattr(action, "node") else []

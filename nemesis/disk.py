@@ -48,6 +48,14 @@ class DiskNemesis(NodeFaultNemesis):
         make_action: Callable[[NodeId], Action],
         description: str,
     ) -> None:
+        """Create the nemesis.
+
+        Args:
+            start_f: The name of the operation that starts the fault.
+            disk_fault: DISK_SLOW or DISK_FULL.
+            make_action: Returns the action that injects the fault on a node.
+            description: Text that follows the affected nodes' names in a report.
+        """
         required_actions = frozenset(
             {type(make_action("n1")), HealDisk, *([StartNode] if disk_fault == DISK_FULL else [])}
         )
@@ -66,6 +74,7 @@ class DiskNemesis(NodeFaultNemesis):
         return [self._make_action(node) for node in nodes]
 
     def _heal(self, view: ClusterView) -> ActionGenerator:
+        """Yield the actions that heal the disks, and restart nodes that crashed on a full disk."""
         for node in self._affected:
             result = yield HealDisk(node, self._disk_fault)
             if result.evidence.get("ended"):
@@ -74,7 +83,10 @@ class DiskNemesis(NodeFaultNemesis):
             yield StartNode(node)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Report the affected nodes, or on healing the counts that their disks recorded."""
+        """Report the nodes whose disks were made faulty, or were healed.
+
+        A report of healing includes each disk's counters, which show that the fault had an effect.
+        """
         if op.f == self._start_f:
             return super().complete_op(op, actions, results)
         pairs = list(zip(actions, results, strict=True))
@@ -143,9 +155,10 @@ class CorruptionNemesis:
         self.required_actions: frozenset[type] = required_actions | {CorruptRecord}
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
-        """Kill the targets and corrupt a record on each, or heal them.
+        """Return the actions that kill the targets and corrupt a record on each, or heal them.
 
-        Unless the last record is corrupted, each node is then started, and is expected to refuse.
+        Unless the `last_record` option is set, each corrupted node is restarted immediately, to
+        check that it detects the corruption and exits.
         """
         if op.f == HEAL_DISK:
             return (
@@ -179,6 +192,10 @@ class CorruptionNemesis:
         return replicas[: max(0, tolerated_failures)]
 
     def _corrupt(self, nodes: Sequence[NodeId], rng: Random) -> ActionGenerator:
+        """Yield the actions that kill each node, corrupt one of its records, and try to restart it.
+
+        If its last record was corrupted, the node stays down until the fault is healed.
+        """
         for node in nodes:
             if not (yield KillNode(node)).applied:
                 continue
@@ -189,7 +206,7 @@ class CorruptionNemesis:
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
         """Report the nodes that were corrupted or healed.
 
-        The evidence of a start counts the corrupted nodes, and those that refused to start.
+        A report of corruption counts the corrupted nodes, and those that then refused to start.
         """
         if op.f == HEAL_DISK:
             inner = self._kill_nemesis if self._last_record else self._wipe_nemesis
@@ -228,6 +245,7 @@ class SlowDiskOptions(TargetedOptions):
 
 
 def slow_disk_fault(options: SlowDiskOptions) -> FaultDefinition:
+    """Define the `slow-disk` fault, which delays every sync to disk."""
     return FaultDefinition(make_slow_disk_nemesis(options.delay), "slow-disk", HEAL_DISK)
 
 
@@ -236,6 +254,7 @@ class FillDiskOptions(TargetedOptions):
 
 
 def fill_disk_fault(options: FillDiskOptions) -> FaultDefinition:
+    """Define the `fill-disk` fault, which makes writes fail for lack of space."""
     return FaultDefinition(make_fill_disk_nemesis(), "fill-disk", HEAL_DISK)
 
 
@@ -244,6 +263,7 @@ class LoseUnsyncedOptions(TargetedOptions):
 
 
 def lose_unsynced_fault(options: LoseUnsyncedOptions) -> FaultDefinition:
+    """Define the `lose-unsynced` fault, which kills nodes and drops their unsynced writes."""
     return FaultDefinition(make_lose_unsynced_nemesis(), "lose-unsynced", HEAL_DISK)
 
 
@@ -252,6 +272,7 @@ class TornWriteOptions(TargetedOptions):
 
 
 def torn_write_fault(options: TornWriteOptions) -> FaultDefinition:
+    """Define the `torn-write` fault, which kills nodes and truncates a write mid-record."""
     return FaultDefinition(make_torn_write_nemesis(), "torn-write", HEAL_DISK)
 
 
@@ -269,6 +290,7 @@ class CorruptOptions(TargetedOptions):
 
 
 def corrupt_fault(options: CorruptOptions) -> FaultDefinition:
+    """Define the `corrupt` fault, which kills nodes and corrupts a stored record."""
     return FaultDefinition(
         CorruptionNemesis(reconfigure=not options.silent_wipe, last_record=options.last),
         "corrupt",

@@ -36,14 +36,17 @@ class ExecNemesis:
         self._is_running = False
 
     def fault_cycle(self, start_op: Op, duration: Nanos, stop_op: Op) -> Iterable[Any]:
-        """Return the ops that start the command, wait for its exit or timeout, and stop."""
+        """Return the schedule of one run of the command: start, wait for exit or timeout, stop.
+
+        `duration` is ignored.
+        """
         wait_for_exit = gen.when(
             lambda event: event.value == command_ended_state(start_op.value["package"])
         )
         return start_op, gen.time_limit(self._timeout, wait_for_exit), stop_op
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
-        """Start the command if it is not running, or wait for it if it is."""
+        """Return the action that starts the user's command (`run`) or awaits its exit (`ran`)."""
         package = completion.get_package_name(op)
         if op.f == "run":
             return (
@@ -52,7 +55,7 @@ class ExecNemesis:
         return (AwaitCommand(package),) if self._is_running else ()
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Report the command on a start, and how it exited on a stop."""
+        """Report the command line that was started (`run`), or how the command exited (`ran`)."""
         if op.f == "ran":
             self._is_running = False
             return completion.complete_stop(op, "run", results, targets=())
@@ -82,6 +85,7 @@ class ExecOptions(FaultOptions):
 
 
 def exec_fault(options: ExecOptions) -> FaultDefinition:
+    """Define the `exec` fault, which runs a user's command during the workload."""
     return FaultDefinition(
         ExecNemesis(tuple(map(str, options.command)), options.timeout), "run", "ran"
     )

@@ -80,6 +80,7 @@ class MembershipNemesis:
         return self._grow(view)
 
     def _shrink(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
+        """Yield the actions that remove each targeted node from the cluster, if that is safe."""
         members = [n for n in view.members or view.nodes if n not in self._removed]
         nodes, _ = target.select_nodes(op, view, rng, lambda n: n in members and view.is_running(n))
         self._skip_reason = (
@@ -113,6 +114,7 @@ class MembershipNemesis:
         return ""
 
     def _grow(self, view: ClusterView) -> ActionGenerator:
+        """Yield the actions that add back the running nodes that this fault removed."""
         self._skip_reason = completion.NOTHING_TO_HEAL
         for node in self._removed:
             if not view.is_running(node):
@@ -203,6 +205,10 @@ class KillAndWipeNemesis:
         return self._wipe_and_rejoin(killed, view)
 
     def _wipe_and_rejoin(self, killed: Sequence[NodeId], view: ClusterView) -> ActionGenerator:
+        """Yield the actions that remove, wipe, restart and re-add each of the `killed` nodes.
+
+        Also re-add running nodes whose earlier addition failed.
+        """
         waiting = [node for node in self._removed if node in view.up]
         for node in killed:
             # Remove it even if it does not appear to be a member, since the view may be stale.
@@ -219,6 +225,7 @@ class KillAndWipeNemesis:
             yield from self._rejoin(node)
 
     def _rejoin(self, node: NodeId) -> ActionGenerator:
+        """Yield the action that adds `node` back to the cluster, retrying if it fails."""
         if (yield from retry_action(make_add_action(node))).applied:
             self._removed = tuple(n for n in self._removed if n != node)
 
@@ -263,10 +270,11 @@ class ShardMoveNemesis:
         self._skip_reason = ""
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
-        """Begin a move, or finish the one that this fault began."""
+        """Return the actions that begin moving hash slots to another shard, or finish the move."""
         return self._begin_move(rng) if op.f == "start-move" else self._finish_move()
 
     def _begin_move(self, rng: Random) -> ActionGenerator:
+        """Yield the actions that begin moving a random range of hash slots to another shard."""
         self._skip_reason = "the previous move has not finished"
         size = rng.randint(self._min_slots, max(self._min_slots, SLOT_COUNT // 2))
         first = rng.randint(0, SLOT_COUNT - size)
@@ -280,6 +288,7 @@ class ShardMoveNemesis:
                 self._moving = move
 
     def _finish_move(self) -> ActionGenerator:
+        """Yield the action that waits for the current move of hash slots to finish, if any."""
         self._skip_reason = completion.NOTHING_TO_HEAL
         if (
             self._moving is not None
@@ -288,7 +297,7 @@ class ShardMoveNemesis:
             self._moving = None
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Report the slots that are moving, with source and target, or that the move finished.
+        """Report which hash slots began to move between which shards, or that the move finished.
 
         A move that could not be finished is retried by the next `stop-move`.
         """
@@ -312,6 +321,7 @@ class ShardMoveNemesis:
 
 
 def _make_move_action(f: str, move: Sequence[int]) -> RunAdminOp:
+    """Return the admin operation `f` for `move`, which is `(first slot, last slot, shard)`."""
     return RunAdminOp(invoke(f, list(move), process=NEMESIS))
 
 
@@ -329,6 +339,7 @@ class KillOptions(TargetedOptions):
 
 
 def kill_fault(options: KillOptions) -> FaultDefinition:
+    """Define the `kill` fault, which kills nodes and restarts them, optionally wiped."""
     nemesis = (
         KillAndWipeNemesis(reconfigure=not options.silent_wipe)
         if options.wipe
@@ -348,6 +359,7 @@ class MembershipOptions(TargetedOptions):
 
 
 def membership_fault(options: MembershipOptions) -> FaultDefinition:
+    """Define the `membership` fault, which removes cluster members and adds them back."""
     return FaultDefinition(MembershipNemesis(min_members=options.min_members), "shrink", "grow")
 
 
@@ -364,6 +376,7 @@ class MoveShardsOptions(FaultOptions):
 
 
 def move_shards_fault(options: MoveShardsOptions) -> FaultDefinition:
+    """Define the `move-shards` fault, which moves ranges of keys between shards."""
     return FaultDefinition(
         ShardMoveNemesis(shards=options.shards, min_slots=options.slots), "start-move", "stop-move"
     )

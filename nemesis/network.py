@@ -56,6 +56,10 @@ class _LinkNemesis:
         return self._plan_start(op, tag, view, rng)
 
     def _plan_start(self, op: Op, tag: str, view: ClusterView, rng: Random) -> Sequence[Action]:
+        """Return the action that starts this network fault, or nothing if it selects no link.
+
+        `tag` labels the action, so that the fault can be healed later.
+        """
         raise NotImplementedError
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
@@ -100,6 +104,10 @@ class PartitionNemesis(_LinkNemesis):
         self._clients, self._links = clients, tuple(links)
 
     def _plan_start(self, op: Op, tag: str, view: ClusterView, rng: Random) -> Sequence[Action]:
+        """Return the action that cuts the partition's links, or nothing if there are none.
+
+        `tag` labels the action, so that the partition can be healed later.
+        """
         if self._links:
             pairs = dict.fromkeys(" - ".join(sorted(link)) for link in self._links)
             self._targets, self._description = (), ", ".join(pairs)
@@ -118,9 +126,9 @@ class PartitionNemesis(_LinkNemesis):
 
 
 def cuts_any_link(spec: Any, nodes: Sequence[NodeId], managers: Sequence[NodeId]) -> bool:
-    """Return whether a partition with the target `spec` cuts a link in a healthy cluster.
+    """Return whether a partition with the target `spec` would cut any link between the nodes.
 
-    A role counts as one node.
+    All nodes are assumed to be up, and a role such as `leader` is assumed to select one node.
     """
     all_nodes = frozenset((*nodes, *managers))
     view = ClusterView(tuple(nodes), tuple(managers), all_nodes, frozenset(), {})
@@ -134,7 +142,11 @@ def cuts_any_link(spec: Any, nodes: Sequence[NodeId], managers: Sequence[NodeId]
 def _build_grudge(
     spec: Any, view: ClusterView, rng: Random
 ) -> tuple[Mapping[NodeId, Sequence[NodeId]], tuple[NodeId, ...]]:
-    """Return the grudge for the target `spec`, and the nodes that it isolates, if any."""
+    """Return `(grudge, isolated nodes)` for a partition with the target `spec`.
+
+    A grudge maps each node to the nodes whose messages it drops. Ring and bridge partitions isolate
+    no node.
+    """
     if isinstance(spec, dict):
         return {node: tuple(blocked) for node, blocked in spec.items()}, tuple(sorted(spec))
     all_nodes = (*view.nodes, *view.managers)
@@ -157,7 +169,10 @@ def _build_grudge(
 def _isolate_each(
     nodes: Sequence[NodeId], all_nodes: Sequence[NodeId]
 ) -> tuple[Mapping[NodeId, Sequence[NodeId]], tuple[NodeId, ...]]:
-    """Return a grudge that isolates each of `nodes` from every other node, and `nodes`."""
+    """Return `(grudge, nodes)` for a partition that cuts each of `nodes` off from all others.
+
+    A grudge maps each node to the nodes whose messages it drops.
+    """
     blocked: dict[NodeId, set[NodeId]] = {node: set() for node in all_nodes}
     for node in nodes:
         for other in all_nodes:
@@ -188,6 +203,10 @@ class PacketNemesis(_LinkNemesis):
         self.disturbs = frozenset(effect_names)
 
     def _plan_start(self, op: Op, tag: str, view: ClusterView, rng: Random) -> Sequence[Action]:
+        """Return the action that applies the packet faults, or nothing if no link is selected.
+
+        `tag` labels the action, so that the fault can be healed later.
+        """
         nodes: tuple[NodeId, ...] = ()
         links: Sequence[DirectedLink] = self._links
         if not links:
@@ -242,6 +261,7 @@ class LinkFaultOptions(FaultOptions):
         return [*dict.fromkeys(link for a, b in self.links or () for link in ((a, b), (b, a)))]
 
     def _check_links(self, targets: object) -> Iterator[OptionError]:
+        """Yield the errors in the `links` option, including a conflict with `targets`."""
         if self.links is UNSET:
             return
         if targets is not UNSET or self.clients is not UNSET:
@@ -255,6 +275,7 @@ class LinkFaultOptions(FaultOptions):
                 yield OptionError(("links",), f"{a} has no link to itself")
 
     def _links_or_targets(self, targets: object) -> Any:
+        """Return the `links` option as text if it is set, or else `targets` or its default."""
         if self.links is not UNSET:
             return ", ".join(f"{a} - {b}" for a, b in self.links)
         return super().effective_targets() if targets is UNSET else targets
@@ -280,10 +301,12 @@ class PartitionOptions(LinkFaultOptions):
             yield from target.find_errors(self.targets, PARTITION_SHAPES)
 
     def effective_targets(self) -> Any:
+        """Return the `links` option as text if it is set, or else `targets` or its default."""
         return self._links_or_targets(self.targets)
 
 
 def partition_fault(options: PartitionOptions) -> FaultDefinition:
+    """Define the `partition` fault, which cuts network links."""
     nemesis = PartitionNemesis(links=options.directed_links(), clients=bool(options.clients))
     return FaultDefinition(nemesis, "start-partition", "stop-partition")
 
@@ -325,6 +348,7 @@ class PacketOptions(LinkFaultOptions):
             yield OptionError((name,), "expected at least 1ms", OptionCode.OUT_OF_RANGE)
 
     def effective_targets(self) -> Any:
+        """Return the `links` option as text if it is set, or else `targets` or its default."""
         return self._links_or_targets(self.targets)
 
     def link_shape(self) -> dict[str, float]:
@@ -342,6 +366,7 @@ class PacketOptions(LinkFaultOptions):
 
 
 def packet_fault(options: PacketOptions) -> FaultDefinition:
+    """Define the `packet` fault, which delays, drops, duplicates or reorders messages."""
     links, clients = options.directed_links(), options.clients is not False
     nemesis = PacketNemesis(options.link_shape(), links=links, clients=clients)
     return FaultDefinition(nemesis, "start-packet", "stop-packet")
@@ -400,7 +425,10 @@ def client_links(nodes: Sequence[NodeId]) -> tuple[DirectedLink, ...]:
 def _find_two_sides(
     grudge: Mapping[NodeId, Sequence[NodeId]], all_nodes: Sequence[NodeId]
 ) -> list[list[NodeId]]:
-    """Return the smaller and the larger side of a complete partition, or [] for any other."""
+    """Return the two sides of a partition, smaller first, or [] if it is not a two-way split.
+
+    `grudge` maps each node to the nodes whose messages it drops.
+    """
     for node in sorted(grudge):
         far = sorted(grudge[node])
         near = [n for n in all_nodes if n not in far]
@@ -415,8 +443,10 @@ def describe_grudge(grudge: Mapping[NodeId, Sequence[NodeId]], all_nodes: Sequen
     >>> describe_grudge(split_grudge(["n1"], ["n2", "n3"]), ["n1", "n2", "n3"])
     '[n1] | [n2 n3]'
     >>> describe_grudge({"n1": ("n2",)}, ["n1", "n2", "n3"])
-    'n1 hears no n2'
+    'n1 drops messages from n2'
     """
     if sides := _find_two_sides(grudge, all_nodes):
         return " | ".join(f"[{' '.join(side)}]" for side in sides)
-    return ", ".join(f"{node} hears no {' '.join(grudge[node])}" for node in sorted(grudge))
+    return ", ".join(
+        f"{node} drops messages from {' '.join(grudge[node])}" for node in sorted(grudge)
+    )

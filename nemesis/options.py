@@ -27,7 +27,10 @@ class FaultOptions(ScheduleOptions):
     """The base class of the options of every built-in fault."""
 
     def effective_targets(self) -> Any:
-        """Return the targets from which each start operation takes one."""
+        """Return the fault's default target: the node that fired its trigger, or one random node.
+
+        Subclasses return their `targets` option instead, if it is set.
+        """
         return "one" if self.trigger is UNSET else TRIGGER_NODE
 
 
@@ -48,4 +51,5 @@ class TargetedOptions(FaultOptions):
         yield from target.find_errors(self.effective_targets())
 
     def effective_targets(self) -> Any:
+        """Return the `targets` option; by default the trigger's node, or else one random node."""
         return super().effective_targets() if self.targets is UNSET else self.targets

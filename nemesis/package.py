@@ -48,6 +48,7 @@ class NemesisPackage(Struct, frozen=True):
     final_generator: Any
 
     def __post_init__(self) -> None:
+        """Reject a nemesis that still uses the old name of a renamed method or attribute."""
         reject_renamed_members(self.nemesis, RENAMED_NEMESIS_MEMBERS)
 
 
@@ -96,10 +97,11 @@ def schedule_fault(
     interval: Nanos,
     name: str,
 ) -> NemesisPackage:
-    """Return a package whose start and stop operations follow `schedule`.
+    """Combine `fault` with a generator that starts and stops it according to `schedule`.
 
-    Each start operation carries one of `targets`. A nemesis may define `fault_cycle`, which returns
-    the operations of one injection, and `default_duration`, which applies if the plan gives none.
+    Each injection picks one of `targets`. `interval` is the default mean time between injections. A
+    nemesis may define `fault_cycle`, which returns the operations of one injection, and
+    `default_duration`, which applies if the plan gives none.
 
     Raises:
         OptionError: If the schedule lacks an option that this fault needs.
@@ -143,6 +145,11 @@ def _make_nemesis_op(f: str, value: Mapping[str, Any]) -> Op:
 
 
 def _require_duration(schedule: ScheduleOptions, default: Nanos | None, needed_by: str) -> Nanos:
+    """Return the fault's `duration` option, or else `default`.
+
+    Raises:
+        OptionError: If there is neither. The error points at the option named `needed_by`.
+    """
     duration = schedule.duration or default
     if duration is None:
         message = "requires `duration`, how long the fault lasts"
@@ -266,7 +273,10 @@ class CompositeNemesis:
         self._dropped_links: dict[str, Sequence[DirectedLink]] = {}  # Active partitions, by tag.
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
-        """Delegate to the op's package, with the view narrowed to the targeted service."""
+        """Return the actions for `op`, as planned by the nemesis that `op` names.
+
+        If `op` targets one service, that nemesis sees only the service's nodes.
+        """
         service, local_target = target.split_service(op.value.get("targets"))
         if service:
             view, op = (
@@ -278,7 +288,7 @@ class CompositeNemesis:
         return self._nemeses[op.value["package"]].plan_actions(op, view, rng)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Update the dropped links, and delegate to the op's package."""
+        """Record which links are now cut, and let the nemesis that `op` names report the result."""
         for action, result in zip(actions, results, strict=True):
             if isinstance(action, DropLinks) and result.applied:
                 self._dropped_links[action.tag] = action.links
@@ -288,6 +298,11 @@ class CompositeNemesis:
 
 
 def _heal_order(package: NemesisPackage) -> tuple[bool, bool]:
+    """Return the sort key that orders the healing of faults at the end of a run.
+
+    Faults that need admin operations come last. Within each group, those that restart nodes come
+    first.
+    """
     actions = package.nemesis.required_actions
     return RunAdminOp in actions, StartNode not in actions
 

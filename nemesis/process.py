@@ -36,6 +36,15 @@ class ProcessNemesis(NodeFaultNemesis):
         make_undo_action: Callable[[NodeId], Action],
         description: str = "",
     ) -> None:
+        """Create the nemesis.
+
+        Args:
+            kind: The fault's name in reports, such as "kill" or "pause".
+            start_f: The name of the operation that starts the fault.
+            make_action: Returns the action that injects the fault on a node.
+            make_undo_action: Returns the action that heals a node.
+            description: Text that follows the affected nodes' names in a report.
+        """
         super().__init__(
             kind,
             start_f,
@@ -45,7 +54,10 @@ class ProcessNemesis(NodeFaultNemesis):
         self._make_action, self._make_undo_action = make_action, make_undo_action
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
-        """Apply the fault to the targets that it does not affect yet, or undo it everywhere."""
+        """Return the actions that kill, stop or pause the targets, or that heal all affected nodes.
+
+        Targets that this fault already affects are skipped.
+        """
         self._affected = tuple(
             node for node in self._affected if self._is_still_affected(node, view)
         )
@@ -77,4 +89,5 @@ class PauseOptions(TargetedOptions):
 
 
 def pause_fault(options: PauseOptions) -> FaultDefinition:
+    """Define the `pause` fault, which suspends nodes with SIGSTOP."""
     return FaultDefinition(make_pause_nemesis(), "pause", "resume")

@@ -53,6 +53,10 @@ class ReplaceNemesis:
         return self._replace_nodes(nodes, choose_admin_node(view))
 
     def _replace_nodes(self, nodes: Sequence[NodeId], admin_node: NodeId) -> ActionGenerator:
+        """Yield the actions that replace each stopped node with a new, empty member of that name.
+
+        The replacement requests are sent to `admin_node`.
+        """
         for node in nodes:
             request = invoke(REPLACE_NODE, node, process=NEMESIS, node=admin_node)
             if (yield from retry_action(RunAdminOp(request))).applied:
@@ -78,6 +82,7 @@ class ReplaceOptions(RollingOptions):
 
 
 def replace_fault(options: ReplaceOptions) -> FaultDefinition:
+    """Define the `replace` fault, which swaps nodes for new members one at a time."""
     nemesis = RollingNemesis(
         ReplaceNemesis(options.grace_period), "replace", options.node_interval, DEFAULT_DOWNTIME
     )

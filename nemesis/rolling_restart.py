@@ -55,6 +55,15 @@ class RollingNemesis:
         default_duration: Nanos,
         rollback: UpgradeNemesis | None = None,
     ) -> None:
+        """Wrap `inner` so that it affects one node at a time.
+
+        Args:
+            inner: The nemesis that restarts, upgrades or replaces a node.
+            start_f: The name of the operation that starts the fault.
+            node_interval: The time between two nodes.
+            default_duration: The fault's duration, if the plan gives none.
+            rollback: For an upgrade, the nemesis that knows which nodes to roll back.
+        """
         self.required_actions, self.required_operations = (
             inner.required_actions,
             inner.required_operations,
@@ -69,7 +78,11 @@ class RollingNemesis:
         self._remaining: tuple[NodeId, ...] = ()  # The nodes that the rollout has not reached.
 
     def fault_cycle(self, start_op: Op, duration: Nanos, stop_op: Op) -> Iterable[Any]:
-        """Return the ops of one whole rollout; see `package.FaultCycle`."""
+        """Return the schedule that applies the fault to all its targets, one node at a time.
+
+        Each node is healed after `duration`. For an upgrade, `duration` instead separates the last
+        node's upgrade from the first rollback.
+        """
         wait, hold, rollback = gen.sleep(self._node_interval), gen.sleep(duration), self._rollback
         if rollback is None:
             cycle = (start_op, hold, stop_op)
@@ -85,7 +98,7 @@ class RollingNemesis:
         )
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
-        """Delegate to the inner nemesis, pointing each start op at the rollout's next node."""
+        """Return the wrapped nemesis's actions for `op`, limiting a start op to the next node."""
         if op.f == self._start_f:
             if not self._remaining:
                 nodes, _ = target.select_nodes(op, view, rng, view.is_running)
@@ -97,7 +110,7 @@ class RollingNemesis:
         return self._inner.plan_actions(op, view, rng)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Delegate to the inner nemesis, and abort the rollout if a node did not come back."""
+        """Let the wrapped nemesis report on `op`; end the rollout if a node did not restart."""
         failed = [a for a, r in zip(actions, results, strict=True) if not r.applied]
         admin_op_failed = (
             bool(failed) and failed[-1] is actions[-1] and isinstance(failed[-1], RunAdminOp)
@@ -108,7 +121,10 @@ class RollingNemesis:
 
 
 def make_restart_nemesis(grace_period: Nanos, start_f: str = "restart") -> ProcessNemesis:
-    """Return a nemesis that stops nodes with SIGTERM, and restarts them until ready."""
+    """Return a nemesis that stops nodes with SIGTERM, restarts them, and waits until ready.
+
+    A node that has not exited after `grace_period` is killed.
+    """
     return ProcessNemesis(
         start_f,
         start_f,
@@ -176,6 +192,10 @@ class UpgradeNemesis:
     def _reconfigure(
         self, node: NodeId, options: Mapping[str, Any]
     ) -> Generator[Action, ActionResult, bool]:
+        """Yield the action that sets the node's option overrides; return whether it was applied.
+
+        Empty `options` restore the original configuration.
+        """
         is_changed = (yield Reconfigure(node, options)).applied
         if is_changed:
             others = tuple(other for other in self._upgraded if other != node)
@@ -183,6 +203,7 @@ class UpgradeNemesis:
         return is_changed
 
     def _start(self, node: NodeId) -> Generator[Action, ActionResult, bool]:
+        """Yield the action that starts `node` and waits until it is ready; return whether it is."""
         is_up = (yield StartNode(node, wait_until_ready=True)).applied
         others = tuple(other for other in self._down if other != node)
         self._down = others if is_up else (*others, node)
@@ -231,6 +252,7 @@ class RestartOptions(RollingOptions):
 
 
 def restart_fault(options: RestartOptions) -> FaultDefinition:
+    """Define the `restart` fault, which gracefully restarts nodes one at a time."""
     nemesis = RollingNemesis(
         make_restart_nemesis(options.grace_period),
         "restart",
@@ -253,6 +275,7 @@ class UpgradeOptions(RollingOptions):
 
 
 def upgrade_fault(options: UpgradeOptions) -> FaultDefinition:
+    """Define the `upgrade` fault, which restarts nodes with new options one at a time."""
     is_random = options.at is UNSET and options.trigger is UNSET
     inner = UpgradeNemesis(
         options.to, options.grace_period, is_permanent=options.duration is UNSET and not is_random

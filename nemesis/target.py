@@ -84,6 +84,7 @@ def find_errors(targets: Any, shapes: Sequence[str] = ()) -> Iterator[OptionErro
 def _check_keyword(
     path: OptionPath, keyword: str, keywords: Sequence[str]
 ) -> Iterator[OptionError]:
+    """Yield an error if the target `keyword` is neither in `keywords` nor a node name."""
     if keyword not in keywords and not is_node_name(keyword):
         hint = (
             f"did you mean {ROLE_SYNONYMS[keyword]!r}?"
@@ -96,6 +97,11 @@ def _check_keyword(
 def _check_group(
     path: OptionPath, group: Sequence[str], keywords: Sequence[str], shapes: Sequence[str]
 ) -> Iterator[OptionError]:
+    """Yield the errors in `group`, a list of targets that one fault hits together.
+
+    `keywords` are the valid roles and counts. `shapes` are partition shapes, which a group must not
+    contain.
+    """
     if all(map(is_node_name, group)):
         yield from _check_nodes(path, group)
         return
@@ -115,6 +121,7 @@ def _check_group(
 
 
 def _check_grudge(path: OptionPath, grudge: Mapping[str, Sequence[str]]) -> Iterator[OptionError]:
+    """Yield the errors in `grudge`, which maps each node to the nodes whose messages it drops."""
     yield from _check_nodes(path, list(grudge))
     for node, blocked in grudge.items():
         if nodes := [name for name in blocked if name != CLIENTS]:
@@ -124,6 +131,7 @@ def _check_grudge(path: OptionPath, grudge: Mapping[str, Sequence[str]]) -> Iter
 
 
 def _check_nodes(path: OptionPath, names: Sequence[str]) -> Iterator[OptionError]:
+    """Yield errors unless `names` is a non-empty list of distinct, well-formed node names."""
     if not names:
         yield OptionError(path, "expected at least one node")
     for name in names:
@@ -142,7 +150,7 @@ def is_node_name(name: Any) -> bool:
 
 
 def is_symbolic_group(target: Any) -> bool:
-    """Return whether `target` is a list that contains a role or a count."""
+    """Return whether `target` is a list with a role (`leader`) or a count (`minority`) in it."""
     return isinstance(target, list) and not all(map(is_node_name, target))
 
 
@@ -233,6 +241,10 @@ def find_first_node(options: Mapping[str, Any], system: System) -> NodeId:
 
 
 def _is_group(targets: list[Any]) -> bool:
+    """Return whether a list of targets is hit together, rather than being a list of choices.
+
+    That is so if it has only node names, or repeats one keyword, as in `[follower, follower]`.
+    """
     if all(map(is_node_name, targets)):
         return True
     return isinstance(targets[0], str) and 1 < len(targets) == targets.count(targets[0])
@@ -298,7 +310,10 @@ def resolve_nodes(
 def _resolve_group(
     group: Sequence[str], view: ClusterView, rng: Random, eligible: Sequence[NodeId] | None
 ) -> tuple[NodeId, ...]:
-    """Select distinct nodes for each entry of `group`; empty if any entry has no match."""
+    """Return the nodes for a list of targets that are hit together, such as `[leader, one]`.
+
+    Each entry selects different nodes. The result is empty if any entry matches no node.
+    """
     selected: set[NodeId] = {*filter(is_node_name, group)}
     symbolic = [split_service(target) for target in group if not is_node_name(target)]
     # Resolve counts last, because they can use any node that is left.

@@ -136,6 +136,7 @@ class ToySystem(StateMachineSystem):
         self.node_class = SEEDED_BUGS[options.bug] if options.bug else ToyNode
 
     def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
+        """Create the state machine of one node."""
         return self.node_class(node_id, self.nodes)
 
     def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
@@ -183,7 +184,7 @@ class ToyNode:
         return effects
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
-        """Handle a message by its type."""
+        """Handle a client request, or a heartbeat or replication message from another node."""
         if isinstance(message, ToyRequest):
             return self._handle_request(message)
         self.last_contact[source] = now
@@ -230,6 +231,7 @@ class ToyNode:
         return effects
 
     def _send_heartbeats(self) -> list[Effect]:
+        """Send a heartbeat to every peer, and set the timer for the next one."""
         return [
             SetTimer("beat", HEARTBEAT_INTERVAL),
             *(Send(peer, ToyHeartbeat()) for peer in self.peers),
@@ -238,6 +240,7 @@ class ToyNode:
     # -- a client's request --
 
     def _handle_request(self, request: ToyRequest) -> list[Effect]:
+        """Execute a client's read, write or cas on the primary, or else forward it there."""
         if self.primary != self.node_id:
             return [Send(self.primary, request)]
         if request.f == "read":
@@ -260,6 +263,7 @@ class ToyNode:
         return self._start_write(write)
 
     def _read(self, request: ToyRequest) -> ToyReply:
+        """Return a reply with this node's current value and version of the request's key."""
         write = self.last_write_by_key.get(request.key)
         if write is None:
             return ToyReply(request.id)
@@ -282,6 +286,10 @@ class ToyNode:
         return max(write.id if write else 0, rejection.id if rejection else 0) >= request.id
 
     def _start_write(self, write: ToyWrite) -> list[Effect]:
+        """Apply and persist a write on the primary, and send it to the in-sync backups.
+
+        The client gets its reply once all live backups have acknowledged the write.
+        """
         self._apply(write)
         effects: list[Effect] = [Persist(write)]
         for backup, writes in self.unacked.items():
@@ -297,11 +305,13 @@ class ToyNode:
         return [Send(write.client, ToyReply(write.id, "", write.value, write.seq))]
 
     def _reply_to_acked(self, writes: Iterable[ToyWrite]) -> list[Effect]:
+        """Reply to the client of each write that all live backups have acknowledged."""
         return [reply for write in writes for reply in self._reply_if_acked(write)]
 
     # -- primary and backup --
 
     def _handle_write(self, source: NodeId, write: ToyWrite) -> list[Effect]:
+        """As a backup, acknowledge the primary's write, and store it unless it is outdated."""
         current = self.last_write_by_key.get(write.key)
         if current and current.seq >= write.seq:
             return [Send(source, ToyWriteAck(write.seq))]
@@ -309,6 +319,7 @@ class ToyNode:
         return [Persist(write), Send(source, ToyWriteAck(write.seq))]
 
     def _handle_write_ack(self, backup: NodeId, seq: int) -> list[Effect]:
+        """Record a backup's acknowledgment of write `seq`; reply to the client after the last."""
         write = self.unacked.get(backup, {}).pop(seq, None)
         return self._reply_if_acked(write) if write else []
 
@@ -328,6 +339,7 @@ class ToyNode:
         return [*self._reply_to_acked(acked), *(Send(backup, write) for write in writes.values())]
 
     def _apply(self, write: ToyWrite) -> None:
+        """Apply a write to the in-memory registers and log, without persisting it."""
         self.seq = max(self.seq, write.seq)
         self.last_write_by_key[write.key] = self.last_write_by_client[write.client] = write
         self.log.append(write)
@@ -349,6 +361,7 @@ class RejectingToyNode(ToyNode):
     """A node with the seeded bug `refuse-all`, which rejects every operation."""
 
     def _handle_request(self, request: ToyRequest) -> list[Effect]:
+        """Reject every request with the error "refused"."""
         return [Send(request.client, ToyReply(request.id, "refused"))]
 
 
@@ -380,6 +393,7 @@ class _ToyClient:
 
 
 def _make_completion(op: Op, node: NodeId, reply: ToyReply) -> Op:
+    """Return `op` completed as ok or fail, according to the `reply` from `node`."""
     fields: dict[str, Any] = {"node": node}
     if reply.error == "refused":
         return fail(op, reply.error, **fields)

@@ -63,6 +63,10 @@ def decide_admin_request(
 def _remove_node(
     layout: ClusterLayout, initial_layout: ClusterLayout, node: NodeId
 ) -> AdminDecision:
+    """Decide the next step of removing `node`: mark it as removed, then wait for its eviction.
+
+    The request is rejected if `node` is the last usable node of its chain.
+    """
     chain_id = layout.chain_id_for_node(node)
     if node in layout.removed:
         return AdminDecision(done=chain_id is None)
@@ -84,6 +88,7 @@ def _remove_node(
 
 
 def _add_node(layout: ClusterLayout, initial_layout: ClusterLayout, node: NodeId) -> AdminDecision:
+    """Decide the next step of adding `node` back: make it a spare, then wait for it to join."""
     chain_id = layout.chain_id_for_node(node)
     if node not in layout.removed:
         if chain_id is not None:
@@ -111,7 +116,11 @@ def _add_node(layout: ClusterLayout, initial_layout: ClusterLayout, node: NodeId
 
 
 def _begin_move(layout: ClusterLayout, initial_layout: ClusterLayout, value: Any) -> AdminDecision:
-    """Start migrating the first contiguous range of requested slots that the target lacks."""
+    """Decide the next step of starting to move hash slots to another chain.
+
+    `value` is `[first slot, last slot, target chain]`. One migration covers the first contiguous
+    run of these slots that a single other chain owns. The request is done once it has started.
+    """
     if error := _validate_slot_range(layout, value):
         return AdminDecision(error=error)
     low, high, target = value
@@ -144,7 +153,10 @@ def _describe_migration(migration: SlotMigration | None) -> list[int]:
 
 
 def _move_range(layout: ClusterLayout, initial_layout: ClusterLayout, value: Any) -> AdminDecision:
-    """Decide like `_begin_move`, but report completion only when no migration is active."""
+    """Decide the next step of moving hash slots to another chain, until it owns them all.
+
+    `value` is `[first slot, last slot, target chain]`.
+    """
     decision = _begin_move(layout, initial_layout, value)
     return AdminDecision() if layout.migration is not None and not decision.error else decision
 
@@ -221,17 +233,20 @@ class CraqAdminRouter:
         self._active = client
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
-        """Start `op` on the client that handles its function."""
+        """Start `op`: on the admin client for an admin operation, or else on the data client."""
         self._active = self._admin_client if op.f in CRAQ_ADMIN_OPERATIONS else self._client
         return self._active.invoke(op, now)
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
-        """Pass a message to the active client, unless it is a late reply to the other client."""
+        """Pass a message to the client (data or admin) that is running the current operation.
+
+        Late replies to the idle client are dropped.
+        """
         is_admin_reply = isinstance(message, CraqAdminReply)
         if is_admin_reply != (self._active is self._admin_client):
             return ()
         return self._active.receive(source, message, now)
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Pass a timer event to the active client."""
+        """Pass a timer event to the client (data or admin) that runs the current operation."""
         return self._active.on_timer(name, now)

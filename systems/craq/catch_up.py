@@ -52,7 +52,11 @@ class ReplicaCatchUp:
         return node.is_synced if node.position.is_member else self.caught_up_epoch == node.epoch > 0
 
     def request_missing(self) -> list[Effect]:
-        """Request a log comparison or the next batch of entries, if either is still needed."""
+        """Request the log entries that this node lacks, if any.
+
+        A node with a predecessor first asks to compare logs with it. A spare or a joining head asks
+        for the next batch of entries.
+        """
         node = self.node
         if node.position.predecessor and not node.has_compared_logs:
             return [
@@ -64,7 +68,7 @@ class ReplicaCatchUp:
         return [self._make_catch_up_request()] if self._needs_state_transfer else []
 
     def finish_if_caught_up(self, now: Nanos) -> list[Effect]:
-        """Mark a joining node as synced if its log has reached `target_seq`."""
+        """Mark a joining node as synced once it has all entries that its predecessor reported."""
         node = self.node
         if node.is_synced or not node.has_compared_logs or node.store.last_seq < self.target_seq:
             return []
@@ -112,6 +116,7 @@ class ReplicaCatchUp:
         return [*self._truncate_log(reply.common_seq), *self.finish_if_caught_up(now)]
 
     def _truncate_log(self, common_seq: int) -> list[Effect]:
+        """Discard the log entries after `common_seq`, and persist the truncation."""
         node, store = self.node, self.node.store
         if common_seq >= store.last_seq:
             return []
@@ -148,6 +153,7 @@ class ReplicaCatchUp:
         return bool(node.epoch and not node.position.predecessor and not node.is_synced)
 
     def _make_catch_up_request(self) -> Effect:
+        """Request the next log entries: from the tail for a spare, or else from the successor."""
         node, position = self.node, self.node.position
         source = position.successor if position.is_member else position.tail
         return Send(source, CatchUpRequest(node.epoch, self.request_id, node.store.epoch_ends()))
@@ -189,7 +195,10 @@ class ReplicaCatchUp:
         ]
 
     def _select_entries(self, entries: Sequence[ChainEntry]) -> tuple[ChainEntry, ...]:
-        """Return the entries to transfer: all of them, both clean and dirty."""
+        """Return `entries` unfiltered, for transfer to a node that is catching up.
+
+        Seeded bugs override this method to omit entries.
+        """
         return tuple(entries)
 
     def on_catch_up_reply(self, source: NodeId, reply: CatchUpReply, now: Nanos) -> list[Effect]:

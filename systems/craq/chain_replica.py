@@ -150,7 +150,7 @@ class ChainReplica:
         return len(self.layout.chains) > 1
 
     def is_serving(self, now: Nanos) -> bool:
-        """Return whether this node is synced and holds a valid lease."""
+        """Return whether this node has every committed entry and holds an unexpired lease."""
         return self.is_synced and now < self.lease_expiry
 
     # -- implemented by CraqNode --
@@ -196,6 +196,7 @@ class ChainReplica:
         outcome: UpdateOutcome,
         txn_phase: TxnPhase | None = None,
     ) -> ChainEntry:
+        """Return the next log entry, which records `outcome` for a client's request."""
         return ChainEntry(
             self.store.last_seq + 1,
             self.epoch,
@@ -209,6 +210,7 @@ class ChainReplica:
         )
 
     def _evaluate_request(self, request: Request) -> UpdateOutcome:
+        """Compute the writes and the reply of an update request, without applying them."""
         f, key, value = request.f, request.key, request.value
         if f == TXN:
             return evaluate_txn(value, self.latest_version)
@@ -240,6 +242,7 @@ class ChainReplica:
     # -- updates go down the chain --
 
     def _on_update(self, source: NodeId, update: Update, now: Nanos) -> list[Effect]:
+        """Append and forward the predecessor's entries; send an Ack on a gap or a duplicate."""
         if not self.has_compared_logs or source != self.position.predecessor:
             return []
         new_entries, has_gap = self._accept_entries(update.entries)
@@ -277,10 +280,10 @@ class ChainReplica:
     # -- the tail commits, and acknowledgments go back up --
 
     def commit_at_tail(self, now: Nanos) -> list[Effect]:
-        """Commit all entries, reply to their clients and acknowledge, if this is a serving tail.
+        """If this node is the tail and may serve, commit its whole log and reply to the clients.
 
-        A newly promoted tail also replies to requests that its failed successor may not have
-        answered.
+        The predecessor gets an Ack. A newly promoted tail also replies to requests that its failed
+        successor may not have answered.
         """
         if not self.position.is_tail or not self.is_serving(now):
             return []
@@ -302,14 +305,20 @@ class ChainReplica:
         return not txn_phase.is_open and txn_phase.coordinator == self.position.chain_id
 
     def _make_reply(self, entry: ChainEntry) -> Send:
+        """Return the effect that sends the outcome recorded in `entry` to its client."""
         reply = Reply(entry.id, self.epoch, entry.error, entry.value, entry.version)
         return Send(entry.client, reply)
 
     def _make_ack(self, has_gap: bool = False) -> Send:
+        """Return the effect that reports this node's log and commit positions to its predecessor.
+
+        `has_gap` asks the predecessor to retransmit missing entries.
+        """
         ack = Ack(self.epoch, self.store.committed_seq, self.store.last_seq, has_gap)
         return Send(self.position.predecessor, ack)
 
     def _on_ack(self, source: NodeId, ack: Ack, now: Nanos) -> list[Effect]:
+        """Commit the entries that the successor acknowledged, and pass the Ack up the chain."""
         if source != self.position.successor or not self.is_synced:
             return []
         assert self.link is not None

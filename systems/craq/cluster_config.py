@@ -219,6 +219,7 @@ def initial_slot_owner(slot: int, num_chains: int) -> int:
 
 
 def _split_evenly(count: int, num_parts: int) -> list[tuple[int, int]]:
+    """Divide `range(count)` into nearly equal parts, and return each as `(start, end)`."""
     return [(count * i // num_parts, count * (i + 1) // num_parts) for i in range(num_parts)]
 
 

@@ -72,6 +72,7 @@ class ChainInvariants:
         self._check_update_propagation({node.node_id: node for node in nodes})
 
     def _check_layouts(self, nodes: Iterable[NodeStateMachine]) -> None:
+        """Check that the nodes' cluster layouts are valid, and that each version is unique."""
         for node in nodes:
             if isinstance(node, ChainManager | ChainReplica):
                 known = self.layouts.get(node.layout.version)
@@ -85,7 +86,11 @@ class ChainInvariants:
                     )
 
     def _check_new_layout(self, layout: ClusterLayout) -> None:
-        """Check a layout that is seen for the first time."""
+        """Record a new cluster layout, and check its chains.
+
+        They must be disjoint, non-empty and within their target lengths, and an epoch must always
+        have the same members.
+        """
         self.layouts[layout.version] = layout
         if self.slot_checker is None and len(layout.chains) > 1:
             self.slot_checker = SlotOwnershipChecker(len(layout.chains))
@@ -108,7 +113,10 @@ class ChainInvariants:
                 )
 
     def _check_handovers(self, nodes: Iterable[ChainReplica]) -> None:
-        """Check that a source chain's current members have logged the handover of each takeover."""
+        """Check that no chain took over hash slots that their previous owner has not given up.
+
+        Every up-to-date member of the source chain must have the handover in its log.
+        """
         for migration_id in self.slot_checker.unmatched_takeovers if self.slot_checker else ():
             migrations = [layout.migration for layout in self.layouts.values()]
             migration = next((m for m in migrations if m and m.id == migration_id), None)
@@ -133,6 +141,7 @@ class ChainInvariants:
         return node.epoch == self.layouts[max(self.layouts)].chains[node.position.chain_id].epoch
 
     def _check_commits_agree(self, node: ChainReplica) -> None:
+        """Check that the node committed the same entries as the other nodes of its chain."""
         checked_node, chain_id, start = self._commit_progress.get(
             node.node_id, (node, node.log_chain_id, 0)
         )
@@ -151,12 +160,13 @@ class ChainInvariants:
             elif store.log[i] != committed[i]:
                 actual, expected = describe_entry_pair(store.log[i], committed[i])
                 raise _log_divergence(
-                    i, f"{node.node_id} has committed {actual} where {expected} was"
+                    i,
+                    f"{node.node_id} has committed {actual} where {expected} was committed earlier",
                 )
         self._commit_progress[node.node_id] = (node, node.log_chain_id, store.committed_seq)
 
     def _check_txn_atomicity(self, entry: ChainEntry) -> None:
-        """Check that a transaction ends here as it did in other chains."""
+        """If `entry` commits or aborts a transaction, check that other chains decided the same."""
         txn_phase = entry.txn_phase
         if txn_phase is None or txn_phase.is_open:
             return
@@ -170,6 +180,7 @@ class ChainInvariants:
             )
 
     def _check_has_committed(self, node: ChainReplica) -> None:
+        """Check that the node's log contains every entry that its chain has committed."""
         committed = self.committed[node.position.chain_id]
         log, num_committed = node.store.log, len(committed)
         if len(log) < num_committed:
@@ -198,6 +209,7 @@ class ChainInvariants:
                 self._check_prefix(predecessor, successor)
 
     def _check_prefix(self, predecessor: ChainReplica, successor: ChainReplica) -> None:
+        """Check that the successor's log is a prefix of the predecessor's log."""
         pair = (predecessor.node_id, successor.node_id)
         checked_predecessor, checked_successor, start = self._prefix_progress.get(
             pair, (predecessor, successor, 0)
@@ -320,6 +332,10 @@ class SlotOwnershipChecker:
             self._check_migration(migration.migration_id)
 
     def _on_takeover_chunk(self, chain_id: int, migration: SlotTakeover, entry: ChainEntry) -> None:
+        """Record a chunk of migrated data that a chain committed, and check the chunks' order.
+
+        After the last chunk, the chain owns the migrated slots.
+        """
         chunks = self._takeovers.setdefault(migration.migration_id, [])
         if migration.chunk_number != len(chunks) + 1:
             raise InvariantViolationError(
@@ -333,7 +349,10 @@ class SlotOwnershipChecker:
             self._check_migration(migration.migration_id)
 
     def _check_migration(self, migration_id: int) -> None:
-        """Check that the received state equals the handed-over state, once both are known."""
+        """Check that a migration's target chain received exactly what the source chain gave up.
+
+        Do nothing until both the handover and the last chunk have been observed.
+        """
         handed_over, chunks = (
             self._handovers.get(migration_id),
             self._takeovers.get(migration_id, ()),
@@ -362,6 +381,10 @@ class SlotOwnershipChecker:
 
 
 def _describe_difference(label: str, expected: Mapping[Any, Any], actual: Mapping[Any, Any]) -> str:
+    """Describe how a migration's received data (`actual`) differs from the data sent.
+
+    `label` names the data: "keys" or "requests".
+    """
     lost = {key: value for key, value in expected.items() if actual.get(key) != value}
     unexpected = {key: value for key, value in actual.items() if expected.get(key) != value}
     return (

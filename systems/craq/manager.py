@@ -103,6 +103,7 @@ class ChainManager:
     # -- leases --
 
     def _on_lease_request(self, node: NodeId, request: LeaseRequest, now: Nanos) -> list[Effect]:
+        """Record a node's heartbeat, and reply with the layout and, if permitted, a lease."""
         self.lease_requests[node] = request
         if request.sent_at - request.last_acked_at < self.timeouts.failure_timeout:
             self.last_healthy_at[node] = now
@@ -133,7 +134,7 @@ class ChainManager:
         return []
 
     def _maybe_finish_migration(self, request: LeaseRequest, now: Nanos) -> list[Effect]:
-        """Finish the migration if the target reports that it has committed all chunks."""
+        """Finish the slot migration if the target chain reports having committed all its data."""
         migration = self.layout.migration
         if migration is None or request.finished_migration != migration.id:
             return []
@@ -158,9 +159,9 @@ class ChainManager:
     # -- layouts --
 
     def _reconfigure(self, now: Nanos) -> list[Effect]:
-        """Fence and then evict failed nodes, or admit a spare to a healthy chain.
+        """Evict failed nodes once their leases have expired, or add a spare to a healthy chain.
 
-        Each call publishes at most one layout.
+        The leases of failed nodes are no longer renewed. Each call publishes at most one layout.
         """
         layout = self.layout
         survivors_by_chain = [self._select_survivors(config, now) for config in layout.chains]
@@ -212,6 +213,10 @@ class ChainManager:
     def _largest_connected_subset(
         self, nodes: Sequence[NodeId], config: ChainConfig
     ) -> tuple[NodeId, ...]:
+        """Return the largest subset of `nodes` that can all reach each other, or () if none.
+
+        The chain's joining node alone does not count, because it may lack committed entries.
+        """
         for size in range(len(nodes), 0, -1):
             for subset in combinations(nodes, size):
                 if subset != (config.joining,) and self._are_fully_connected(subset):
@@ -219,6 +224,10 @@ class ChainManager:
         return ()
 
     def _is_healthy(self, node: NodeId, now: Nanos) -> bool:
+        """Return whether `node` had two-way contact with this manager recently enough.
+
+        The limit is the failure timeout.
+        """
         return now - self.last_healthy_at[node] < self.timeouts.failure_timeout
 
     def _are_fully_connected(self, nodes: Sequence[NodeId]) -> bool:
@@ -259,6 +268,7 @@ class ChainManager:
         return [Persist(layout), *self._announce()]
 
     def _adopt_layout(self, layout: ClusterLayout) -> None:
+        """Make `layout` the current layout in memory, without persisting or announcing it."""
         self.layout = layout
         self.evicting = self.evicting.intersection(layout.members())
 

@@ -151,7 +151,11 @@ class CraqNode(ChainReplica):
         return self.on_timer("tick", now)
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
-        """Dispatch a message by type, after checking its epoch or layout version."""
+        """Handle a message from a client, a manager or another replica.
+
+        A chain message from an older epoch is dropped. One from a newer epoch makes this node
+        request the current layout.
+        """
         kind = type(message)
         if kind is Request:
             return self._on_request(message, now)
@@ -195,6 +199,7 @@ class CraqNode(ChainReplica):
     # -- a client's request --
 
     def _on_request(self, request: Request, now: Nanos) -> list[Effect]:
+        """Serve a client's read or update, or redirect the client if its epoch differs."""
         if request.f == "read" and self.read_path.can_read_locally(request, now):
             return [self.read_path.reply_with_clean_version(request)]
         if request.epoch != self.epoch or not self.epoch:
@@ -204,7 +209,10 @@ class CraqNode(ChainReplica):
         return self._on_write(request, now)
 
     def _on_epoch_mismatch(self, request: Request, now: Nanos) -> list[Effect]:
-        """Send the client this node's layout, and refresh it if the client's epoch is newer."""
+        """Answer a request whose epoch is not this node's by sending the client the layout.
+
+        If the client knows a newer epoch, also request the current layout from the managers.
+        """
         if not self.layout.version:
             return [Send(request.client, NotReady(request.id, 0))]
         effects = self._refresh_layout(now) if request.epoch > self.layout.version else []
@@ -231,7 +239,10 @@ class CraqNode(ChainReplica):
         return self.append_entry(self._request_to_entry(request), now)
 
     def _on_duplicate_request(self, request: Request, last_request: ChainEntry) -> list[Effect]:
-        """Resend the reply to a committed duplicate. Otherwise, the tail will reply."""
+        """Resend the reply to a repeated request if its entry is committed; else do nothing.
+
+        The tail replies to an uncommitted request when it commits it.
+        """
         if (
             request.id == last_request.id
             and last_request.seq <= self.store.committed_seq
@@ -300,7 +311,10 @@ class CraqNode(ChainReplica):
         )
 
     def _on_lease_grant(self, grant: LeaseGrant, now: Nanos) -> list[Effect]:
-        """Adopt the manager's layout, and extend the lease from the time of its request."""
+        """Adopt the layout in a manager's grant, and extend this node's lease if one is granted.
+
+        The lease counts from when this node requested it.
+        """
         effects = self._adopt_layout(grant.layout, now)
         if grant.incarnation == self.incarnation and grant.requested_at > self.last_acked_at:
             self.last_acked_at = grant.requested_at
@@ -332,7 +346,11 @@ class CraqNode(ChainReplica):
             self.read_path.reset(0)
 
     def _enter_epoch(self, config: ChainConfig, now: Nanos) -> list[Effect]:
-        """Enter a new epoch, which may belong to a different chain."""
+        """Take up this node's role in a new epoch of a chain, whose members `config` lists.
+
+        Waiting client requests are redirected, and this node starts to fetch any entries that it
+        lacks.
+        """
         self.epoch = config.epoch
         position = self.position = ChainPosition(self.node_id, self.layout, self.all_nodes)
         self.is_synced = position.is_member and config.joining != self.node_id

@@ -72,7 +72,7 @@ class StalenessTracker:
         self._arrivals: deque[tuple[int, Nanos]] = deque()  # (seq, arrival time), oldest first
 
     def reset(self, last_seq: int) -> None:
-        """Forget all tracked state, and allow no weak reads until entry `last_seq` is committed."""
+        """Forget all arrival times, and allow no stale reads until `last_seq` is committed."""
         self._resume_seq = last_seq
         self._served_versions.clear()
         self._arrivals.clear()
@@ -102,9 +102,13 @@ class StalenessTracker:
     def is_within_bound(
         self, versions: KeyVersions | None, committed_seq: int, known_until: Nanos, now: Nanos
     ) -> bool:
-        """Return whether the key's clean version is fresh enough to serve.
+        """Return whether a key's committed version on this node satisfies the staleness bound.
 
-        Every entry that was committed before the time `known_until` has passed through this node.
+        Args:
+            versions: The key's versions, or None if it was never written.
+            committed_seq: The last log entry that this node knows to be committed.
+            known_until: A time such that all entries committed before it have reached this node.
+            now: The current time.
         """
         if committed_seq < self._resume_seq:
             return False
@@ -123,6 +127,7 @@ class StalenessTracker:
         return now - fresh_at < self._max_age
 
     def _drop_committed(self, committed_seq: int) -> None:
+        """Forget the arrival times of the log entries up to `committed_seq`."""
         while self._arrivals and self._arrivals[0][0] <= committed_seq:
             self._arrivals.popleft()
 
@@ -215,11 +220,16 @@ class CraqReadPath:
         return self._query_tail(request)
 
     def _make_reply(self, request: Request, value: Any, version: int) -> Send:
+        """Return the effect that answers a client's read with `value` and its `version`."""
         return Send(request.client, Reply(request.id, self.node.epoch, "", value, version))
 
     # -- version queries --
 
     def _query_tail(self, request: Request) -> list[Effect]:
+        """Hold a client's read, and ask the tail which version of the key is committed.
+
+        On the tail itself, the read waits for the next commit.
+        """
         node = self.node
         self.pending_reads[request.client] = request
         query = VersionQuery(node.epoch, request.client, request.id, request.key)
@@ -247,7 +257,7 @@ class CraqReadPath:
         return [Send(source, VersionReply(node.epoch, query.client, query.id, version))]
 
     def answer_deferred_queries(self, now: Nanos) -> list[Effect]:
-        """Retry the deferred version queries after a commit."""
+        """Retry the version queries that were waiting for a transaction on their key to end."""
         deferred, self.deferred_queries = self.deferred_queries, {}
         effects: list[Effect] = []
         for (source, client), query in deferred.items():
@@ -282,6 +292,7 @@ class CraqReadPath:
         ]
 
     def _dirty_value(self, versions: KeyVersions, version: int) -> Any:
+        """Return the value of `version`, which this node does not yet know to be committed."""
         return versions.dirty[version]
 
     def take_pending_reads(self) -> list[Request]:

@@ -83,7 +83,11 @@ class SlotMigrator:
         return self.owns_key(key)
 
     def can_accept_write(self, request: Request) -> bool:
-        """Return whether the first key is local and all the request's local keys are writable."""
+        """Return whether this chain owns the request's first key, and can write its own keys.
+
+        A key cannot be written while it migrates. Keys of other chains, in a multi-chain
+        transaction, are ignored.
+        """
         first_key, *other_keys = request_keys(request.f, request.key, request.value)
         chain_id_for_key, chain_id = self.node.layout.chain_id_for_key, self.node.position.chain_id
         local_keys = (key for key in other_keys if chain_id_for_key(key) == chain_id)
@@ -122,7 +126,7 @@ class SlotMigrator:
     def receive(
         self, source: NodeId, message: MigrationChunk | MigrationAck, now: Nanos
     ) -> list[Effect]:
-        """Handle a chunk or an acknowledgment from the other chain's head."""
+        """Handle a chunk of migrating data, or its acknowledgment, from another chain's head."""
         migration = self.node.layout.migration
         if migration is None:
             return []
@@ -150,9 +154,10 @@ class SlotMigrator:
     # -- the source's head --
 
     def _hand_over(self, migration: SlotMigration, now: Nanos) -> list[Effect]:
-        """Log the handover and, once it is committed, send the next chunk to the target.
+        """As the source chain's head, take the next step of giving the migrating slots away.
 
-        The last chunk is resent until the manager finishes the migration.
+        First log the handover. Once that is committed, send the keys to the target chain, one chunk
+        at a time. The last chunk is resent until the manager finishes the migration.
         """
         node = self.node
         if migration.id not in node.store.handovers:
@@ -173,11 +178,12 @@ class SlotMigrator:
         return not any(migration.includes_slot(key_to_slot(key)) for key in self.node.store.locks)
 
     def _committed_handover(self, migration: SlotMigration) -> HandoverState | None:
-        """Return the state to transfer, or None if the handover is not yet committed."""
+        """Return the keys and requests to migrate, or None until the handover entry commits."""
         state = self.node.store.handovers.get(migration.id)
         return state if state is not None and state.seq <= self.node.store.committed_seq else None
 
     def _count_chunks(self, state: HandoverState) -> int:
+        """Return how many chunks are needed to send the migrating data; at least one."""
         return max(1, -(-(len(state.writes) + len(state.completed_requests)) // self.chunk_size))
 
     def make_chunk(
@@ -200,7 +206,7 @@ class SlotMigrator:
     def _on_migration_ack(
         self, migration: SlotMigration, ack: MigrationAck, now: Nanos
     ) -> list[Effect]:
-        """Record the target's progress, and send the next chunk."""
+        """Record how many chunks the target chain has received, and send it the next one."""
         if migration.id != ack.migration_id:
             return []
         previous, self.acked_progress = self.acked_progress, (ack.migration_id, ack.chunks_received)
@@ -215,7 +221,10 @@ class SlotMigrator:
     def _on_migration_chunk(
         self, migration: SlotMigration, source: NodeId, chunk: MigrationChunk, now: Nanos
     ) -> list[Effect]:
-        """Log the chunk if it is the next one, and reply with the number of chunks received."""
+        """As the target chain's head, log a chunk of migrating data if it is next in order.
+
+        Reply with the number of chunks received so far.
+        """
         node, takeover = self.node, chunk.takeover
         is_target_head = migration.target == node.position.chain_id and node.is_active_head
         if not is_target_head or migration.id != takeover.migration_id:
@@ -233,6 +242,7 @@ class SlotMigrator:
         ]
 
     def _is_next_chunk(self, takeover: SlotTakeover) -> bool:
+        """Return whether `takeover` is the chunk that this chain needs next in its migration."""
         return takeover.chunk_number == self.count_received_chunks(takeover.migration_id) + 1
 
     def count_received_chunks(self, migration_id: int) -> int:

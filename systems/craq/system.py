@@ -102,12 +102,14 @@ class CraqOptions(Options):
     bug: str | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error for each option that conflicts with another."""
         return (
             OptionError((key,), message, OptionCode.CONFLICT)
             for key, message in self._find_conflicts()
         )
 
     def _find_conflicts(self) -> Iterator[tuple[str, str]]:
+        """Yield `(option name, error message)` for each option that conflicts with another."""
         if not self.ensemble and self.managers > 1:
             yield "managers", "must be 1 if `ensemble` is 0"
         bounds = [name for name in ("bound", "bound_versions") if getattr(self, name) is not None]
@@ -234,6 +236,7 @@ class Craq(StateMachineSystem):
         return CraqAdminRouter(CoroutineClient(client.run, timeout=self.timeout), admin_client)
 
     def invariants(self) -> InvariantChecker:
+        """Return a checker for the safety invariants of the chains' layouts and logs."""
         return ChainInvariants()
 
 
@@ -294,7 +297,11 @@ class CraqClient:
                 yield Sleep(RETRY_BACKOFF)
 
     def _choose_node(self, f: str, chain: Sequence[NodeId], is_first_attempt: bool) -> NodeId:
-        """Return the preferred node for the first attempt, and the next in turn for retries."""
+        """Return the node to send the operation `f` to.
+
+        A first attempt goes to the head for an update, and to a member of `chain` that serves reads
+        for a read. Retries go through all nodes in turn.
+        """
         if is_first_attempt and chain:
             if f != "read":
                 return chain[0]
@@ -305,7 +312,11 @@ class CraqClient:
         return self.nodes[self.node_index]
 
     def _resolve_pinned_node(self, node: NodeId, key: Any) -> NodeId:
-        """Return `node` if it is assigned to the key's chain, or else a fixed member of it."""
+        """Return the node to contact for an operation on `key` that is pinned to `node`.
+
+        That is `node` itself if it is in the key's chain or about to join it. Otherwise it is a
+        member of that chain, always the same one for a given `node`.
+        """
         chain_id = self.layout.chain_id_for_key(key)
         if chain_id == NO_CHAIN or self.layout.assigned_chain_id(node, self.nodes) == chain_id:
             return node
@@ -313,6 +324,7 @@ class CraqClient:
         return chain[self.nodes.index(node) % len(chain)]
 
     def _skip_node(self, target: NodeId) -> None:
+        """Move on to the next node for retries, if `target` (which failed) was the current one."""
         if target == self.nodes[self.node_index]:
             self.node_index = (self.node_index + 1) % len(self.nodes)
 
@@ -327,13 +339,17 @@ class CraqClient:
 
 
 def _op_to_request_fields(op: Op) -> tuple[str, Any, Any]:
-    """Return the `(f, key, value)` of the Request for `op`."""
+    """Return the `(f, key, value)` of the request that a client sends for `op`.
+
+    A transaction that consists of one read becomes a plain read.
+    """
     if op.f == TXN and len(op.value) == 1 and op.value[0][0] == "r":
         return "read", op.value[0][1], None
     return op.f, None if op.key is UNSET else op.key, op.value
 
 
 def _make_completion(op: Op, reply: Reply, node: NodeId) -> Op:
+    """Return `op` completed as ok or fail, according to the `reply` from `node`."""
     fields: dict[str, Any] = {"node": node}
     f, key, _ = _op_to_request_fields(op)
     if op.f == TXN:

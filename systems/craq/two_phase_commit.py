@@ -94,7 +94,11 @@ class TwoPhaseCommit:
     def on_phase_committed(
         self, entry: ChainEntry, txn_phase: TxnPhase, now: Nanos
     ) -> list[Effect]:
-        """Send the prepare, vote or decision messages for a newly committed phase."""
+        """Send the next two-phase commit messages, now that this chain has committed `entry`.
+
+        BEGIN is followed by prepare requests, PREPARE by a vote, and the coordinator's COMMIT or
+        ABORT by its decision.
+        """
         txn_id = (entry.client, entry.id)
         if txn_phase.kind == BEGIN:
             self.started_at.setdefault(txn_id, now)
@@ -132,7 +136,10 @@ class TwoPhaseCommit:
     # -- messages from other heads --
 
     def receive(self, message: TxnPrepare | TxnVote | TxnDecision, now: Nanos) -> list[Effect]:
-        """Handle a two-phase commit message if this node is the head. The sender retries."""
+        """Handle a two-phase commit message if this node is the addressed chain's head.
+
+        Otherwise drop it; the sender retries.
+        """
         if not self.node.is_active_head or message.target_chain != self.node.position.chain_id:
             return []
         if isinstance(message, TxnPrepare):
@@ -144,6 +151,11 @@ class TwoPhaseCommit:
         )
 
     def _on_prepare(self, prepare: TxnPrepare, now: Nanos) -> list[Effect]:
+        """As a participant, lock the transaction's keys and log PREPARE, or else vote no.
+
+        The vote is no if a key is locked or migrating, or an operation fails. A yes vote follows
+        once the entry is committed.
+        """
         store = self.node.store
         txn_id = (prepare.client, prepare.id)
         open_entry = store.open_txns.get(txn_id)
@@ -173,6 +185,10 @@ class TwoPhaseCommit:
         )
 
     def _on_vote(self, vote: TxnVote, now: Nanos) -> list[Effect]:
+        """As the coordinator, count a vote: abort on a no, and commit once all have voted yes.
+
+        If the transaction is already decided, resend the decision.
+        """
         store = self.node.store
         txn_id = (vote.client, vote.id)
         entry = store.open_txns.get(txn_id)
@@ -194,6 +210,7 @@ class TwoPhaseCommit:
         return self._decide(entry, entry.txn_phase, "", now)
 
     def _on_decision(self, decision: TxnDecision, now: Nanos) -> list[Effect]:
+        """As a participant, log the coordinator's decision to commit or abort a transaction."""
         txn_id = (decision.client, decision.id)
         entry = self.node.store.open_txns.get(txn_id)
         if entry is None or entry.txn_phase is None or entry.txn_phase.kind != PREPARE:
@@ -247,17 +264,20 @@ class TwoPhaseCommit:
         return effects
 
     def _send_vote(self, entry: ChainEntry, txn_phase: TxnPhase) -> list[Effect]:
+        """Send the coordinator a yes vote, with the results in this chain's PREPARE `entry`."""
         chain_id = self.node.position.chain_id
         return self._send_to_head(
             TxnVote(txn_phase.coordinator, entry.client, entry.id, chain_id, "", entry.value)
         )
 
     def _send_decision(self, chain_id: int, final_entry: ChainEntry) -> list[Effect]:
+        """Tell a participant chain whether `final_entry` committed or aborted the transaction."""
         return self._send_to_head(
             TxnDecision(chain_id, final_entry.client, final_entry.id, final_entry.error)
         )
 
     def _send_to_head(self, message: TxnPrepare | TxnVote | TxnDecision) -> list[Effect]:
+        """Send `message` to the head of its `target_chain`."""
         chain: Sequence[NodeId] = self.node.layout.chains[message.target_chain].nodes
         return [Send(chain[0], message)] if chain else []
 
@@ -270,6 +290,10 @@ def _remote_participants(txn_phase: TxnPhase) -> list[int]:
 def _micro_ops_for_chain(
     chain_id: int, micro_ops: Sequence[Any], chain_ids: Sequence[int]
 ) -> tuple[Any, ...]:
+    """Return the micro-operations that chain `chain_id` executes.
+
+    `chain_ids[i]` is the chain that owns the key of `micro_ops[i]`.
+    """
     return tuple(
         micro_op for micro_op, chain in zip(micro_ops, chain_ids, strict=True) if chain == chain_id
     )

@@ -138,7 +138,10 @@ class VersionedStore:
             self.apply_takeover(entry, entry.migration)
 
     def apply_handover(self, entry: ChainEntry, handover: SlotHandover) -> None:
-        """Give up ownership of the handed-over slots, and capture the state to transfer."""
+        """Give up the hash slots in `handover`, and save their keys for the target chain.
+
+        Each client's last request is saved too, so that the target can detect duplicates.
+        """
         writes = [
             VersionedWrite(
                 key,
@@ -162,7 +165,11 @@ class VersionedStore:
         )
 
     def apply_takeover(self, entry: ChainEntry, takeover: SlotTakeover) -> None:
-        """Record a chunk's completed requests and, with the last chunk, take over the slots."""
+        """Apply a received chunk of a slot migration.
+
+        Record the client requests that it contains, to detect duplicates. With the last chunk, this
+        chain becomes the owner of the slots.
+        """
         self.takeovers[takeover.migration_id] = entry
         for request in takeover.completed_requests:
             known = self.last_requests.get(request.client)
@@ -219,7 +226,7 @@ class VersionedStore:
         return newly_committed
 
     def mark_clean(self, entries: Iterable[ChainEntry]) -> None:
-        """Mark the versions that these newly committed entries wrote as clean."""
+        """Mark the key versions that these newly committed entries wrote as committed (clean)."""
         for entry in entries:
             if entry.txn_phase is not None and entry.txn_phase.is_open:
                 continue

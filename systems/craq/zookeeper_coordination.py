@@ -81,7 +81,7 @@ class EmbeddedZkClient:
         self._callbacks: dict[Any, OpCallback] = {}
 
     def start(self, now: Nanos) -> None:
-        """Create the client, with connection IDs that no earlier incarnation has used.
+        """Create the ZooKeeper client, with connection IDs unused before this node's restart.
 
         This must be called before any other method.
         """
@@ -109,7 +109,7 @@ class EmbeddedZkClient:
         return self._translate_effects(self._client.receive(source, message, now), now)
 
     def on_timer(self, name: str, now: Nanos) -> list[Effect]:
-        """Handle a timer for which `owns_timer` is true."""
+        """Pass a timer event to the ZooKeeper client. `owns_timer(name)` must be true."""
         return self._translate_effects(
             self._client.on_timer(name.removeprefix(ZK_TIMER_PREFIX), now), now
         )
@@ -120,6 +120,11 @@ class EmbeddedZkClient:
         return name.startswith(ZK_TIMER_PREFIX)
 
     def _translate_effects(self, effects: Iterable[Effect], now: Nanos) -> list[Effect]:
+        """Convert the ZooKeeper client's effects to effects of the node that embeds it.
+
+        Timer names get a prefix. Completed operations and watch or session events run their
+        callbacks, whose effects replace them.
+        """
         translated: list[Effect] = []
         for effect in effects:
             if isinstance(effect, SetTimer):
@@ -168,11 +173,17 @@ class RegisteredCraqNode(CraqNode):
         return self._register(now) if name == REGISTER_TIMER else super().on_timer(name, now)
 
     def _register(self, now: Nanos) -> list[Effect]:
+        """Start creating the ephemeral znode that shows that this replica is alive."""
         return self._zookeeper.submit(
             "create", [self._path, None, "e"], self._on_register_result, now
         )
 
     def _on_register_result(self, op: Op, now: Nanos) -> list[Effect]:
+        """Handle the result of creating this replica's ephemeral znode.
+
+        Create the parent if it is missing, replace a znode left from before a restart, or retry
+        later.
+        """
         if op.type == OK:
             return []
         if op.error == "no-node":
@@ -183,9 +194,11 @@ class RegisteredCraqNode(CraqNode):
         return [SetTimer(REGISTER_TIMER, REGISTER_RETRY_DELAY)]
 
     def _on_replace_result(self, op: Op, now: Nanos) -> list[Effect]:
+        """Retry the registration later, unless replacing this replica's old znode succeeded."""
         return [] if op.type == OK else self._schedule_retry(op, now)
 
     def _schedule_retry(self, op: Op, now: Nanos) -> list[Effect]:
+        """Set a timer to retry this replica's registration in ZooKeeper. `op` is ignored."""
         return [SetTimer(REGISTER_TIMER, REGISTER_RETRY_DELAY)]
 
     def _on_zookeeper_event(self, event: Op, now: Nanos) -> list[Effect]:
@@ -253,12 +266,19 @@ class ElectedManager(ChainManager):
     # -- the election --
 
     def _campaign(self, now: Nanos) -> list[Effect]:
+        """Try to become the leading manager by creating the ephemeral leader znode."""
+
         def on_result(op: Op, completed_at: Nanos) -> list[Effect]:
             return self._on_campaign_result(op, now, completed_at)
 
         return self._zookeeper.submit("create", [LEADER_PATH, self.node_id, "e"], on_result, now)
 
     def _on_campaign_result(self, op: Op, sent_at: Nanos, now: Nanos) -> list[Effect]:
+        """Handle the result of creating the leader znode, which was requested at `sent_at`.
+
+        On success, read the layout in order to lead. If another manager leads, watch its znode.
+        Otherwise retry later.
+        """
         if op.type == OK:
             self._extend_lease(sent_at)
             return self._zookeeper.submit("getData", CONFIG_PATH, self._on_config_read, now)
@@ -269,10 +289,11 @@ class ElectedManager(ChainManager):
         return [SetTimer(CAMPAIGN_TIMER, CAMPAIGN_RETRY_DELAY)]
 
     def _on_leader_exists(self, op: Op, now: Nanos) -> list[Effect]:
-        """Wait for the watch on the leader's znode, or retry if the znode is already gone.
+        """Handle the result of an `exists` query that sets a watch on the leader znode.
 
-        This manager may own the znode itself, if an earlier request timed out and it could not
-        close its session. It then resumes leadership.
+        If another manager owns the znode, wait for the watch. If the znode is gone, retry the
+        election. This manager may own it, if an earlier request timed out and it could not close
+        its session; it then resumes leadership.
         """
         if op.type != OK or op.value is None:
             return [SetTimer(CAMPAIGN_TIMER, CAMPAIGN_RETRY_DELAY)]
@@ -281,6 +302,10 @@ class ElectedManager(ChainManager):
         return []
 
     def _on_config_read(self, op: Op, now: Nanos) -> list[Effect]:
+        """Start leading with the layout read from ZooKeeper, or store the initial one first.
+
+        Step down if the read or the write fails.
+        """
         if op.type == OK:
             data, stat = op.value
             return self._become_leader(convert(data, ClusterLayout), stat["version"], now, now)
@@ -313,7 +338,7 @@ class ElectedManager(ChainManager):
         return [*self._announce(), *self._watch_nodes(now)]
 
     def _step_down(self, now: Nanos) -> list[Effect]:
-        """Close the session, so that another manager can be elected immediately."""
+        """Stop leading, and close the ZooKeeper session so that another manager can be elected."""
 
         def on_closed(op: Op, completed_at: Nanos) -> list[Effect]:
             return [SetTimer(CAMPAIGN_TIMER, CAMPAIGN_RETRY_DELAY)]
@@ -321,11 +346,16 @@ class ElectedManager(ChainManager):
         return [*self._become_standby(), *self._zookeeper.submit("close", None, on_closed, now)]
 
     def _become_standby(self) -> list[Effect]:
+        """Give up leadership and its lease, and report the role "standby"."""
         self.is_leader, self.lease_expiry = False, 0
         return self._announce("standby")
 
     def _on_zookeeper_event(self, event: Op, now: Nanos) -> list[Effect]:
-        """Handle a watch event or the end of the session."""
+        """React to a ZooKeeper event about the leader znode, the replicas or this session.
+
+        Run for election if the leader znode changed, list the replicas again if they changed, or
+        become a standby if the session ended.
+        """
         if event.f == "session":
             has_ended = event.value in ("expired", "closed")
             return (
@@ -356,6 +386,10 @@ class ElectedManager(ChainManager):
         return self._zookeeper.submit("setData", [LEADER_PATH, self.node_id, -1], on_renewed, now)
 
     def _extend_lease(self, sent_at: Nanos) -> None:
+        """Extend this manager's leadership after ZooKeeper accepted a write sent at `sent_at`.
+
+        The lease ends before the ZooKeeper session can expire, allowing for clock drift.
+        """
         self.lease_expiry = sent_at + round(self._session_timeout / (1 + self.timeouts.drift))
 
     def lease_duration_for(self, node: NodeId, now: Nanos) -> Nanos:
@@ -365,9 +399,14 @@ class ElectedManager(ChainManager):
     # -- replica registration --
 
     def _watch_nodes(self, now: Nanos) -> list[Effect]:
+        """List the replicas that are registered in ZooKeeper, and watch for changes."""
         return self._zookeeper.submit("getChildren", [NODES_PATH, True], self._on_nodes_listed, now)
 
     def _on_nodes_listed(self, op: Op, now: Nanos) -> list[Effect]:
+        """Record which replicas are registered in ZooKeeper, and whose znodes have vanished.
+
+        If the parent znode is missing, create it.
+        """
         if op.type != OK:
             if op.error == "no-node":
                 return self._zookeeper.submit(
@@ -380,15 +419,20 @@ class ElectedManager(ChainManager):
         return []
 
     def _on_nodes_path_created(self, op: Op, now: Nanos) -> list[Effect]:
+        """Resume watching the replicas' znodes after creating their parent, if still leading."""
         return self._watch_nodes(now) if self.is_leader else []
 
     def _is_healthy(self, node: NodeId, now: Nanos) -> bool:
+        """Return whether `node` is in recent contact and has not lost its ephemeral znode."""
         return node not in self.deregistered and super()._is_healthy(node, now)
 
     # -- layouts --
 
     def _reconfigure(self, now: Nanos) -> list[Effect]:
-        """Reconfigure unless a layout write is pending, so that evicted nodes stay fenced."""
+        """Evict failed nodes or admit a spare, unless a layout write to ZooKeeper is pending.
+
+        Waiting ensures that the nodes that the pending layout evicts get no new lease.
+        """
         return [] if self._is_writing else super()._reconfigure(now)
 
     def publish_layout(self, layout: ClusterLayout, now: Nanos) -> list[Effect]:

@@ -42,6 +42,7 @@ def apply_kv_request(body: MessageBody, current: Any) -> tuple[MessageBody, Any]
 
 
 def _make_error(code: int, text: str) -> MessageBody:
+    """Return the body of a Maelstrom error response."""
     return {"type": "error", "code": code, "text": text}
 
 
@@ -67,6 +68,7 @@ class LinearizableKvService(KvService):
         self._values: dict[bytes, Any] = {}
 
     def execute(self, source: NodeId, key: bytes, body: MessageBody) -> MessageBody:
+        """Execute a read, write or cas on the key's latest value, and return the response."""
         response, new_value = apply_kv_request(body, self._values.get(key, UNSET))
         if new_value is not UNSET:
             self._values[key] = new_value
@@ -87,7 +89,11 @@ class SequentialKvService(KvService):
         self._versions: dict[bytes, list[tuple[int, Any]]] = {}
 
     def execute(self, source: NodeId, key: bytes, body: MessageBody) -> MessageBody:
-        """Execute a request on a random state that is no older than the node's last one."""
+        """Execute a request on a random recent version of the store, and return the response.
+
+        The version is no older than the last one that `source` saw. A request that changes a value
+        uses the latest version.
+        """
         oldest = max(
             self._last_seen_version.get(source, 0), self._latest_version - MAX_RETAINED_VERSIONS + 1
         )
@@ -110,6 +116,7 @@ class SequentialKvService(KvService):
         return response
 
     def _read_at(self, key: bytes, version: int) -> Any:
+        """Return the value of `key` as of the store's `version`, or UNSET if it had none."""
         versions = reversed(self._versions.get(key, []))
         return next((value for written_at, value in versions if written_at <= version), UNSET)
 

@@ -82,6 +82,7 @@ class MaelstromSystem(StdioSystem):
         return round(factor * self._mean_latency)
 
     def create_services(self, rng: Random) -> Mapping[NodeId, BuiltinService]:
+        """Create Maelstrom's lin-kv, seq-kv, lww-kv and lin-tso services, keyed by name."""
         return create_services(rng)
 
     def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
@@ -122,10 +123,15 @@ def _is_reply(request: MessageBody, response: MessageBody) -> bool:
 
 
 def _make_tree_topology(fanout: int) -> Any:
+    """Return a function that lists a node's parent and children in a `fanout`-ary tree.
+
+    The function takes `(node index, node count)`. The indexes that it returns may be out of range.
+    """
     return lambda i, n: [(i - 1) // fanout, *range(i * fanout + 1, (i + 1) * fanout + 1)]
 
 
 def _list_grid_neighbors(index: int, node_count: int) -> list[int]:
+    """Return the indexes of a node's neighbors in a square grid; some may be out of range."""
     side = next(side for side in range(1, node_count + 1) if side * side >= node_count)
     row = [index - 1] * (index % side > 0) + [index + 1] * (index % side < side - 1)
     return [index - side, *row, index + side]

@@ -57,7 +57,11 @@ class RaftInvariants:
         self._digests: list[int | None] = []  # The state digest after each index.
 
     def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
-        """Check the running nodes, and raise InvariantViolationError on a violation."""
+        """Check Raft's safety properties on the running nodes.
+
+        Raises:
+            InvariantViolationError: If a property is violated.
+        """
         replicas = {node: cast(ReplicatedService, core) for node, core in state_machines.items()}
         for node, replica in replicas.items():
             progress = self._progress.get(node)
@@ -164,7 +168,11 @@ class RaftInvariants:
             self._committed_config = config
 
     def _check_committed_entry(self, node: NodeId, replica: ReplicatedService, index: int) -> None:
-        """Check one committed entry of a node, which may be the last entry of its snapshot."""
+        """Check that a node's committed entry `index` has the same term and result everywhere.
+
+        The result is the digest of the state after the entry. The entry may be the last one of the
+        node's snapshot.
+        """
         term, digest = replica.raft.log.term_at(index), replica.digest_at(index)
         if digest is None:
             raise InvariantViolationError(
@@ -227,7 +235,10 @@ class RaftInvariants:
                 )
 
     def _check_leader_safety(self, node: NodeId, raft: RaftNode[object]) -> None:
-        """Check Election Safety, and Leader Completeness for entries of earlier terms."""
+        """Check that a leader is the only one in its term, and has earlier terms' commits.
+
+        These are Raft's Election Safety and Leader Completeness properties.
+        """
         if not raft.has_leader_role:
             return
         if self._leaders.setdefault(raft.term, node) != node:

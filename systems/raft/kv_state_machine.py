@@ -178,6 +178,7 @@ class KvStateMachine:
         }
 
     def _set(self, key: Any, value: Any) -> None:
+        """Set a key's value, and update the digest of the whole state."""
         if key in self.values:
             self.digest ^= hash_item(key, self.values[key])
         self.values[key] = value
@@ -185,14 +186,17 @@ class KvStateMachine:
 
 
 def _string_size(value: Any) -> int:
+    """Return the length of `value` if it is a string, and 0 otherwise."""
     return len(value) if isinstance(value, str) else 0
 
 
 def _is_list(value: Any) -> bool:
+    """Return whether `value` can be appended to: a list, a tuple, or None (unwritten)."""
     return value is None or isinstance(value, (list, tuple))
 
 
 def _is_number(value: Any) -> bool:
+    """Return whether `value` can be incremented: an integer, or None (unwritten)."""
     return value is None or (isinstance(value, int) and not isinstance(value, bool))
 
 

@@ -174,6 +174,7 @@ class RaftStore(StateMachineSystem):
         self.machine_type: type[KvStateMachine] = KvStateMachine
 
     def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
+        """Create the state machine of one replica, with an empty key-value store."""
         machine = self.machine_type()
         return self.node_type(
             node_id, self.nodes, machine, rng, self.timeouts, self.retention, spares=self.spares
@@ -191,6 +192,7 @@ class RaftStore(StateMachineSystem):
         )
 
     def invariants(self) -> InvariantChecker:
+        """Return a checker for Raft's safety properties."""
         return RaftInvariants()
 
 
@@ -219,6 +221,11 @@ class KvReplica(ReplicatedService):
     # --- requests
 
     def _on_write(self, source: NodeId, write: KvWrite[Any]) -> None:
+        """Handle a write from a client, or one that another node forwarded.
+
+        A client's repeated write gets the cached reply. Other writes are proposed or forwarded to
+        the leader.
+        """
         request_id = (write.client, write.seq)
         if source not in self.all_nodes:
             applied = self.machine.dedup.find(*request_id)
@@ -245,9 +252,11 @@ class KvReplica(ReplicatedService):
             self.send(self.raft.leader, write)
 
     def _on_read(self, source: NodeId, read: KvRead[Any]) -> None:
+        """Start a client's linearizable read by requesting a read index."""
         self._start_read((source, read, self.now))
 
     def _start_read(self, pending: PendingKvRead) -> None:
+        """Request a read index from the leader, and hold the read until it arrives."""
         self._reads_awaiting_index[self.request_read_index()] = pending
 
     # --- callbacks from ReplicatedService
@@ -294,6 +303,7 @@ class KvReplica(ReplicatedService):
                 self._start_read(pending)
 
     def _send_reply(self, to: NodeId, seq: int, applied: AppliedRequest) -> None:
+        """Send a client the result and log position of its request number `seq`."""
         self.send(to, KvReply(seq, applied.position, applied.result))
 
 
@@ -316,7 +326,11 @@ class RaftKvClient:
         self._seq = 0
 
     def run(self, op: Op, now: Nanos) -> ClientCoroutine:
-        """Execute one operation, starting at `op.node` if set. Such a read is never rerouted."""
+        """Execute one operation, retrying at the next node after each timeout.
+
+        The first attempt goes to `op.node`, if set. A read with `op.node` is retried only at that
+        node.
+        """
         self._seq += 1
         request: Message
         if op.f == "read":
@@ -349,6 +363,7 @@ def _op_to_command(op: Op) -> KvCommand:
 
 
 def _make_completion(op: Op, session: str, reply: ReceivedReply) -> Op:
+    """Return `op` completed as ok or fail according to `reply`. `session` is the client ID."""
     result: KvResult = reply.message.result
     fields: dict[str, Any] = {
         "node": reply.source,
@@ -391,26 +406,29 @@ class RaftAdminRouter:
         )
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
-        """Start `op` on the client that handles its function."""
+        """Start `op`: on the admin client for an admin operation, or else on the data client."""
         if op.f in RAFT_ADMIN_OPERATIONS:
             return _use_admin_timer(self._admin_client.invoke(op, now))
         return self._client.invoke(op, now)
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
-        """Pass a message to the client that it is for."""
+        """Pass an admin reply to the admin client, and any other message to the data client."""
         if isinstance(message, RaftAdminReply):
             return _use_admin_timer(self._admin_client.receive(source, message, now))
         return self._client.receive(source, message, now)
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Pass a timer event to the client that set the timer."""
+        """Pass a timer event to the client (data or admin) that set the timer."""
         if name == ADMIN_TIMER:
             return _use_admin_timer(self._admin_client.on_timer(COROUTINE_TIMER, now))
         return self._client.on_timer(name, now)
 
 
 def _use_admin_timer(effects: Iterable[Effect]) -> list[Effect]:
-    """Rename the timers in `effects`, so that they do not clash with the data client's."""
+    """Return the admin client's `effects` with their timer renamed to ADMIN_TIMER.
+
+    Otherwise the timer would clash with that of the client for data operations.
+    """
     renamed: list[Effect] = []
     for effect in effects:
         if isinstance(effect, SetTimer):

@@ -140,7 +140,7 @@ class ConfigurationLog:
 
 
 def with_learner(config: RaftConfiguration, node: NodeId, index: int) -> RaftConfiguration:
-    """Return the configuration for entry `index`, in which `node` is a learner, not a voter."""
+    """Return `config` with `node` as a non-voting learner, to be logged at `index`."""
     voters = {voter: disk_id for voter, disk_id in config.voters.items() if voter != node}
     return RaftConfiguration(voters, (*config.learners, node), index)
 
@@ -148,13 +148,16 @@ def with_learner(config: RaftConfiguration, node: NodeId, index: int) -> RaftCon
 def with_voter(
     config: RaftConfiguration, node: NodeId, disk_id: int, index: int
 ) -> RaftConfiguration:
-    """Return the configuration for entry `index`, in which `node` votes under `disk_id`."""
+    """Return `config` with `node` as a voter, to be logged at `index`.
+
+    The node's votes count only while it has the disk that `disk_id` identifies.
+    """
     learners = tuple(learner for learner in config.learners if learner != node)
     return RaftConfiguration({**config.voters, node: disk_id}, learners, index)
 
 
 def without_member(config: RaftConfiguration, node: NodeId, index: int) -> RaftConfiguration:
-    """Return the configuration for entry `index`, from which `node` is removed."""
+    """Return `config` without `node`, to be logged at `index`."""
     voters = {member: disk_id for member, disk_id in config.voters.items() if member != node}
     return RaftConfiguration(
         voters, tuple(member for member in config.learners if member != node), index

@@ -108,7 +108,7 @@ class LeaderLease:
         self._round_starts: dict[int, Nanos] = {}
 
     def start_round(self, round_: int, now: Nanos) -> None:
-        """Record the start time of a round, and forget rounds whose lease has expired."""
+        """Record when a heartbeat round began, and forget rounds too old to give a lease."""
         if not self.duration:
             return
         for expired_round in [
@@ -118,7 +118,7 @@ class LeaderLease:
         self._round_starts[round_] = now
 
     def round_start_time(self, round_: int, now: Nanos) -> Nanos:
-        """Return the time from which a reply to `round_` extends the lease, or 0 if expired."""
+        """Return when heartbeat round `round_` began, or 0 if it is too old to give a lease."""
         return self._round_starts.get(round_, 0)
 
     def is_valid(self, sent_at: Nanos, now: Nanos) -> bool:
@@ -162,8 +162,9 @@ class FollowerProgress:
         self.last_reply = (-1, 0)  # The last (round, step) that `accept_if_newer` accepted.
 
     def accept_if_newer(self, round_: int, step: int) -> bool:
-        """Record a reply's `(round_, step)`, and return whether it is the newest so far.
+        """Return whether a follower's reply is newer than all earlier ones, and record it if so.
 
+        Replies are ordered by heartbeat round, and then by `step`, the progress within that round.
         Duplicates must not trigger new messages, or duplication would multiply them forever.
         """
         if (round_, step) <= self.last_reply:
@@ -204,19 +205,25 @@ class ReadIndexQueue:
         return deferred
 
     def enqueue(self, read: PendingReadIndex, position: int) -> bool:
-        """Queue a read for the next round, and return whether that round should start now."""
+        """Queue a read for the next heartbeat round; return whether to start that round now.
+
+        `position` is the read index: the leader's commit position when the read arrived.
+        """
         self._queued.append((read, position))
         return not self._in_flight
 
     def start_round(self) -> None:
-        """Start a new round, and assign all queued reads to it."""
+        """Start a new heartbeat round, whose acknowledgment will confirm all queued reads."""
         self.round += 1
         if self._queued:
             self._in_flight.extend((self.round, read, position) for read, position in self._queued)
             self._queued = []
 
     def take_confirmed(self, confirmed_round: int) -> list[tuple[NodeId | None, int, int]]:
-        """Remove the reads up to `confirmed_round`; return `(requester, token, position)`s."""
+        """Remove and return the reads that heartbeat rounds up to `confirmed_round` confirm.
+
+        Each is `(requesting node or None for this one, request token, read index as a position)`.
+        """
         reads: list[tuple[NodeId | None, int, int]] = []
         while self._in_flight and self._in_flight[0][0] <= confirmed_round:
             _, (requester, token), position = self._in_flight.popleft()
@@ -225,7 +232,7 @@ class ReadIndexQueue:
 
     @property
     def needs_round(self) -> bool:
-        """Whether reads are queued and no round with reads is in flight."""
+        """Whether a heartbeat round should start, because reads wait and none are in flight."""
         return bool(self._queued) and not self._in_flight
 
 
@@ -274,7 +281,11 @@ class RaftIdentity:
 
     @property
     def claimed_disk_id(self) -> int:
-        """The ID sent in replies: 0 for a founder, `disk_id` for a joiner, or UNKNOWN_DISK_ID."""
+        """The disk ID under which this node's votes and acknowledgments count.
+
+        It is 0 for an initial member with its original disk, `disk_id` for a node that joined
+        later, and UNKNOWN_DISK_ID until the node knows which of these it is.
+        """
         if self.kind == FOUNDER:
             return 0
         return self.disk_id if self.kind == JOINER else UNKNOWN_DISK_ID
@@ -295,7 +306,10 @@ class RaftIdentity:
             self.peer_disk_ids = dict(record.peer_disk_ids)
 
     def start(self, now: Nanos) -> None:
-        """Generate a disk ID if none was stored, and enroll if this node is unenrolled."""
+        """Generate a random ID for an empty disk, and announce it to the initial members.
+
+        The announcement is needed only until this node knows whether it has lost an earlier disk.
+        """
         if not self.disk_id:
             self.disk_id = 1 + self._rng.getrandbits(44) + now
             self._set_kind(self._initial_kind())
@@ -303,6 +317,11 @@ class RaftIdentity:
             self.enroll()
 
     def _initial_kind(self) -> str:
+        """Return the status of a node that starts with an empty disk.
+
+        It is JOINER for a node that is not an initial member, FOUNDER for the only initial member,
+        and otherwise UNENROLLED until the other initial members have replied.
+        """
         if not self._is_initial_member:
             return JOINER
         return UNENROLLED if self._other_founders else FOUNDER
@@ -314,7 +333,10 @@ class RaftIdentity:
                 self._raft.send(node, Enroll(self.disk_id))
 
     def on_enroll(self, source: NodeId, message: Enroll, now: Nanos) -> None:
-        """Record the sender's disk ID if it is the first, and reply with the recorded one."""
+        """Reply to a node's disk ID announcement with the first ID that it ever announced.
+
+        The first ID is persisted. A different ID tells the sender that it has lost its disk.
+        """
         if source not in self.peer_disk_ids:
             self.peer_disk_ids[source] = message.disk_id
             self._raft.effects.append(Persist(PeerIdentityRecord(source, message.disk_id)))
@@ -322,7 +344,11 @@ class RaftIdentity:
         self._raft.send(source, EnrollReply(disk_id))
 
     def on_enroll_reply(self, source: NodeId, message: EnrollReply, now: Nanos) -> None:
-        """Become a joiner on a mismatch, or a founder once all others have confirmed the ID."""
+        """Learn from a peer's reply whether this node still has its original disk.
+
+        If the peer does not confirm the disk ID, this node must rejoin as a new member (JOINER).
+        Once all initial members have confirmed it, this node counts as one of them (FOUNDER).
+        """
         if self.kind != UNENROLLED or source not in self._other_founders:
             return
         if message.disk_id != self.disk_id:
@@ -333,6 +359,7 @@ class RaftIdentity:
                 self._set_kind(FOUNDER)
 
     def _set_kind(self, kind: str) -> None:
+        """Persist and report this node's membership status: UNENROLLED, FOUNDER or JOINER."""
         self.kind = kind
         self._raft.effects.append(Persist(self.record))
         self._raft.effects.append(ReportState("identity", {"kind": kind, "mark": self.disk_id}))
@@ -358,7 +385,11 @@ class RaftElection:
         return frozenset(self._votes) if has_campaigned else frozenset()
 
     def reset_timer(self, now: Nanos) -> None:
-        """Start a new random election timeout or, if unenrolled, the enrollment retry timer."""
+        """Restart the election timer with a new random timeout.
+
+        Until this node's disk ID is confirmed, the timer instead paces the retries of its
+        announcement.
+        """
         raft = self.raft
         min_timeout = raft.timeouts.election
         self._last_contact, self._randomized_timeout = (
@@ -370,7 +401,10 @@ class RaftElection:
         raft.effects.append(SetTimer(ELECTION_TIMER, delay))
 
     def on_timer(self, now: Nanos) -> None:
-        """Start a pre-vote if the election timeout has elapsed, or retry the enrollment."""
+        """Start a pre-vote if the election timeout has elapsed, or else set the timer again.
+
+        A node whose disk ID is not yet confirmed announces it again instead.
+        """
         raft = self.raft
         remaining = self._last_contact + self._randomized_timeout - now
         if raft.identity.kind == UNENROLLED:
@@ -412,10 +446,10 @@ class RaftElection:
             self._request_votes(raft.term, pre_vote=False, is_transfer=is_transfer)
 
     def _can_campaign(self) -> bool:
-        """Return whether this node is a voter, or its removal is not yet committed.
+        """Return whether this node may run for election.
 
-        In the second case, it may be the only node that can commit the removal (Raft dissertation,
-        4.2.2).
+        It may if it is a voter, or if its removal is not yet committed, because it may be the only
+        node that can commit the removal (Raft dissertation, 4.2.2).
         """
         raft = self.raft
         configs = [raft.config]
@@ -426,6 +460,7 @@ class RaftElection:
         )
 
     def _has_majority(self) -> bool:
+        """Return whether a majority of voters has granted this node its vote or pre-vote."""
         config = self.raft.config
         return len(self._votes & config.voters.keys()) >= config.majority
 
@@ -495,7 +530,7 @@ class RaftElection:
         return self.raft.is_in_lease_window(now)
 
     def _can_vote_for(self, request: RequestVote) -> bool:
-        """Return whether the request names this node's disk ID and has an up-to-date log.
+        """Return whether the candidate has an up-to-date log and knows this node's disk ID.
 
         This node's own configuration is not consulted, because its vote may be needed before it
         learns that it is a voter.
@@ -552,7 +587,10 @@ class RaftFollower(Generic[CommandT]):
         raft.send(source, AppendAccepted(raft.term, match_index, message.round, disk_id))
 
     def _accept_leader(self, source: NodeId, term: int, prev_index: int, now: Nanos) -> bool:
-        """Follow the sender and return True or, if its term is stale, reject its message."""
+        """Accept `source` as the leader of `term` and return True, unless the term is stale.
+
+        For a stale term, send a rejection for `prev_index` and return False.
+        """
         raft = self._raft
         if term < raft.term:
             raft.send(
@@ -620,6 +658,7 @@ class RaftFollower(Generic[CommandT]):
             self._advance_commit(message.commit_index)
 
     def _advance_commit(self, leader_commit: int) -> None:
+        """Commit up to `leader_commit`, but only as far as the log matches the leader's."""
         self._leader_commit = max(self._leader_commit, leader_commit)
         self._raft.commit_index = max(
             self._raft.commit_index, min(self._leader_commit, self._match_index)
@@ -725,6 +764,10 @@ class RaftReconfigurator:
         )
 
     def _add_node(self, node: NodeId, now: Nanos) -> bool:
+        """Propose `node` as a learner if it is no member; return whether it is a voter yet.
+
+        True requires that the configuration is committed.
+        """
         config = self._config
         if node not in config.voters and node not in config.learners:
             if self._is_config_committed():
@@ -733,6 +776,11 @@ class RaftReconfigurator:
         return node in config.voters and self._is_config_committed()
 
     def _remove_node(self, node: NodeId, now: Nanos) -> bool | str:
+        """Propose the removal of `node` from the cluster, if no other change is in progress.
+
+        Returns:
+            True once the removal is committed, False until then, or the reason for rejecting it.
+        """
         config = self._config
         if node not in config.voters and node not in config.learners:
             return self._is_config_committed()
@@ -743,10 +791,15 @@ class RaftReconfigurator:
         return False
 
     def _next_index(self) -> int:
+        """Return the log index that the leader's next entry will have."""
         return self._leader.raft.log.last_index + 1
 
     def on_follower_reply(self, node: NodeId, progress: FollowerProgress, now: Nanos) -> None:
-        """Advance a transfer, promote a caught-up learner, or demote a voter with a new disk."""
+        """Take the step that a follower's progress allows in a membership or leader change.
+
+        Hand leadership to it if it is the transfer's target and has the whole log, promote it if it
+        is a learner that has caught up, or make it a learner if it has lost its disk.
+        """
         raft, disk_id = self._leader.raft, progress.disk_id
         if node == self._transferee and progress.match_index == raft.log.last_index:
             self._leader.send_timeout_now(node)
@@ -787,9 +840,12 @@ class RaftReconfigurator:
             raft.become_follower(raft.term, None, now)
 
     def _transfer_leadership(self, node: NodeId, now: Nanos) -> bool | str:
-        """Start a leadership transfer to `node`; see `apply_admin_action` for the result.
+        """Start transferring leadership to `node`.
 
-        Requests wait until the transfer completes or an election timeout has passed.
+        Client requests wait until the transfer completes or an election timeout has passed.
+
+        Returns:
+            True if `node` is the leader, False while in progress, or the reason for rejecting it.
         """
         raft = self._leader.raft
         if node == raft.node_id:
@@ -864,6 +920,11 @@ class RaftLeader(Generic[CommandT]):
     def _append_entry(
         self, entry: RaftEntry[CommandT], new_progress: dict[NodeId, FollowerProgress] | None = None
     ) -> int:
+        """Append, replicate and persist `entry`, and return its index.
+
+        For a configuration entry, `new_progress` is the replication state of the new set of
+        followers. It takes effect after the entry has been sent.
+        """
         raft = self.raft
         index = raft.log.append(entry)
         for node, progress in self.progress.items():
@@ -1019,6 +1080,10 @@ class RaftLeader(Generic[CommandT]):
     def _send_append_entries(
         self, node: NodeId, progress: FollowerProgress, *, with_entries: bool = True
     ) -> None:
+        """Send a follower its next batch of entries, or a snapshot chunk if they are compacted.
+
+        If `with_entries` is false, send only a heartbeat.
+        """
         raft = self.raft
         prev_index = progress.next_index - 1
         if prev_index < raft.log.snapshot_index:
@@ -1124,9 +1189,11 @@ class RaftLeader(Generic[CommandT]):
         return self.raft.log.term_at(self.raft.commit_index) == self.raft.term
 
     def read_index(self, requester: NodeId | None, token: int, now: Nanos | None = None) -> None:
-        """Confirm a read immediately under a lease, or else after the next heartbeat round.
+        """Obtain a read index (the log position that a linearizable read must wait for).
 
-        `requester` is None for a read at this node. If `now` is None, the lease is not used.
+        It is delivered with `token` to `requester`, or to this node if that is None: immediately
+        under a lease, or else after the next heartbeat round. If `now` is None, the lease is not
+        used.
         """
         raft = self.raft
         if not self.has_committed_in_term():
@@ -1137,7 +1204,7 @@ class RaftLeader(Generic[CommandT]):
             self._broadcast_round()
 
     def _has_lease(self, now: Nanos) -> bool:
-        """Return whether a majority acknowledged a round that began within the lease duration."""
+        """Return whether a majority acknowledged a heartbeat sent within the lease duration."""
         self._now = now
         round_starts = sorted(
             now if p is None else p.acked_round_start for p in self._voter_progress()
@@ -1145,10 +1212,12 @@ class RaftLeader(Generic[CommandT]):
         return self._lease.is_valid(round_starts[len(round_starts) - self.quorum_size()], now)
 
     def _advance_round(self) -> None:
+        """Start the next heartbeat round for queued reads and the lease, without sending it."""
         self._reads.start_round()
         self._lease.start_round(self._reads.round, self._now)
 
     def _broadcast_round(self) -> None:
+        """Start a heartbeat round and send it to all followers, to confirm the queued reads."""
         self._advance_round()
         for node, progress in self.progress.items():
             self._send_append_entries(
@@ -1158,7 +1227,10 @@ class RaftLeader(Generic[CommandT]):
             self._confirm_ready_reads()
 
     def _confirm_ready_reads(self) -> None:
-        """Confirm the reads whose round a majority acknowledged, and start a round if needed."""
+        """Release the reads whose heartbeat round a majority has acknowledged.
+
+        If more reads are queued, start another round.
+        """
         for requester, token, position in self._reads.take_confirmed(self.quorum_round()):
             self._confirm_read(requester, token, position)
         if self._reads.needs_round:
@@ -1340,7 +1412,10 @@ class RaftNode(Generic[CommandT]):
         return self._leader_state.propose(client, seq, command, now // MS)
 
     def is_in_lease_window(self, now: Nanos) -> bool:
-        """Return whether a leader's lease may still rely on this node; False without leases."""
+        """Return whether this node heard from a leader so recently that it must deny votes.
+
+        The leader's lease relies on this. The result is always False if leases are disabled.
+        """
         return (
             bool(self.timeouts.lease)
             and now - self._last_leader_contact < self.timeouts.leader_stickiness
@@ -1371,6 +1446,7 @@ class RaftNode(Generic[CommandT]):
         self._is_hard_state_dirty = False
 
     def _make_snapshot_record(self, chunks: tuple[bytes, ...]) -> SnapshotRecord[CommandT]:
+        """Adopt `chunks` as the current snapshot; return a record of all persistent state."""
         log, peer_disk_ids = self.log, dict(self.identity.peer_disk_ids)
         self.snapshot_chunks = chunks
         config, identity = self.config_log.config_at(log.snapshot_index), self.identity.record
@@ -1462,21 +1538,25 @@ class RaftNode(Generic[CommandT]):
         message: AppendAccepted | AppendRejected | InstallSnapshotReply,
         now: Nanos,
     ) -> None:
+        """Pass a follower's reply to the leader logic, or step down if it has a higher term."""
         if message.term > self.term:
             self.become_follower(message.term, None, now)
         elif message.term == self.term and self._leader_state is not None:
             self._leader_state.on_follower_reply(source, message, now)
 
     def _on_read_index(self, source: NodeId, message: ReadIndex, now: Nanos) -> None:
+        """Start obtaining a read index for a follower, if this node is the leader."""
         if self._leader_state is not None:
             self._leader_state.read_index(source, message.token, now)
 
     def _on_read_index_reply(self, source: NodeId, message: ReadIndexReply, now: Nanos) -> None:
+        """Queue the read index that the leader sent, so that the waiting read can be served."""
         self.confirmed_reads.append((message.token, message.position))
 
     # --- effects
 
     def send(self, to: NodeId, message: Message) -> None:
+        """Queue a message to the node `to`, after persisting any change of term or vote."""
         self.persist_hard_state()
         self.effects.append(Send(to, message))
 
@@ -1487,5 +1567,6 @@ class RaftNode(Generic[CommandT]):
             self.effects.append(Persist(HardState(self.term, self.voted_for)))
 
     def _report_role(self) -> None:
+        """Report this node's term and role to the harness. A candidate counts as a follower."""
         role = LEADER if self.role == LEADER else FOLLOWER
         self.effects.append(ReportState("role", {"role": role, "epoch": self.term}))

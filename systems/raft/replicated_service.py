@@ -131,7 +131,11 @@ class ReplicatedService(NodeStateMachine):
         """React to a new term or a change of the known leader."""
 
     def on_read_index(self, token: int, position: int) -> None:
-        """Receive the read index, as a position, for a token from `request_read_index`."""
+        """Handle the answer to the `request_read_index` call that returned `token`.
+
+        The read may be served once the log is applied up to `position`. Subclasses override this
+        hook.
+        """
 
     def on_service_timer(self, name: str) -> None:
         """Handle a timer from `set_timer`. Raft's timers are also passed, and can be ignored."""
@@ -145,7 +149,10 @@ class ReplicatedService(NodeStateMachine):
     # --- the NodeStateMachine interface
 
     def start(self, records: Sequence[WalRecord], now: Nanos) -> Iterable[Effect]:
-        """Recover from the last snapshot. Later entries are reapplied once known committed."""
+        """Recover from the write-ahead log, and restore the state machine from its snapshot.
+
+        Entries after the snapshot are applied again once they are known to be committed.
+        """
         self.now = now
         self._read_token += now  # Avoid the tokens of earlier incarnations.
         self.raft.start(records, now)
@@ -193,6 +200,7 @@ class ReplicatedService(NodeStateMachine):
         return make_node_state(entries, self.machine.dump_state())
 
     def _describe_entry(self, index: int, entry: RaftEntry[Any], result: Any) -> dict[str, Any]:
+        """Return the JSON-serializable record of an applied entry, for the node's log dump."""
         position = make_position(entry.term, index)
         if entry.config is not None:
             voters, learners = sorted(entry.config.voters), sorted(entry.config.learners)
@@ -238,7 +246,10 @@ class ReplicatedService(NodeStateMachine):
     # --- applying
 
     def _process_ready(self) -> None:
-        """Apply committed entries and confirmed reads, and call the subclass's hooks."""
+        """Act on Raft's progress: restore a snapshot, apply new commits, and release reads.
+
+        The subclass is notified through its `on_...` hooks.
+        """
         raft = self.raft
         if raft.pending_restore is not None:
             self._restore_snapshot(raft.pending_restore)
@@ -259,6 +270,7 @@ class ReplicatedService(NodeStateMachine):
                 return
 
     def _apply_entry(self, entry: RaftEntry[Any]) -> None:
+        """Apply the next committed entry to the state machine, and notify the subclass."""
         self.last_applied += 1
         self.applied_position = make_position(entry.term, self.last_applied)
         result = None
@@ -272,6 +284,7 @@ class ReplicatedService(NodeStateMachine):
             self._report_members(entry.config)
 
     def _report_members(self, config: RaftConfiguration) -> None:
+        """Report the voters in `config` to the harness as the cluster's members."""
         data = {"members": sorted(config.voters), "epoch": config.index}
         self.raft.effects.append(ReportState("members", data))
 
@@ -331,6 +344,7 @@ class ReplicatedService(NodeStateMachine):
             self.set_timer(SNAPSHOT_TIMER, SNAPSHOT_CHUNK_INTERVAL)
 
     def _save_snapshot_chunk(self) -> None:
+        """Serialize one chunk of the snapshot in progress, or compact the log after the last."""
         if self._snapshot_in_progress is None:
             return
         index, remaining, chunks = self._snapshot_in_progress

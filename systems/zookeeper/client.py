@@ -94,7 +94,7 @@ class ZkClientTimeouts(Struct, frozen=True):
 
     @property
     def tick_interval(self) -> Nanos:
-        """The interval at which a link checks its timeouts, in nanoseconds."""
+        """The interval at which a session checks its timeouts, in nanoseconds."""
         return min(self.reply, self.session // 6)
 
 
@@ -157,7 +157,11 @@ class SessionLink:
     # --- the client's interface
 
     def submit(self, token: int, body: ZkRequestBody, watch: bool, now: Nanos) -> None:
-        """Send a request, or queue it until connected. Opens a session if there is none."""
+        """Send a request to the server, or queue it until a ZooKeeper session is connected.
+
+        A session is opened if there is none. `token` identifies the operation that gets the reply,
+        and `watch` makes a query set a watch.
+        """
         request = OutgoingZkRequest(token, body, watch)
         if self.state == CONNECTED:
             if not self._outstanding:
@@ -197,6 +201,10 @@ class SessionLink:
     # --- requests
 
     def _assign_seq(self, request: OutgoingZkRequest) -> None:
+        """Give `request` the session's next sequence number, and mark it as awaiting a reply.
+
+        A write also records the number of the previous write, so that servers can detect a gap.
+        """
         self._seq += 1
         request.seq = self._seq
         if request.is_write:
@@ -233,6 +241,7 @@ class SessionLink:
             self.client.effects.append(SetTimer(self._timer_name, self._timeouts.tick_interval))
 
     def _send_connect_request(self, now: Nanos) -> None:
+        """Ask the current server to open a ZooKeeper session, or to resume the existing one."""
         self._last_sent_at = now
         self._send_to_server(
             ConnectRequest(
@@ -261,6 +270,7 @@ class SessionLink:
                     self.client.on_request_lost(self, token, request.seq, "connection-lost")
 
     def _fail_over(self, now: Nanos) -> None:
+        """Move the ZooKeeper session to the next server."""
         self.server = self._next_server(self.server)
         self._connect(now)
 
@@ -268,6 +278,7 @@ class SessionLink:
         return self._servers[(self._servers.index(node) + 1) % len(self._servers)]
 
     def _on_connect_response(self, response: ConnectResponse, now: Nanos) -> None:
+        """Mark the session as connected, and send all queued and unanswered requests."""
         if self.state != CONNECTING:
             return
         event = "moved" if self.session else "opened"
@@ -283,6 +294,10 @@ class SessionLink:
             self._send_request(request, now)
 
     def _on_connection_rejected(self, rejection: SessionRejected, now: Nanos) -> None:
+        """Handle a server's refusal of the session: end it, reconnect, or try the next server.
+
+        These correspond to the reasons "expired", "moved" and "behind".
+        """
         if rejection.reason == "expired":
             self._end_session("expired", "session-expired")
         elif rejection.reason == "moved" and self.state == CONNECTED:
@@ -308,6 +323,7 @@ class SessionLink:
             self._unanswered_pings = 0
 
     def _on_stream_item(self, item: StreamItem, now: Nanos) -> None:
+        """Process the server's replies and notifications in order, buffering early arrivals."""
         if self.state != CONNECTED or item.stream_seq <= self._stream_seq:
             return
         self._out_of_order[item.stream_seq] = item
@@ -320,6 +336,7 @@ class SessionLink:
             self._on_payload(next_item.payload, now)
 
     def _on_payload(self, payload: StreamPayload, now: Nanos) -> None:
+        """Handle the server's next message: a reply, a watch event, or the session's expiry."""
         if isinstance(payload, SessionReply):
             self._on_reply(payload, now)
         elif isinstance(payload, WatchNotification):
@@ -329,6 +346,10 @@ class SessionLink:
             self._end_session("expired", "session-expired", payload.zxid)
 
     def _on_reply(self, reply: SessionReply, now: Nanos) -> None:
+        """Pass a reply to the operation that awaits it, and record any watch that it set.
+
+        The session ends if the request closed it, or if the server reports a lost write.
+        """
         self.last_seen_zxid = max(self.last_seen_zxid, reply.zxid)
         self._last_progress_at, self._has_retried = now, False
         request = self._outstanding.pop(reply.seq, None)
@@ -345,6 +366,7 @@ class SessionLink:
             self.abandon_session("connection-lost", fail_over=False)
 
     def _on_watch_notification(self, event: WatchNotification) -> None:
+        """Record a watch event in the history, and forget the one-time watches that it fired."""
         self.last_seen_zxid = max(self.last_seen_zxid, event.zxid)
         for kind in WATCHES_BY_EVENT[event.kind]:
             self._watches.pop((kind, event.path), None)
@@ -358,11 +380,15 @@ class SessionLink:
         self.client.effects.append(RecordObservation(line))
 
     def _record_session_event(self, event: str, zxid: int) -> None:
+        """Record in the history that the session was opened, moved or ended, at `zxid`."""
         line = observation("session", event, session=self.session, node=self.server, position=zxid)
         self.client.effects.append(RecordObservation(line))
 
     def _end_session(self, event: str, error_code: str, zxid: int = 0) -> None:
-        """Record the end of the session, and report its unanswered requests as lost."""
+        """End the ZooKeeper session, and fail its unanswered requests with `error_code`.
+
+        `event`, such as "closed" or "expired", is recorded in the history.
+        """
         if self.session:
             self._record_session_event(event, max(zxid, self.last_seen_zxid, self.min_zxid))
         for request in (*self._outstanding.values(), *self._unsent):
@@ -468,7 +494,7 @@ class ZkSessionClient:
         return self._take_effects()
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
-        """Pass a server's message to the session link that it belongs to."""
+        """Pass a server's message to the ZooKeeper session whose connection it belongs to."""
         if isinstance(message, (StreamItem, ConnectResponse, SessionRejected, SessionPong)):
             for link in self._links.values():
                 if link.connection_id == message.connection_id and link.server == source:
@@ -491,7 +517,10 @@ class ZkSessionClient:
         return effects
 
     def _link_for(self, op: Op) -> SessionLink:
-        """Return the link for `op.node`, or the default link, creating it if necessary."""
+        """Return the session connection that `op` must use, creating it if necessary.
+
+        Operations that are pinned to a node have one connection per node. All others share one.
+        """
         node = None if op.node is UNSET else op.node
         timer_name = "session" if node is None else f"session at {node}"
         link = self._links.get(timer_name)
@@ -522,9 +551,10 @@ class ZkSessionClient:
         self._resume_op(token, reply, self._now)
 
     def on_request_lost(self, link: SessionLink, token: int, seq: int, error_code: str) -> None:
-        """Complete an operation whose request was lost: info for a sent write, or else fail.
+        """Complete the operation `token`, whose request will never be answered.
 
-        `seq` is 0 if the request was never sent.
+        A write that was sent is indeterminate (info); anything else fails. `seq` is the request's
+        sequence number, or 0 if it was never sent.
         """
         op = self._pending_ops[token].op
         if op.f in READ_OPERATIONS:
@@ -536,6 +566,7 @@ class ZkSessionClient:
         self._complete(token, completion)
 
     def _add_reply_metadata(self, op: Op, link: SessionLink, reply: SessionReply | None) -> Op:
+        """Return `op` with the server, session ID, request number and zxid of `reply`, if any."""
         if reply is None:
             return op
         return replace(
@@ -543,6 +574,7 @@ class ZkSessionClient:
         )
 
     def _complete(self, token: int, op: Op) -> None:
+        """Report `op` as the completion of the pending operation `token`."""
         del self._pending_ops[token]
         self.effects.append(CompleteOp(op))
 
@@ -579,6 +611,7 @@ class ZkSessionClient:
     # --- operations
 
     def _run_op(self, op: Op) -> ZkOpCoroutine:
+        """Return the coroutine that executes `op` as a series of ZooKeeper requests."""
         if op.f == "read":
             return self._read_register(op)
         if op.f == "write":
@@ -590,6 +623,7 @@ class ZkSessionClient:
         return self._run_write_or_sync(op)
 
     def _read_register(self, op: Op) -> ZkOpCoroutine:
+        """Read the znode of the register `op.key`. A missing znode reads as None."""
         result = yield from self._get_register_data(op)
         return ok(op, result.value[0] if isinstance(result, ZkSuccess) else None)
 
@@ -615,6 +649,7 @@ class ZkSessionClient:
                 return self._complete_failed_write(op, result)
 
     def _cas_register(self, op: Op) -> ZkOpCoroutine:
+        """Compare and set a register: read its znode, then write it if its version is unchanged."""
         old, new = op.value
         path = register_path(op.key)
         read_result = yield from self._get_register_data(op)
@@ -635,6 +670,7 @@ class ZkSessionClient:
         )
 
     def _run_query(self, op: Op) -> ZkOpCoroutine:
+        """Execute an exists, getData or getChildren operation, which may set a watch."""
         path, watch = op.value if isinstance(op.value, (list, tuple)) else (op.value, False)
         result = (yield QUERY_TYPES[op.f](path), bool(watch)).result
         if isinstance(result, ZkFailure):
@@ -642,6 +678,7 @@ class ZkSessionClient:
         return ok(op, _stat_to_dict(result.value))
 
     def _run_write_or_sync(self, op: Op) -> ZkOpCoroutine:
+        """Execute a create, setData, delete, multi, close or sync operation."""
         write = None if op.f == "sync" else invocation_to_write(op.f, op.value)
         if write is not None and write_size(write) > MAX_REQUEST_BYTES:
             return fail(
@@ -659,7 +696,11 @@ class ZkSessionClient:
         )
 
     def _complete_failed_write(self, op: Op, result: ZkFailure) -> Op:
-        """Return the completion for a rejected write: info if out of order, or else fail."""
+        """Return `op` completed with the error of a write that the server rejected.
+
+        The write failed, unless the error is OutOfOrder, which leaves its outcome indeterminate
+        (info).
+        """
         error_code = result_to_error(result)
         if error_code in ("session-expired", "session-moved"):
             return fail(op, ["refused", error_code])
@@ -697,6 +738,7 @@ def invocation_to_write(f: str, value: Any) -> ZkWrite:
 
 
 def _decode_multi_op(f: str, *args: Any) -> Any:
+    """Build the create, setData, delete or check request named `f` from its arguments."""
     if f not in MULTI_OP_TYPES:
         raise ValueError(f"{f!r} is not a ZooKeeper write operation")
     return MULTI_OP_TYPES[f](*args)

@@ -95,7 +95,11 @@ class DataTree:
     # --- writes
 
     def apply_write(self, op: MultiOp | Multi, zxid: int, time_ms: int, owner: str) -> ZkResult:
-        """Apply a write by the session `owner`. A write that fails changes nothing."""
+        """Apply a write or a multi to the tree, atomically, and return its result.
+
+        `owner` is the ID of the client session, which owns any ephemeral znodes that the write
+        creates.
+        """
         self.changes = []
         if isinstance(op, Multi):
             return self._apply_multi(op.ops, zxid, time_ms, owner)
@@ -109,6 +113,7 @@ class DataTree:
         self.ephemerals.pop(owner, None)
 
     def _apply_op(self, op: MultiOp, zxid: int, time_ms: int, owner: str) -> ZkResult:
+        """Apply one create, setData, delete or version check, and return its result."""
         path = op.path
         if not is_valid_path(path):
             return BAD_ARGUMENTS
@@ -141,12 +146,17 @@ class DataTree:
         return ZkSuccess(results)
 
     def _roll_back(self) -> None:
+        """Undo the changes that the current multi has made so far."""
         undo_log, self._undo_log = self._undo_log or [], None
         for undo in reversed(undo_log):
             undo()
         self.changes = []
 
     def _create(self, op: Create, zxid: int, time_ms: int, owner: str) -> ZkResult:
+        """Create a znode, and return its path and stat, or a failure.
+
+        The session `owner` owns the znode if it is ephemeral.
+        """
         parent_path, _ = split_path(op.path)
         parent = self.znodes.get(parent_path)
         if parent is None or op.path == "/":
@@ -175,6 +185,7 @@ class DataTree:
         return f"{op.path}{parent.cversion:010d}" if "s" in op.flags else op.path
 
     def _validate_create(self, path: str, parent: Znode, length: int) -> ZkFailure | None:
+        """Return why a znode with `length` bytes of data cannot be created, or None if it can."""
         if path in self.znodes:
             return NODE_EXISTS
         if parent.ephemeral_owner is not None:
@@ -186,6 +197,7 @@ class DataTree:
         return None
 
     def _set_data(self, path: str, znode: Znode, data: Any, zxid: int, time_ms: int) -> ZkResult:
+        """Replace a znode's data, and return its new stat, or a failure if it does not fit."""
         length = data_length(data)
         if length > MAX_DATA_BYTES:
             return TOO_LARGE
@@ -204,6 +216,7 @@ class DataTree:
         return ZkSuccess(new.stat(len(self.children.get(path, ()))))
 
     def _delete(self, path: str, znode: Znode, zxid: int) -> ZkResult:
+        """Delete a znode, or return a failure if it is the root or has children."""
         if path == "/":
             return BAD_ARGUMENTS
         if self.children.get(path):
@@ -214,6 +227,7 @@ class DataTree:
     # --- primitive changes, recorded in the undo log
 
     def _remove(self, path: str, znode: Znode, zxid: int) -> None:
+        """Remove a znode without any checks, update its parent, and record the watch events."""
         parent_path, name = split_path(path)
         if self._undo_log is not None:
             old_children = dict(self.children[parent_path])
@@ -235,11 +249,13 @@ class DataTree:
             self._undo_log.append(lambda: self.children[parent].pop(name))
 
     def _add_ephemeral(self, owner: str, path: str) -> None:
+        """Record that the ephemeral znode at `path` belongs to the session `owner`."""
         self.ephemerals.setdefault(owner, {})[path] = None
         if self._undo_log is not None:
             self._undo_log.append(lambda: self.ephemerals[owner].pop(path))
 
     def _record_child_change(self, path: str, zxid: int) -> None:
+        """Update the `pzxid` and `cversion` of the znode at `path`, whose children changed."""
         parent = self.znodes[path]
         self._put(path, replace(parent, pzxid=zxid, cversion=parent.cversion + 1))
 

@@ -207,6 +207,7 @@ def write_to_invocation(op: ZkWrite, session: str) -> tuple[str, Any]:
 
 
 def _encode_multi_op(op: Create | SetData | Delete | CheckVersion) -> list[Any]:
+    """Convert a write or a version check to the list `[name, path, *arguments]`."""
     if isinstance(op, Create):
         return ["create", op.path, op.data, op.flags]
     if isinstance(op, SetData):

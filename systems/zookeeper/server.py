@@ -109,9 +109,10 @@ class ClientConnection:
     # --- requests
 
     def enqueue(self, request: SessionRequest) -> list[QueuedZkRequest]:
-        """Queue a request and its buffered successors, and return them.
+        """Queue a client's request in sequence order, and return all newly queued requests.
 
-        A request that arrives out of order is buffered instead, and the result is empty.
+        A request that arrives early is buffered, and the result is empty. One that fills a gap also
+        releases the buffered requests after it.
         """
         if request.seq > self.next_seq:
             if len(self._out_of_order) < MAX_OUT_OF_ORDER_REQUESTS:
@@ -156,7 +157,10 @@ class ClientConnection:
     # --- the stream to the client
 
     def append_to_stream(self, payload: StreamPayload) -> StreamItem:
-        """Append an item to the client's stream, and return it."""
+        """Assign a reply or notification its place in the client's delivery order.
+
+        The returned item is kept for retransmission until the client acknowledges it.
+        """
         self._last_stream_seq += 1
         if payload.zxid > self.max_zxid:
             self.max_zxid = payload.zxid
@@ -165,13 +169,16 @@ class ClientConnection:
         return item
 
     def acknowledge(self, stream_seq: int) -> None:
-        """Drop the stream items up to `stream_seq`, which the client has received."""
+        """Stop retransmitting the messages up to `stream_seq`, which the client has received."""
         unacked = self._unacked
         while unacked and unacked[0].stream_seq <= stream_seq:
             unacked.popleft()
 
     def unacked_items(self) -> list[StreamItem]:
-        """Return the oldest unacknowledged stream items, at most MAX_RESENT_ITEMS."""
+        """Return the oldest replies and notifications that the client has not acknowledged.
+
+        At most MAX_RESENT_ITEMS are returned.
+        """
         unacked = self._unacked
         return (
             list(unacked)
@@ -209,7 +216,11 @@ class LeaderSessionTracker:
     # --- writes
 
     def propose_write(self, write: ForwardedWrite, now: Nanos) -> None:
-        """Propose a forwarded write and its buffered successors, or buffer it if it is early."""
+        """Propose a session's write to the Raft log, in the order in which the client sent it.
+
+        A write that arrives before its predecessor is buffered, and proposed after it. Duplicates
+        are ignored.
+        """
         session_id = write.session
         session = self._machine.sessions.get(session_id)
         if session is None or write.connection_id < session.connection_id:
@@ -347,7 +358,7 @@ class ZooKeeperServer(ReplicatedService):
     def _find_existing_connection(
         self, source: NodeId, request: ConnectRequest
     ) -> ClientConnection | None:
-        """Return the client's connection from this attempt or a later one, if there is one."""
+        """Return the connection that makes a connect request a duplicate or outdated, if any."""
         if not request.session:
             candidates = (c for c in self.connections.values() if c.client == source)
             return next((c for c in candidates if c.connection_id == request.connection_id), None)
@@ -365,6 +376,7 @@ class ZooKeeperServer(ReplicatedService):
         return None if request.session in self.machine.sessions else "expired"
 
     def _forward_connect(self, source: NodeId, request: ConnectRequest) -> None:
+        """Ask the leader to log the opening of a client's session, or its move to this server."""
         forwarded = ForwardedConnect(
             source, request.session, request.connection_id, request.timeout_ms
         )
@@ -411,6 +423,10 @@ class ZooKeeperServer(ReplicatedService):
     # --- clients: requests
 
     def _on_request(self, source: NodeId, request: SessionRequest) -> None:
+        """Queue a client's request, forward it if it is a write, and send any ready replies.
+
+        A duplicate request triggers retransmission instead.
+        """
         connection = self._touch_connection(source, request)
         if connection is None:
             return
@@ -424,6 +440,10 @@ class ZooKeeperServer(ReplicatedService):
             self._send_ready_replies(connection)
 
     def _on_ping(self, source: NodeId, ping: SessionPing) -> None:
+        """Answer a client's heartbeat, and resend the messages that it has not acknowledged.
+
+        There is no pong if this server has lost contact with the leader.
+        """
         connection = self._touch_connection(source, ping)
         if connection is not None:
             # Without a pong, the client fails over to another server.
@@ -451,13 +471,17 @@ class ZooKeeperServer(ReplicatedService):
         return connection
 
     def _retransmit(self, connection: ClientConnection) -> None:
-        """Resend unacknowledged items, pending syncs and writes after a duplicate request."""
+        """Resend all that may have been lost for a client that has repeated a request.
+
+        Unacknowledged messages go to the client, and pending syncs and writes go to the leader.
+        """
         for item in connection.unacked_items():
             self.send(connection.client, item)
         self._request_sync_indexes(connection, connection.queue)
         self._forward_writes(connection, resend=True)
 
     def _forward_writes(self, connection: ClientConnection, *, resend: bool = False) -> None:
+        """Send the leader a client's new queued writes or, with `resend`, all unapplied ones."""
         for write in connection.take_writes_to_forward(resend=resend):
             self._send_to_leader(write)
 
@@ -512,12 +536,13 @@ class ZooKeeperServer(ReplicatedService):
         return None if session is None or seq > session.last_write_seq else session.find_write(seq)
 
     def send_on_stream(self, connection: ClientConnection, payload: StreamPayload) -> None:
-        """Send an item to a session's client, after all earlier items."""
+        """Send a client a reply or notification, with in-order, reliable delivery."""
         self.send(connection.client, connection.append_to_stream(payload))
 
     # --- the leader
 
     def _send_to_leader(self, message: ForwardedWrite | ForwardedConnect) -> None:
+        """Send `message` to the leader, which may be this node. Drop it if no leader is known."""
         if self.raft.is_active_leader:
             self._on_forwarded(self.node_id, message)
         elif self.raft.leader is not None:
@@ -535,13 +560,18 @@ class ZooKeeperServer(ReplicatedService):
             self.session_tracker.propose_connect(source, message, self.now)
 
     def _on_touch_sessions(self, source: NodeId, message: TouchSessions) -> None:
+        """On the leader, postpone the expiry of the sessions that a follower reports as alive."""
         if self.session_tracker is not None:
             self.session_tracker.touch_sessions(message.sessions, self.now)
 
     # --- applied entries
 
     def on_applied(self, entry: RaftEntry[ZkCommand], result: AppliedWrite) -> None:
-        """Trigger watches, then reply to the request, and then handle any session that ended."""
+        """Notify this server's clients of the effects of an applied log entry.
+
+        Watch events are sent first, then the reply to the request, and then any notice that a
+        session has ended.
+        """
         machine, command = self.machine, entry.command
         if machine.ended_session is not None:
             self.watches.remove_session(machine.ended_session)
@@ -566,6 +596,7 @@ class ZooKeeperServer(ReplicatedService):
     def _on_write_applied(
         self, entry: RaftEntry[ZkCommand], txn: SessionTxn, result: AppliedWrite
     ) -> None:
+        """Reply to an applied write, if its client is connected to this server."""
         connection = self.connections.get(entry.client)
         if connection is None or connection.connection_id != txn.connection_id:
             return
@@ -577,6 +608,7 @@ class ZooKeeperServer(ReplicatedService):
     def _on_session_opened(
         self, entry: RaftEntry[ZkCommand], command: OpenSession, result: AppliedWrite
     ) -> None:
+        """Start a new session's timeout, and attach its client if it connected to this server."""
         assert isinstance(result.result, ZkSuccess)
         session = result.result.value
         if self.session_tracker is not None:
@@ -588,6 +620,11 @@ class ZooKeeperServer(ReplicatedService):
     def _on_session_moved(
         self, entry: RaftEntry[ZkCommand], command: AttachSession, result: AppliedWrite
     ) -> None:
+        """Handle an applied log entry that moves a session to another connection.
+
+        The old server drops its connection. The new server attaches the client, or tells it that
+        the session has expired.
+        """
         session = entry.client
         pending = self._pending_connects.pop((session, command.connection_id), None)
         if result.result == SESSION_EXPIRED and pending is not None:
@@ -601,6 +638,7 @@ class ZooKeeperServer(ReplicatedService):
             self.attach_session(*pending, session)
 
     def _on_session_ended(self, session: str, expired: bool) -> None:
+        """Stop tracking a closed or expired session, and tell its client if it expired."""
         if self.session_tracker is not None:
             self.session_tracker.remove_session(session)
         connection = self.connections.get(session)
@@ -639,7 +677,11 @@ class ZooKeeperServer(ReplicatedService):
             self._syncs_awaiting_apply.append((position_to_index(queued.sync_zxid), session))
 
     def on_caught_up(self) -> None:
-        """Start the session tracker on a new leader, and reply to syncs that are now ready."""
+        """Do the work that waited for committed entries to be applied.
+
+        A new leader starts to accept forwarded requests and expire sessions. Syncs whose read index
+        is now applied get their replies.
+        """
         raft = self.raft
         if (
             raft.is_active_leader

@@ -181,7 +181,7 @@ def format_zxid(position: int) -> str:
 
 
 def describe_children(path: str) -> str:
-    """Return the label for a znode's child list in an access set."""
+    """Return the phrase "the list of children of PATH", which names what an operation used."""
     return f"the list of children of {path}"
 
 
@@ -189,6 +189,7 @@ def describe_children(path: str) -> str:
 
 
 def _parse_watch(args: Sequence[str]) -> ShellRequest:
+    """Parse the arguments of `watch PATH [KIND]` into a query that sets the watch."""
     _check_arg_count("watch", args, 1, 2)
     kind = args[1] if len(args) == 2 else "exists"
     if kind not in WATCH_OPERATIONS:
@@ -218,6 +219,7 @@ def _split_multi(args: Sequence[str]) -> list[list[str]]:
 
 
 def _parse_multi_op(argv: Sequence[str]) -> list[Any]:
+    """Parse one write of a `multi` command into `[operation name, *arguments]`."""
     command, *args = argv
     if command not in WRITE_COMMANDS:
         raise UserError(
@@ -260,6 +262,7 @@ def _parse_write(command: str, args: Sequence[str]) -> list[Any]:
 
 
 def _check_arg_count(command: str, args: Sequence[str], min_args: int, max_args: int) -> None:
+    """Raise UserError with the command's syntax if it has too few or too many arguments."""
     if not min_args <= len(args) <= max_args:
         syntax = next(
             (usage.syntax for usage in USAGES if command in usage.names),
@@ -272,6 +275,7 @@ def _check_arg_count(command: str, args: Sequence[str], min_args: int, max_args:
 
 
 def _parse_path(command: str, path: str) -> str:
+    """Return `path` if it is a valid znode path, or else raise UserError."""
     if not is_valid_path(path):
         suggestion = "/" + "/".join(part for part in path.split("/") if part)
         raise UserError(
@@ -282,6 +286,7 @@ def _parse_path(command: str, path: str) -> str:
 
 
 def _parse_version(command: str, args: Sequence[str]) -> int:
+    """Parse the optional znode version in `args`. Without one, any version matches."""
     try:
         return int(args[0]) if args else ANY_VERSION
     except ValueError:
@@ -295,10 +300,12 @@ def _parse_version(command: str, args: Sequence[str]) -> int:
 
 
 def _is_watch(invocation: Op) -> bool:
+    """Return whether `invocation` is a query from the shell's `watch` command."""
     return invocation.f in WATCH_OPERATIONS.values() and isinstance(invocation.value, (list, tuple))
 
 
 def _describe_watch(invocation: Op, completion: Op) -> str:
+    """Describe what a watch observes, such as "the data of /a"."""
     path = invocation.value[0]
     if invocation.f == "exists":
         return f"{path}, which {'does not exist' if completion.value is None else 'exists'}"
@@ -306,6 +313,7 @@ def _describe_watch(invocation: Op, completion: Op) -> str:
 
 
 def _format_failure(invocation: Op, completion: Op) -> str:
+    """Return the text that the shell prints for a failed or indeterminate operation."""
     error = [] if completion.error is UNSET else completion.error
     code, *details = error if isinstance(error, (list, tuple)) else [error]
     if code == "timeout" and completion.type == INFO:
@@ -338,12 +346,14 @@ def _explain_error(code: Any, f: str, value: Any) -> str:
 
 
 def _format_data(completion: Op) -> str:
+    """Format a getData result: the znode's data, its version, and the zxid that wrote it."""
     data, stat = completion.value
     text = "(no data)" if data is None else str(data) if str(data).strip() else repr(data)
     return f"{text}   (version {stat['version']}, written at zxid {format_zxid(stat['mzxid'])})"
 
 
 def _format_stat(completion: Op) -> str:
+    """Format an exists result: the znode's metadata, or a note that it does not exist."""
     stat = completion.value
     if stat is None:
         return "there is no such znode"
@@ -354,6 +364,7 @@ def _format_stat(completion: Op) -> str:
 
 
 def _format_created(completion: Op) -> str:
+    """Format a create result: the new znode's path, and its owner if it is ephemeral."""
     path, stat = completion.value
     owner = stat["ephemeralOwner"]
     return f"created {path}" + (f", an ephemeral znode of session {owner}" if owner else "")
@@ -375,7 +386,10 @@ _RESULT_FORMATTERS: dict[str, Callable[[Op], str]] = {
 
 
 def _describe_changes(f: str, value: Any, result: Any) -> list[str]:
-    """Return the access set labels of the paths and child lists that a write changed."""
+    """Return names for what a ZooKeeper write changed.
+
+    They are the znode's path and, for a create or a delete, its parent's list of children.
+    """
     if f not in ("create", "setData", "delete"):
         return []
     path = result[0] if f == "create" else value[0]
@@ -413,9 +427,11 @@ class StickySessionClient(ZkSessionClient):
     """A client with the operation CONNECT, which moves the session and confirms it with a read."""
 
     def _run_op(self, op: Op) -> ZkOpCoroutine:
+        """Return the coroutine that executes `op`, which may be the shell's CONNECT operation."""
         return self._run_connect(op) if op.f == CONNECT else super()._run_op(op)
 
     def _run_connect(self, op: Op) -> ZkOpCoroutine:
+        """Move the session to the server in `op.value`, and confirm the move with a read."""
         link = self._link_for(op)
         assert isinstance(link, StickySessionLink)
         link.connect_to(op.value, self._now)
@@ -424,6 +440,9 @@ class StickySessionClient(ZkSessionClient):
 
 
 def make_sticky_client_type(client_type: type[ZkSessionClient]) -> type[ZkSessionClient]:
-    """Return a sticky subclass of `client_type`, which keeps any seeded bugs."""
+    """Return a subclass of `client_type` that stays at its server while that responds.
+
+    Subclassing preserves any seeded bugs of `client_type`.
+    """
     link_type = type("StickySessionLink", (StickySessionLink, client_type.link_type), {})
     return type("StickySessionClient", (StickySessionClient, client_type), {"link_type": link_type})

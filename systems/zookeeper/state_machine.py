@@ -133,6 +133,11 @@ class ZooKeeperStateMachine:
     def _apply_txn(
         self, session_id: str, seq: int, txn: SessionTxn, zxid: int, time_ms: int
     ) -> AppliedWrite:
+        """Apply write number `seq` of a client session at most once, and return its result.
+
+        The write is rejected if the session has ended or moved, or if its previous write was lost.
+        A duplicate gets the cached result.
+        """
         session = self.sessions.get(session_id)
         if session is None:
             return AppliedWrite(
@@ -164,7 +169,10 @@ class ZooKeeperStateMachine:
     def _apply_txn_without_session(
         self, session_id: str, txn: SessionTxn, zxid: int, time_ms: int
     ) -> ZkResult:
-        """Return the result of a write whose session has ended."""
+        """Return the failure SESSION_EXPIRED for a write whose client session has ended.
+
+        Seeded bugs override this method to apply the write anyway.
+        """
         return SESSION_EXPIRED
 
     def _attach_session(
@@ -213,6 +221,7 @@ class ZooKeeperStateMachine:
         return fields
 
     def _put_session(self, session_id: str, session: ReplicatedSession | None) -> None:
+        """Store a client session, or delete it if `session` is None, and update the digest."""
         old = self.sessions.get(session_id)
         if old is not None:
             self._sessions_digest ^= _hash_session(session_id, old)

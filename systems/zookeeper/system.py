@@ -178,6 +178,7 @@ class BundledZooKeeper(StateMachineSystem):
         self.client_type: type[ZkSessionClient] = ZkSessionClient
 
     def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
+        """Create the state machine of one server, with an empty tree."""
         return self.node_type(
             node_id,
             self.nodes,

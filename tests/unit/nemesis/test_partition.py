@@ -134,7 +134,7 @@ def test_primaries_are_cut_from_all_others_and_from_one_another():
 def test_explicit_grudge_is_applied_exactly():
     _, links, shape = start_partition({"n1": ["n2"], "n3": ["n1", "n2"]}, 3)
     assert links == {("n2", "n1"), ("n1", "n3"), ("n2", "n3")}
-    assert shape == "n1 hears no n2, n3 hears no n1 n2"
+    assert shape == "n1 drops messages from n2, n3 drops messages from n1 n2"
 
 
 def test_completion_lists_blocked_nodes_unless_there_are_two_sides():

@@ -75,7 +75,7 @@ def test_explicit_fault_schedule_reproduces_the_client_history(tmp_path: Path) -
     first = run_and_load_history(plan, tmp_path)
     faults = extract_applied_faults(plan, first)
     assert len(faults) == len(applied_faults(first)) > 6
-    assert {"hears"} & {word for _, shape, _ in applied_faults(first) for word in shape.split()}
+    assert {"drops"} & {word for _, shape, _ in applied_faults(first) for word in shape.split()}
     replayed = run_and_load_history(replace(plan, nemesis=faults), tmp_path)
     client_ops = [
         [op for op in history.ops if isinstance(op.process, int) and op.time < 9 * SECOND]
