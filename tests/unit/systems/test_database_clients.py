@@ -1,4 +1,4 @@
-"""What holds of every foreign database, without one at hand."""
+"""Tests for the adapters of external databases that need no running server."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from weaklink.systems.external.rabbitmq import classify_error
 from weaklink.systems.external.redis import definite_error_code
 
 
-# which needs no more
+# "program" and "services" cannot be built without options.
 @pytest.mark.parametrize("name", sorted({*EXTERNAL_SYSTEMS} - {"program", "services"}))
 def test_system_can_be_built_without_its_client_library(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     module, _, factory = EXTERNAL_SYSTEMS[name].partition(":")
     for library in ("kazoo", "redis", "nats", "aio_pika", "asyncpg", "asyncmy"):
-        monkeypatch.setitem(sys.modules, library, None)  # an import of it fails
+        monkeypatch.setitem(sys.modules, library, None)  # Makes the import fail.
     spec = find_spec(module)
     assert spec is not None and spec.loader is not None
     fresh = module_from_spec(spec)
@@ -47,11 +47,11 @@ def test_write_rejected_by_redis_replica_is_definite_failure() -> None:
 @pytest.mark.parametrize(
     ("error", "add_outcome", "elements_outcome"),
     [
-        ("js.errors.NoStreamResponseError", "fail", "fail"),  # nobody was there to take it
+        ("js.errors.NoStreamResponseError", "fail", "fail"),  # No stream received the message.
         ("errors.TimeoutError", "info", "fail"),
         ("errors.ConnectionClosedError", "info", "fail"),
         ("js.errors.ServiceUnavailableError", "info", "fail"),
-        ("js.errors.NotFoundError", "info", "ok"),  # the stream is gone, with all that was in it
+        ("js.errors.NotFoundError", "info", "ok"),  # The stream and its contents are gone.
     ],
 )
 def test_unacknowledged_nats_publish_is_indeterminate(

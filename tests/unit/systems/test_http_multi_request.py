@@ -1,4 +1,4 @@
-"""Clients over HTTP whose operations take more than one request to one node."""
+"""Tests for HTTP clients whose operations need several requests or another node."""
 
 from __future__ import annotations
 
@@ -19,8 +19,7 @@ CannedResponse = tuple[int, str, Any]  # status, Location, JSON
 
 
 class FakeHttpCluster:
-    """Nodes that answer as `responses` says, by node, method and path; what they were asked is
-    kept."""
+    """Two HTTP servers that record requests. `responses` is keyed by "node METHOD path"."""
 
     def __init__(self, responses: Mapping[str, CannedResponse]) -> None:
         self.responses = responses
@@ -31,7 +30,7 @@ class FakeHttpCluster:
     async def serve(
         self, node: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Answer until the connection is closed."""
+        """Serve requests until the connection is closed."""
         self.handlers.append(asyncio.current_task())
         while head := await reader.readline():
             method, path, _ = head.decode().split()
@@ -45,13 +44,12 @@ class FakeHttpCluster:
             status, location, payload = self.responses[f"{node} {method} {path}"]
             text = json.dumps(payload)
             location_header = f"Location: {location.format(**self.ports)}\r\n" if location else ""
-            writer.write(
-                f"HTTP/1.1 {status} X\r\n{location_header}Content-Length: {len(text)}\r\n\r\n{text}".encode()
-            )
+            headers_text = f"{location_header}Content-Length: {len(text)}\r\n"
+            writer.write(f"HTTP/1.1 {status} X\r\n{headers_text}\r\n{text}".encode())
         writer.close()
 
     def run_op(self, client: Any, op: Op) -> Op:
-        """What an operation through n1 comes to."""
+        """Run `op` on a client that is connected to n1, and return the completion."""
 
         async def main() -> Op:
             servers = {
@@ -145,9 +143,9 @@ def test_cas_can_be_a_read_followed_by_versioned_write(current: Any, expected: s
 @pytest.mark.parametrize(
     ("first", "second", "expected"),
     [
-        ({"get": "/a"}, 200, "fail"),  # nothing was asked for yet
-        ({"post": "/a"}, 200, "info"),  # which may have done something
-        ({"delete": "/b"}, 404, "info"),  # it did, and the second did not
+        ({"get": "/a"}, 200, "fail"),  # No write was sent.
+        ({"post": "/a"}, 200, "info"),  # The failed POST may have had an effect.
+        ({"delete": "/b"}, 404, "info"),  # The DELETE was applied, but the PUT was not.
         ({"get": "/b"}, 404, "fail"),
     ],
 )
@@ -169,7 +167,7 @@ def test_request_can_be_pinned_to_one_node() -> None:
 
 
 async def hang_forever(*_: object) -> Any:
-    """A connection to who is cut off."""
+    """Simulate connecting to a partitioned node."""
     await asyncio.sleep(60)
 
 

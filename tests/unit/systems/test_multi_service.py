@@ -1,4 +1,4 @@
-"""Several services as one system: how they are described, started and told of one another."""
+"""Tests for systems of several services: their options, startup order and placeholders."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ ORDER_OPERATIONS = {"order": {"post": "/orders", "json": {"id": "{unique}"}}}
 
 
 def shop_plan(**overrides: Any) -> dict[str, Any]:
-    """A plan of a shop."""
+    """Return the plan of an example shop, with top-level keys replaced by `overrides`."""
     plan = {
         "system": {"services": SHOP_SERVICES},
         "workload": {"operations": ORDER_OPERATIONS},

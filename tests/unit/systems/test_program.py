@@ -1,4 +1,4 @@
-"""Programs under test by YAML: what is wrong with a plan, and what an answer means."""
+"""Tests for programs defined in a plan: option errors, launch commands and response handling."""
 
 from __future__ import annotations
 
@@ -100,7 +100,10 @@ ConnectionHandler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Await
 
 
 def run_op(spec: ClientOptions, response: bytes, f: str = "read", value: Any = None) -> Any:
-    """What an operation comes to where the server says this, or closes the connection."""
+    """Run one operation against a server that sends `response` and closes the connection.
+
+    Returns the completion's type, and its value if ok or else its error.
+    """
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read(1 << 16)
@@ -146,7 +149,7 @@ def test_http_response_maps_to_op_outcome() -> None:
     assert run_op(KV_CLIENT, b"")[0] == "fail"
     malformed = ["odd-answer", """'data.0' is missing from the response to GET /3: '{"date": 1}'"""]
     assert run_op(KV_CLIENT, http_response(200, '{"date": 1}')) == ("fail", malformed)
-    # as of a file whose contents were lost
+    # An empty body, as from a file whose contents were lost.
     assert run_op(KV_CLIENT, http_response(200)) == ("ok", None)
     truncated = b"HTTP/1.1 200 X\r\n\r\n"
     assert run_op(KV_CLIENT, truncated) == (
@@ -179,7 +182,7 @@ def test_local_files_in_command_become_absolute_paths(
     Path("bin").mkdir()
     for name in ("store.py", "python3", "own.conf", "my.conf", "bin/run"):
         Path(name).touch()
-    Path("bin/run").chmod(0o755)  # a script, and no program that is installed
+    Path("bin/run").chmod(0o755)  # An executable that is not on PATH.
     options = ["--config=my.conf", "--config=own.conf", "bin/run"]
     command = ["python3", "store.py", "./store.py", "own.conf", "{client}", *options]
     program = make_program(1, command=command, client=READ_CLIENT, files={"own.conf": ""})
@@ -234,7 +237,7 @@ def test_redis_response_maps_to_op_outcome() -> None:
         ["odd-answer", r"b'HTTP/1.1 400 Bad\r\n' is not a valid Redis protocol reply"],
     )
     assert run_op(spec, b"$x\r\n")[0] == "fail"
-    assert run_op(spec, b"*2\r\n-ERR no\r\n:1\r\n", "write", 7)[0] == "info"  # in part
+    assert run_op(spec, b"*2\r\n-ERR no\r\n:1\r\n", "write", 7)[0] == "info"  # Partially applied.
     assert run_op(spec, b"-MOVED 1 10.1.1.1:7\r\n", "write", 7)[0] == "fail"
     follow = client_options(redis=spec.redis, follow_redirects=True)
     assert run_op(follow, b"-MOVED 1 10.1.1.1:7\r\n", "write", 7) == (
@@ -246,7 +249,7 @@ def test_redis_response_maps_to_op_outcome() -> None:
 def test_immediately_closed_connection_makes_write_indeterminate(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def closed(*_: object) -> None:  # an error that no client expects
+    async def closed(*_: object) -> None:  # Raises an error that no client expects.
         raise AttributeError("'NoneType' object has no attribute 'getpeername'")
 
     monkeypatch.setattr(NodeHttpConnection, "_send", closed)
@@ -268,14 +271,21 @@ def test_program_name_ignores_shell_wrapper() -> None:
 def detect_rest_client(
     path: str, method: str, wrap: Callable[[Any], str], *, by_query: bool = False
 ) -> Any:
-    """What `weaklink init` finds out of a store that is read and written so."""
+    """Return the client options that `weaklink init` detects for a fake REST store.
+
+    Args:
+        path: The URL prefix of the keys.
+        method: The HTTP method of writes.
+        wrap: Formats a value as the body of a read's response.
+        by_query: Whether writes pass the value in the query string instead of the body.
+    """
     store: dict[str, int] = {}
     handlers: list[Any] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         handlers.append(asyncio.current_task())
         while head := await reader.readline():
-            if not head.startswith((b"GET", b"P")):  # of Redis
+            if not head.startswith((b"GET", b"P")):  # A Redis probe.
                 break
             verb, url, _ = head.decode().split()
             size = 0
@@ -283,7 +293,7 @@ def detect_rest_client(
                 if line.lower().startswith(b"content-length:"):
                     size = int(line.split(b":")[1])
             body = (await reader.readexactly(size)).decode()
-            if url == "/":  # which breaks its handler
+            if url == "/":  # Simulate a handler that crashes.
                 break
             target, _, query = url.partition("?")
             key = target.removeprefix(path) if target.startswith(path) else ""
@@ -310,7 +320,8 @@ def detect_rest_client(
 
 def test_common_rest_protocols_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(protocol_detection, "MAX_ROUNDS", 1)
-    monkeypatch.setattr(protocol_detection, "PROBE_TIMEOUT_S", 0.2)  # for each way that is none
+    # Each wrong guess waits this long.
+    monkeypatch.setattr(protocol_detection, "PROBE_TIMEOUT_S", 0.2)
     nested = lambda value: json.dumps({"node": {"value": str(value)}})  # noqa: E731
     assert detect_rest_client("/kv/", "PUT", str) == {
         "http": {
@@ -337,7 +348,7 @@ def test_subprocess_client_is_restarted_after_exit() -> None:
         "import json, sys\n"
         "op = json.loads(input())\n"
         "if op['f'] == 'write': sys.exit()\n"
-        "print(json.dumps({'id': 0, 'type': 'ok'}))\n"  # late, of an operation given up
+        "print(json.dumps({'id': 0, 'type': 'ok'}))\n"  # Late reply to an abandoned operation.
         "print(json.dumps({'id': op['id'], 'type': 'ok', 'value': op['key']}))"
     )
     factory = make_client_factory(
@@ -354,7 +365,7 @@ def test_subprocess_client_is_restarted_after_exit() -> None:
 
 
 def subprocess_client_factory(code: str, *args: str) -> Any:
-    """A way whose clients are this program."""
+    """Return a factory of clients that run the Python source `code` as a subprocess."""
     return make_client_factory(
         client_options(command=[sys.executable, "-c", code, *args], operations=["read", "write"])
     )
@@ -444,7 +455,7 @@ def test_subprocess_client_restarts_after_two_consecutive_timeouts() -> None:
     [
         ({"primary": "leader"}, "primary", "leader"),
         ({"primary": "leader"}, "replica", "replica"),
-        ({"{node}": "leader"}, "n1", "leader"),  # it says who leads
+        ({"{node}": "leader"}, "n1", "leader"),  # The node reports the leader's name.
         ({"{address}:{client}": "leader"}, "127.0.0.1:9", "follower"),
     ],
 )
@@ -469,7 +480,8 @@ def test_role_is_derived_from_reported_role_or_leader(names: Any, reported: str,
 
 def test_every_option_is_documented_in_reference() -> None:
     page = (ROOT / "docs/reference/programs.md").read_text()
-    documented = set(re.findall(r"\w+", " ".join(re.split("`+", page)[1::2])))  # in code
+    # Words in code spans.
+    documented = set(re.findall(r"\w+", " ".join(re.split("`+", page)[1::2])))
     pending: list[Any] = [ProgramOptions]
     declared: set[str] = set()
     while pending:
@@ -481,7 +493,7 @@ def test_every_option_is_documented_in_reference() -> None:
 
 
 def find_structs(hints: Iterable[Any]) -> list[Any]:
-    """The structs that these types name, at any depth."""
+    """Return the struct types in these type hints, including nested type arguments."""
     structs = []
     for hint in hints:
         is_struct = isinstance(hint, type) and issubclass(hint, msgspec.Struct)

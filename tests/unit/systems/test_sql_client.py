@@ -1,4 +1,4 @@
-"""Clients in SQL, as a plan has them: what is sent, and what comes of an operation."""
+"""Tests for SQL clients defined in a plan: the statements sent and the outcomes of operations."""
 
 from __future__ import annotations
 
@@ -39,21 +39,24 @@ SQL_OPERATIONS = SqlClientFactory(
 
 
 class FakeSqlConnection:
-    """Answers each statement with these rows, or with how many it changed; and fails at one."""
+    """A connection that returns `result`, and fails at statements that start with `fail_at`.
+
+    `result` is either a list of rows or the number of affected rows.
+    """
 
     node = "n1"
 
     def __init__(self, result: Any = 1, fail_at: str = "never") -> None:
-        self.handle_request, self.fail_at, self.sent = result, fail_at, list[Any]()
+        self.result, self.fail_at, self.sent = result, fail_at, list[Any]()
         self.rows_affected: int | None = None
 
     async def execute(self, statement: str, *values: Any) -> Sequence[Any]:
         self.sent.append((statement, *values) if values else statement)
         if statement.startswith(self.fail_at):
             raise SqlStatementError(OSError("lost"), None)
-        is_change = isinstance(self.handle_request, int)
-        self.rows_affected = self.handle_request if is_change else None
-        return () if is_change else self.handle_request
+        is_change = isinstance(self.result, int)
+        self.rows_affected = self.result if is_change else None
+        return () if is_change else self.result
 
     def close(self) -> None:
         self.sent.append("close")
@@ -82,7 +85,7 @@ def test_placeholders_are_sent_as_bound_parameters() -> None:
 def test_update_matching_no_rows_fails() -> None:
     connection = FakeSqlConnection(0)
     assert run_op(TRANSFER, connection)[0] == "fail"
-    assert connection.sent[-1] == "rollback"  # or money that was not there would arrive
+    assert connection.sent[-1] == "rollback"  # Otherwise the credit would create money.
     assert run_op(CAS, FakeSqlConnection(0)) == ("fail", "precondition-failed")
     assert run_op(ACQUIRE, FakeSqlConnection([[False]])) == ("fail", "busy")
 

@@ -1,4 +1,4 @@
-"""What comes of an operation in SQL, whose connection may fail at any statement."""
+"""Tests for the outcome of an SQL operation whose connection fails at some statement."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from weaklink.systems.external.sql import SqlClient, SqlStatementError
 
 
 class FailingSqlConnection:
-    """Holds one row, and fails at a statement."""
+    """A connection to a one-row table that fails at statements that start with `fail_at`."""
 
     node = "n1"
     rows_affected: int | None = None

@@ -1,4 +1,4 @@
-"""Clients by lines of text: what is sent, and what comes of each answer."""
+"""Tests for clients of line-based text protocols: requests and response handling."""
 
 from __future__ import annotations
 
@@ -40,8 +40,10 @@ QUEUE_PROTOCOL: dict[str, TextRequest | list[TextRequest]] = {
 
 
 def run_op(protocol: Any, op: Op, responses: Mapping[str, str]) -> Any:
-    """What an operation comes to at a server that answers these requests so, and closes the
-    connection after any other."""
+    """Run `op` against a server that replies from `responses` and disconnects on other requests.
+
+    Returns the completion's type, and its value if ok or else its error.
+    """
 
     handlers: list[Any] = []
 
@@ -93,7 +95,7 @@ def test_only_declared_responses_give_definite_write_outcome() -> None:
     malformed = ["odd-answer", "SERVER_ERROR"]
     assert run_op(CACHE_PROTOCOL, WRITE, {SET: "SERVER_ERROR\r\n"}) == ("info", malformed)
     assert run_op(CACHE_PROTOCOL, READ, {GET: "SERVER_ERROR\r\n"}) == ("fail", malformed)
-    # of another key
+    # The response is for another key.
     assert run_op(CACHE_PROTOCOL, READ, {GET: "VALUE k4 0 2\r\n42\r\nEND\r\n"})[0] == "fail"
     closed = "the connection was closed before the response was complete"
     assert run_op(CACHE_PROTOCOL, WRITE, {}) == ("info", ["connection-lost", closed])

@@ -1,4 +1,4 @@
-"""The checker `transactions` on histories made by hand: each anomaly by its name."""
+"""Tests that the `transactions` checker names each anomaly in handwritten histories."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def check_history(history: History, **options: Any) -> CheckResult:
 
 
 CASES: dict[str, tuple[str, str, History]] = {
-    # name of the case: anomaly, strongest model that held, history
+    # Case name: (anomaly, strongest satisfied model, history).
     "dirty write": (
         "G0",
         "none",
@@ -49,7 +49,7 @@ CASES: dict[str, tuple[str, str, History]] = {
             list_txn(0, 0, 9, "ax1 ax2"), list_txn(1, 0, 9, "rx1"), list_txn(2, 10, 11, "rx12")
         ),
     ),
-    "intermediate read of what nobody read to its end": (
+    "intermediate read of a write whose final value is never read": (
         "G1b",
         "strong read uncommitted",
         txn_history(list_txn(0, 0, 9, "ax1 ax2", "info"), list_txn(1, 0, 9, "rx1")),
@@ -71,15 +71,15 @@ CASES: dict[str, tuple[str, str, History]] = {
             list_txn(0, 0, 9, "rx ax1"), list_txn(1, 0, 9, "rx ax2"), list_txn(2, 10, 11, "rx12")
         ),
     ),
-    "lost update of a key that nobody read again": (
+    "lost update of a key that is not read again": (
         "lost-update",
         "strong prefix",
         txn_history(list_txn(0, 0, 9, "rx ax1"), list_txn(1, 0, 9, "rx ax2")),
     ),
-    "snapshots that do not fit": (
+    "long fork": (
         "G-nonadjacent",
         "strong parallel snapshot isolation",
-        txn_history(  # the long fork: two readers see two appends in two orders
+        txn_history(  # Long fork: two readers see two appends in opposite orders.
             list_txn(0, 0, 9, "ax1"),
             list_txn(1, 0, 9, "ay1"),
             list_txn(2, 0, 9, "rx1 ry"),
@@ -93,12 +93,12 @@ CASES: dict[str, tuple[str, str, History]] = {
             list_txn(0, 0, 9, "rx ay1"), list_txn(1, 0, 9, "ry ax1"), list_txn(2, 10, 11, "rx1 ry1")
         ),
     ),
-    "write skew of keys that nobody read again": (
+    "write skew of keys that are not read again": (
         "G2-item",
         "strong snapshot isolation",
         txn_history(list_txn(0, 0, 9, "rx ay1"), list_txn(1, 0, 9, "ry ax1")),
     ),
-    "a process does not see what it did": (
+    "process misses its own write": (
         "G-single-process",
         "serializable",
         txn_history(list_txn(0, 0, 1, "ax1"), list_txn(0, 1, 9, "rx"), list_txn(1, 10, 11, "rx1")),
@@ -108,25 +108,25 @@ CASES: dict[str, tuple[str, str, History]] = {
         "strong session serializable",
         txn_history(list_txn(0, 0, 1, "ax1"), list_txn(1, 2, 3, "rx"), list_txn(2, 10, 11, "rx1")),
     ),
-    "stale read of what nobody read": (
+    "stale read of an unobserved write": (
         "G-single-realtime",
         "strong session serializable",
         txn_history(list_txn(0, 0, 1, "ax1"), list_txn(1, 2, 3, "rx")),
     ),
-    "append behind what came after it": (
+    "appends ordered against real time": (
         "G0-realtime",
         "strong session serializable",
         txn_history(
             list_txn(0, 0, 1, "ax1"), list_txn(1, 2, 3, "ax2"), list_txn(2, 10, 11, "rx21")
         ),
     ),
-    "stale by way of another": (
+    "read of an append invoked later": (
         "G1c-realtime",
         "strong session serializable",
-        # the reader of 1 returned before 1 was called; y orders nothing
+        # The read of 1 returned before the append of 1 was invoked.
         txn_history(list_txn(0, 0, 1, "rx1"), list_txn(1, 2, 3, "ax1")),
     ),
-    "write skew in time": (
+    "real-time write skew": (
         "G2-item-realtime",
         "strong session serializable",
         txn_history(
@@ -163,22 +163,22 @@ CASES: dict[str, tuple[str, str, History]] = {
             list_txn(0, 0, 9, "ax1 ax2"), list_txn(1, 10, 11, "ax3"), list_txn(2, 12, 13, "rx213")
         ),
     ),
-    "a value from nowhere": (
+    "value that was never appended": (
         "phantom",
         "none",
         txn_history(list_txn(0, 0, 9, "ax1"), list_txn(1, 10, 11, "rx13")),
     ),
-    "a read without the own append": (
+    "read misses its own append": (
         "internal",
         "strong read committed",
         txn_history(list_txn(0, 0, 9, "ax1 rx"), list_txn(1, 10, 11, "rx1")),
     ),
-    "a read that is not repeated": (
+    "non-repeatable read": (
         "unrepeatable",
         "strong monotonic atomic view",
         txn_history(list_txn(0, 0, 9, "rx rx1"), list_txn(1, 0, 9, "ax1")),
     ),
-    "a read of the own append to come": (
+    "future read": (
         "future-read",
         "none",
         txn_history(list_txn(0, 0, 9, "rx1 ax1")),
@@ -334,7 +334,8 @@ def test_result_lists_which_requested_levels_are_violated() -> None:
 
 
 def test_write_conflict_on_unread_key_violates_snapshot_isolation() -> None:
-    # each misses the other's append, and both append to z: of these one should have been refused
+    # Each transaction misses the other's append. Both append to z, so one of them should have
+    # aborted.
     history = txn_history(list_txn(0, 0, 9, "rx ay1 az1"), list_txn(1, 0, 9, "ry ax1 az2"))
     result = check_history(history, level="snapshot isolation")
     assert result.verdict == Verdict.INVALID

@@ -1,4 +1,4 @@
-"""What can be asked beside a level: linearizable keys, a first value, allowed anomalies."""
+"""Tests for the transaction checker's options: linearizable keys, initial values, allow lists."""
 
 from __future__ import annotations
 
@@ -123,7 +123,7 @@ def test_linearizable_keys_agree_with_brute_force() -> None:
 def _replace_values(
     txn_list: list[OracleTransaction], values: dict[tuple[int, int], Any]
 ) -> list[OracleTransaction]:
-    """The transactions with other values in these parts."""
+    """Return copies of the transactions with new values, keyed by (transaction, micro-op) index."""
     return [
         replace(
             txn,
@@ -338,7 +338,7 @@ def test_allowed_anomaly_is_never_reported() -> None:
 
 @pytest.mark.parametrize("seen", [[7, 2], [2, 7], [2]])
 def test_allowed_internal_anomaly_hides_no_other_anomaly(seen: list[int]) -> None:
-    """It shows a 7 that nobody appended, or it misses the 1."""
+    """The read either contains a 7 that was never appended, or misses the 1."""
     values = [["append", "x", 1]], [["append", "x", 2], ["append", "x", 3], ["r", "x", seen]]
     rows = [(p, type_, value) for p, value in enumerate(values) for type_ in ("invoke", "ok")]
     ops = [Op(i, i, p, type_, "txn", value) for i, (p, type_, value) in enumerate(rows)]

@@ -1,4 +1,4 @@
-"""Histories that others judged wrongly or that have names, and recorded ones of real databases."""
+"""Tests on well-known anomalies, bug reports of other checkers, and recorded database histories."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ LONG_HISTORIES = ("dgraph-bad.jsonl", "polysi-1k.jsonl")
 
 
 def parse_sessions(*sessions: str) -> list[OracleTransaction]:
-    """Sessions of transactions, as "rx_ wx1 | ry2": the first ones of all overlap, and so on."""
+    """Parse one string per session, such as "rx_ wx1 | ry2", where "_" is null.
+
+    A "|" separates transactions. The nth transactions of all sessions are concurrent.
+    """
     txns = []
     for process, session in enumerate(sessions):
         for i, text in enumerate(session.split("|")):
@@ -42,7 +45,7 @@ def parse_sessions(*sessions: str) -> list[OracleTransaction]:
 
 
 def violated_levels(txns: Sequence[OracleTransaction], order: str = "") -> set[str]:
-    """The levels that do not hold, of those with this order."""
+    """Return the isolation levels that are violated, among those with the given `order`."""
     observed = to_reads_from(txns)
     return {
         level.isolation
@@ -59,7 +62,7 @@ ATOMIC_AND_STRONGER = {"read atomic", "causal", "parallel snapshot isolation", *
 @pytest.mark.parametrize(
     ("sessions", "plain", "by_session"),
     [
-        # each session reads null, writes, and reads what the other wrote
+        # Each session reads null, writes, and then reads the other session's write.
         (("rx_ | wx1 | rx2", "rx_ | wx2 | rx1"), set(), ATOMIC_AND_STRONGER),  # elle-cli #47
         (("rx_ rz1", "wx1 | rz_", "wz1"), set(), PREFIX_AND_STRONGER),  # elle #17
         (  # elle #21: wr, session, wr

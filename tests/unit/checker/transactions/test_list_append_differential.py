@@ -1,5 +1,4 @@
-"""Transactions over lists: against every order tried, of databases that are correct, and of
-databases that are weak in known ways."""
+"""Differential tests of list-append checking, against brute force and simulated databases."""
 
 from __future__ import annotations
 
@@ -43,7 +42,7 @@ def check_history(history: History) -> CheckResult:
 
 
 def random_list_append_history(seed: int) -> History:
-    """Transactions whose reads are made up: any beginning of any order, and worse."""
+    """Generate a small history whose reads return random, often invalid, lists."""
     rng = Random(seed)
     ops: list[Op] = []
     pending: dict[int, list[Any]] = {}
@@ -98,8 +97,10 @@ def _random_completion(
 
 
 def assert_agrees_with_oracle(history: History) -> str:
-    """Compare every level that can be tried with every order tried, and check each proof; the
-    strongest level."""
+    """Verify each proof, and compare serializability and snapshot isolation with brute force.
+
+    Returns the name of the strongest satisfied level.
+    """
     observations = build_reads_from(parse_transactions(history))
     verdicts = check_all_levels(observations, UnlimitedBudget())
     for level in LEVELS:
@@ -149,7 +150,7 @@ def test_small_random_histories_agree_with_brute_force(seeds: Seeds) -> None:
 
 @pytest.mark.parametrize("length", range(5))
 def test_every_read_of_two_writers_agrees_with_brute_force(length: int) -> None:
-    """Among them is [1, 3, 4], which has lost the 2 in its middle."""
+    """The reads include [1, 3, 4], which lacks the 2 in the middle."""
     for seen in permutations("1234", length):
         assert_agrees_with_oracle(
             txn_history(

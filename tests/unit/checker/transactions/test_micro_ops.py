@@ -1,4 +1,4 @@
-"""Transactions that were read as columns are those that were read line by line."""
+"""Tests that columnar and line-by-line parsing yield the same transactions."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ INTEGER_KEYS = {"x": 0, "y": -7, "z": 10**17}
 
 
 def with_integer_keys(value: Any) -> Any:
-    """Parts whose keys are whole numbers, which is what can be read as columns."""
+    """Replace the keys of the micro-operations with integers, as columnar parsing requires."""
     return [[f, INTEGER_KEYS.get(key, key), argument] for f, key, argument in value]
 
 
 def normalize(parsed: TransactionTable) -> list[Any]:
-    """All that it says, whatever numbers it uses."""
+    """Return the table's contents in a form that does not depend on its internal numbering."""
     return [
         [
             list(map(int, column))
@@ -60,7 +60,7 @@ def test_columnar_and_line_by_line_parsing_agree(
         registers = isolation_levels.to_history(isolation_levels.generate_txns(seed, 12))
         history = random_list_append_history(seed) if datatype == "lists" else registers
         if history.ops[0].time == history.ops[-1].time:
-            continue  # no times to speak of, which is read line by line
+            continue  # A history without distinct timestamps is parsed line by line.
         lines = [json.loads(encode_jsonl_line(op)) for op in history.ops]
         for line in lines:
             line["value"] = with_integer_keys(line["value"])
@@ -94,7 +94,7 @@ def test_string_keys_fall_back_to_line_by_line_parsing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(history_module, "COLUMNAR_MIN_BYTES", 0)
-    # whose keys are texts
+    # This history has string keys.
     history = transactional_database.generate_history(
         transactional_database.SerializableStore, 1, 30
     )

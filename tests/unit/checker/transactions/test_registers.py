@@ -1,6 +1,7 @@
-"""The workload rw-register: what it says of a level that does not hold, and of recorded histories.
+"""Tests for the verdicts and messages of the `rw-register` workload.
 
-Sessions are written as "rx_ wx1 | ry2": the first transactions of all overlap, then the second.
+A session is written as "rx_ wx1 | ry2", where "_" is null and "|" separates transactions. The nth
+transactions of all sessions are concurrent.
 """
 
 from __future__ import annotations
@@ -28,8 +29,6 @@ MS = 1_000_000
 
 
 class ExpiredBudget:
-    """A budget that has nothing left."""
-
     def exceeded_limit(self) -> Finding:
         return FindingCode.TIME_LIMIT.finding("time limit of 1 s")
 
@@ -37,7 +36,7 @@ class ExpiredBudget:
 def check_sessions(
     *sessions: str, level: str = "strict serializable", budget: CheckBudget | None = None
 ) -> CheckResult:
-    """A transaction that begins with "fail" or "info" comes out so."""
+    """Check the sessions. A transaction prefixed with "fail" or "info" has that outcome."""
     ops: list[Op] = []
     for texts in zip_longest(*(session.split("|") for session in sessions)):
         completions = []

@@ -1,5 +1,7 @@
-"""The engine of transactions against every order tried, at every level; each order that it gives is
-replayed, and each cycle checked edge by edge, by code that knows nothing of it."""
+"""Differential tests of the transaction solver against brute force, at every isolation level.
+
+Independent code replays each order that the solver returns, and verifies each edge of each cycle.
+"""
 
 from __future__ import annotations
 
@@ -26,13 +28,13 @@ from weaklink.checker.transactions.solver import check_all_levels, check_level
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 
-SEEDS_NEEDING_SEARCH = (173, 489, 567, 1430, 3479)  # of which nothing but trying orders decides
+SEEDS_NEEDING_SEARCH = (173, 489, 567, 1430, 3479)  # Only a search decides these histories.
 
 
 def assert_levels_agree(
     txns: Sequence[OracleTransaction], levels: Sequence[IsolationLevel]
 ) -> Iterator[str]:
-    """Compare with every order tried; the levels that held."""
+    """Compare each of `levels` with brute force, and yield the names of the satisfied ones."""
     observed = to_reads_from(txns)
     for isolation in levels:
         verdict = check_and_verify(txns, observed, isolation)
@@ -44,10 +46,12 @@ def assert_levels_agree(
 
 
 def assert_all_levels_agree(txns: Sequence[OracleTransaction]) -> Iterator[str]:
-    """Compare all levels with every order tried, replay each order and check each proof; the levels
-    that held."""
+    """Compare all levels with brute force, and yield the names of the satisfied ones.
+
+    Also replays each order and verifies each proof.
+    """
     verdicts = check_all_levels(to_reads_from(txns), UnlimitedBudget())
-    proofs: dict[int, IsolationLevel] = {}  # each with the weakest level that it is of
+    proofs: dict[int, IsolationLevel] = {}  # id(proof): the weakest level that it refutes.
     for isolation in LEVELS:
         verdict = verdicts[isolation]
         assert (verdict.verdict == Verdict.VALID) == isolation_levels.satisfies_level(
@@ -80,7 +84,7 @@ def test_small_histories_agree_with_brute_force(seeds: Seeds) -> None:
 def test_read_atomic_does_not_require_transitive_visibility() -> None:
     txns = [
         OracleTransaction(2, 1, 6, "ok", [("r", "y", 12)]),
-        # which had not returned when 1 was called
+        # Still pending when process 1 invokes its read.
         OracleTransaction(0, 3, 12, "ok", [("w", "y", 12)]),
         OracleTransaction(2, 7, 13, "ok", [("w", "y", 21)]),
         OracleTransaction(1, 8, 20, "ok", [("r", "y", None)]),
@@ -120,8 +124,6 @@ def test_longer_histories_have_an_order_or_a_proof(seeds: Seeds) -> None:
 
 
 class ExpiredBudget:
-    """A budget that has nothing left."""
-
     def exceeded_limit(self) -> Finding:
         return FindingCode.TIME_LIMIT.finding("time limit of 1 s")
 

@@ -1,4 +1,4 @@
-"""`weaklink check --model WORKLOAD` on files of others: the histories of elle-cli's own tests."""
+"""Tests of `weaklink check --model WORKLOAD` on histories from elle-cli's test suite."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ COMMENTS = """{:index 1, :type :invoke :f :read   :value nil}
 {:index 6, :type :ok     :f :read   :value #{2 10 15 20 422
                                            430}}
 """
-# Elements are added as [key element], and read without their key: Jepsen calls them lost, too.
+# Elements are added as [key element] but read without their key. Jepsen also reports them as lost.
 SET_FULL = """{:type :invoke, :f :add, :value [0 7], :process 0}
 {:type :ok, :f :add, :value [0 7], :process 0}
 {:type :invoke, :f :read, :value [0 nil], :process 0}
@@ -85,7 +85,7 @@ def test_plot_title_states_the_violation(tmp_path: Path) -> None:
             "--model",
             "bank",
             "--plot-dir",
-            str(tmp_path / "drawn"),
+            str(tmp_path / "plots"),
         ]
     )
     (page,) = tmp_path.rglob("anomalies/*.html")
@@ -108,5 +108,5 @@ def test_workload_specific_fields_are_preserved(tmp_path: Path) -> None:
 def test_completion_with_ambiguous_invocation_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "history.edn"
     path.write_text("{:type :invoke :f :read}\n" * 2 + "{:type :ok :f :read :value 1}\n" * 2)
-    with pytest.raises(Exception, match="3: no :process"):
+    with pytest.raises(Exception, match="3: this operation has no :process field"):
         load(path)

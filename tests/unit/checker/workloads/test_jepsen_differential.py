@@ -1,4 +1,4 @@
-"""Quick checkers agree with Jepsen's definitions, taken word by word, on random histories."""
+"""Differential tests of the workload checkers against literal versions of Jepsen's definitions."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from tests.support.seeds import Seeds
 from weaklink.checker.workloads.bank import BankChecker
-from weaklink.checker.workloads.counter import CounterBoundsChecker as CounterWorkload
+from weaklink.checker.workloads.counter import CounterBoundsChecker
 from weaklink.checker.workloads.isolation_anomalies import (
     CausalReverseChecker,
     LongForkChecker,
@@ -30,18 +30,22 @@ CASE_COUNT = 150
 
 
 class UnlimitedBudget:
-    """A budget that is never spent."""
-
     def exceeded_limit(self) -> Finding | None:
-        """It is not."""
         return None
 
 
 def random_history(
     rng: Random, write_f: str, values: Any, read_result: Any, steps: int = 24
 ) -> History:
-    """Processes that write (`write_f` with one of `values`) or read: what a read is answered is
-    `answer(values asked to be written so far)`. Some fail, some never return."""
+    """Generate a history of concurrent reads and writes, some failed or indeterminate.
+
+    Args:
+        rng: The source of randomness.
+        write_f: The name of the write operation.
+        values: An iterator over the values to write.
+        read_result: Computes a read's result from the values of all writes invoked so far.
+        steps: The number of history entries.
+    """
     ops: list[Op] = []
     pending: dict[int, Op] = {}
     attempted: list[Any] = []
@@ -64,7 +68,7 @@ def random_history(
 
 
 def random_subset_reader(rng: Random, probability: float) -> Any:
-    """An answer that has most of what was written."""
+    """Return a `read_result` function that includes each value with the given probability."""
     return lambda attempted: [value for value in attempted if rng.random() < probability]
 
 
@@ -82,7 +86,7 @@ def _random_element(rng: Random, attempted: list[int]) -> int:
 
 
 def run_checker(checker: Any, history: History) -> tuple[str, dict[str, Any]]:
-    """The verdict, and what is reported."""
+    """Return the verdict and the data of the checker's result."""
     result = checker.check(history, UnlimitedBudget())
     return result.verdict, result.data
 
@@ -94,7 +98,7 @@ def test_counter_agrees_with_jepsen(seeds: Seeds) -> None:
         history = random_history(
             rng, "add", _random_integers(rng, 4), partial(_approximate_sum, rng)
         )
-        verdict, data = run_checker(CounterWorkload(), history)
+        verdict, data = run_checker(CounterBoundsChecker(), history)
         failed = {op.process for op in history if op.type == "fail"}
         lower = upper = 0
         pending: dict[Any, int] = {}
@@ -141,8 +145,11 @@ def _is_invocation(op: Op) -> bool:
 
 
 def _reference_element_outcome(history: History, element: int) -> str:
-    """As in SetFullElement of jepsen.checker, line by line, but for one thing: there, what was read
-    is stable only if no read that was called later lacks it, even one before it was known."""
+    """Classify an element as "stable", "lost" or "never-read", like Jepsen's SetFullElement.
+
+    There is one difference. In Jepsen, an element that was read is stable only if no read invoked
+    later lacks it, even if that read was invoked before the element was known.
+    """
     known = present = absent = -1
     begun = False
     calls = {op.process: op.index for op in history if _is_invocation(op)}

@@ -1,4 +1,4 @@
-"""The workload `kafka`: each error by its name, after the tests of Jepsen's own checker."""
+"""Tests for the error types of the `kafka` workload, based on the tests of Jepsen's checker."""
 
 from __future__ import annotations
 
@@ -16,10 +16,7 @@ from weaklink.harness.history.op import Op
 
 
 class UnlimitedBudget:
-    """A budget that is never spent."""
-
     def exceeded_limit(self) -> Finding | None:
-        """It is not."""
         return None
 
 
@@ -27,37 +24,37 @@ Row = tuple[int, str, str, Any]
 
 
 def check_rows(*rows: Row, details: dict[int, dict[str, Any]] | None = None) -> CheckResult:
-    """Judge rows (process, type, f, value)."""
+    """Check a history given as (process, type, f, value) rows."""
     history = History([Op(i, i, *row) for i, row in enumerate(rows)])
     history.details = details or {}
     return KafkaChecker().check(history, UnlimitedBudget())
 
 
 def error_types(*rows: Row) -> set[str]:
-    """The kinds of errors, without that of messages which nobody polled."""
+    """Return the reported error types, except "unseen" (messages that were never polled)."""
     return set(check_rows(*rows).data["error-types"]) - {"unseen"}
 
 
 def send(process: int, *messages: Any, type_: str = "ok", key: str = "x") -> tuple[Row, Row]:
-    """Send messages: each an offset and a value, or a value alone."""
+    """Return the rows of a send. Each message is an (offset, value) tuple or only a value."""
     invoked = [["send", key, m[1] if isinstance(m, tuple) else m] for m in messages]
     completed = [["send", key, list(m) if isinstance(m, tuple) else m] for m in messages]
     return (process, "invoke", "send", invoked), (process, type_, "send", completed)
 
 
 def poll(process: int, *polls: dict[str, Any], type_: str = "ok") -> tuple[Row, Row]:
-    """Poll: of each key the offsets and values."""
+    """Return the rows of a poll. Each of `polls` maps keys to [offset, value] pairs."""
     invoked, completed = [["poll"] for _ in polls], [["poll", batch] for batch in polls]
     return (process, "invoke", "poll", invoked), (process, type_, "poll", completed)
 
 
 def assign(process: int, *keys: str, f: str = "assign") -> tuple[Row, Row]:
-    """Assign keys to a process, or subscribe it to them."""
+    """Return the rows of an assign or subscribe operation."""
     return (process, "invoke", f, list(keys)), (process, "ok", f, list(keys))
 
 
 def x(*pairs: tuple[int, Any]) -> dict[str, Any]:
-    """What a poll returned of the log x."""
+    """Return a poll result with the given (offset, value) pairs for key "x"."""
     return {"x": [list(pair) for pair in pairs]}
 
 
@@ -78,12 +75,12 @@ POLL_ABC = poll(8, x((0, "a"), (1, "b"), (2, "c")))
             {"duplicate"},
             (
                 *send(0, (1, 0)),
-                *send(0, (2, 1), type_="fail"),  # which was never there
+                *send(0, (2, 1), type_="fail"),  # Never reaches the log.
                 *poll(1, x((11, 0), (12, 1)), type_="fail"),
             ),
         ),
         ({"lost-write"}, (*send(0, (0, "a")), *send(1, "c", type_="info"), *poll(2, x((2, "c"))))),
-        (  # who was not answered must have sent both, since one was polled
+        (  # One message of the indeterminate send was polled, so both must have been sent.
             {"lost-write"},
             (
                 (0, "invoke", "send", []),
@@ -115,7 +112,7 @@ POLL_ABC = poll(8, x((0, "a"), (1, "b"), (2, "c")))
             {"nonmonotonic-poll"},
             (*SEND_ABC, *POLL_ABC, *poll(0, x((1, "b"))), *poll(0, x((0, "a")))),
         ),
-        # who fails polls the same again
+        # After a failed poll, a client polls the same messages again.
         (set(), (*SEND_ABC, *poll(8, x((0, "a"), (1, "b")), type_="fail"), *POLL_ABC)),
         (
             {"precommitted-read"},
@@ -125,7 +122,7 @@ POLL_ABC = poll(8, x((0, "a"), (1, "b"), (2, "c")))
             ),
         ),
         (
-            {"G1c"},  # each polls what the other sends
+            {"G1c"},  # Each transaction polls the other's message.
             (
                 (0, "invoke", "txn", []),
                 (1, "invoke", "txn", []),
@@ -134,7 +131,7 @@ POLL_ABC = poll(8, x((0, "a"), (1, "b"), (2, "c")))
             ),
         ),
         (
-            {"G1c-realtime"},  # 1 polled from 0, which polls from 2, which began after 1
+            {"G1c-realtime"},  # 1 polls from 0, which polls from 2, which began after 1.
             (
                 (0, "invoke", "txn", []),
                 *poll(1, x((0, 1))),
@@ -178,7 +175,7 @@ def test_lag_is_age_of_oldest_message_missing_from_poll() -> None:
 
 
 def random_valid_history(rng: Random) -> list[Row]:
-    """What clients of correct logs see: some sends fail, and in the end all have polled all."""
+    """Generate a valid history in which some sends fail and all clients finally poll everything."""
     messages: dict[str, list[int]] = {"x": [], "y": []}
     positions = {process: dict.fromkeys(messages, 0) for process in range(3)}
     rows: list[Row] = [row for process in positions for row in assign(process, *messages)]
@@ -192,7 +189,7 @@ def random_valid_history(rng: Random) -> list[Row]:
             rows += send(process, (len(messages[key]), value), key=key)
             messages[key].append(value)
     for process, offsets in positions.items():
-        for _ in range(2):  # the second finds nothing more
+        for _ in range(2):  # The second poll returns nothing.
             rows += _poll_from_offsets(process, messages, offsets, 60)
     return rows
 
@@ -200,7 +197,7 @@ def random_valid_history(rng: Random) -> list[Row]:
 def _poll_from_offsets(
     process: int, messages: dict[str, list[int]], offsets: dict[str, int], limit: int
 ) -> Any:
-    """Poll at most so many messages of each log from a place on, and move on."""
+    """Poll up to `limit` messages of each log, starting at `offsets`, and advance `offsets`."""
     polled = {key: list(enumerate(log))[offsets[key] :][:limit] for key, log in messages.items()}
     for key, batch in polled.items():
         offsets[key] += len(batch)
@@ -208,7 +205,7 @@ def _poll_from_offsets(
 
 
 def _drop_message(row: Row, message: int) -> Row:
-    """The row as if this message had not been there to be polled."""
+    """Return the row with `message` removed from its poll result."""
     process, type_, f, parts = row
     if f != "poll" or type_ == "invoke":
         return row

@@ -1,4 +1,4 @@
-"""The rules by which Maelstrom judges: one test a rule."""
+"""Tests for the checkers of Maelstrom's workloads, one per rule."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from weaklink.harness.history.op import Op, fail, info, invoke, ok
 
 
 def check_ops(checker: Any, *ops: tuple[Op, Any]) -> CheckResult:
-    """Judge operations one after the other, each (invocation, completion)."""
+    """Check a sequential history, given as (invocation, completion) pairs."""
     lines = [line for pair in ops for line in pair]
     timed = [replace(op, index=i, time=i * 1_000_000, process=0) for i, op in enumerate(lines)]
     result: CheckResult = checker.check(History(timed), UnlimitedBudget())
@@ -28,7 +28,7 @@ def check_ops(checker: Any, *ops: tuple[Op, Any]) -> CheckResult:
 
 
 def ok_op(f: str, value: Any, result: Any = ..., node: str = "") -> tuple[Op, Op]:
-    """An operation that came out ok; with `node` it asked that one."""
+    """Return the invocation and ok completion of an operation, pinned to `node` if given."""
     op = invoke(f, None if f == "read" else value, node=node) if node else invoke(f, value)
     return op, ok(op, value if result is ... else result, node=node or "n0")
 
@@ -91,7 +91,7 @@ def test_malformed_response_is_reported_with_line_number() -> None:
     result = check_ops(WellFormedResponseChecker(), ok_op("echo", "a"), malformed)
     assert result.verdict == "invalid"
     assert result.message == "line 4: node n1 answered 'add' with {}"
-    assert [anomaly.violating_op for anomaly in result.anomalies] == [2]  # so that it is drawn
+    assert [anomaly.violating_op for anomaly in result.anomalies] == [2]  # Needed for the plot.
 
 
 def test_ok_fraction_below_threshold_is_invalid() -> None:

@@ -1,4 +1,4 @@
-"""A store's own lock: who is accused of a second holder, and who is not."""
+"""Tests for the mutual exclusion and fencing token checks of `MutexChecker`."""
 
 from __future__ import annotations
 

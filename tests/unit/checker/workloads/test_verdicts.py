@@ -1,4 +1,4 @@
-"""Each workload's verdicts on small histories, written as Jepsen writes them."""
+"""Tests for each workload's verdicts on small histories in Jepsen's EDN format."""
 
 from __future__ import annotations
 
@@ -21,15 +21,12 @@ VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
 
 
 class UnlimitedBudget:
-    """A budget that is never spent."""
-
     def exceeded_limit(self) -> Finding | None:
-        """It is not."""
         return None
 
 
 def check_ops(directory: Path, model: str, *ops: str, split_key: bool = False) -> CheckResult:
-    """Judge ops such as "0 invoke read nil", a line each; `split_key` as --partition-by key."""
+    """Check operations such as "0 invoke read nil". `split_key` means `--partition-by key`."""
     lines = []
     for time, op in enumerate(ops):
         process, type_, f, value = op.split(" ", 3)
@@ -43,13 +40,14 @@ def check_ops(directory: Path, model: str, *ops: str, split_key: bool = False) -
     name = f"jepsen:{model}" if f"jepsen:{model}" in jepsen_workload_names() else model
     options = parse_check_options(name, "10s", "1GB", "key" if split_key else "")
     history = load(path, split_key=split_key)
-    result = _build_checker(options, history.value_format, None).check(history, UnlimitedBudget())  # type: ignore[arg-type]
+    checker = _build_checker(options, history.value_format, None)  # type: ignore[arg-type]
+    result = checker.check(history, UnlimitedBudget())
     assert (result.verdict == INVALID) == bool(result.anomalies)
     return result
 
 
 def ok_op(process: int, f: str, value: str, result: str | None = None) -> tuple[str, str]:
-    """An operation and its answer."""
+    """Return the invocation and ok completion of an operation."""
     return (
         f"{process} invoke {f} {value}",
         f"{process} ok {f} {value if result is None else result}",
@@ -94,7 +92,7 @@ CASES: list[tuple[str, str, tuple[str, ...]]] = [
         (*WRITES, *ok_op(0, "read", "[[:r 0 nil] [:r 1 nil]]", "[[:r 0 1] [:r 1 nil]]")),
     ),
     (
-        "long-fork",  # whatever the order in which keys are read
+        "long-fork",  # The order of the keys within a read is irrelevant.
         INVALID,
         (
             *WRITES,
@@ -105,7 +103,7 @@ CASES: list[tuple[str, str, tuple[str, ...]]] = [
     ("long-fork", UNKNOWN, (*WRITES, *WRITES, *ok_op(0, "read", "[[:r 0 nil]]", "[[:r 0 1]]"))),
     ("long-fork", UNKNOWN, WRITES),
     (
-        "long-fork",  # two groups have key 1
+        "long-fork",  # Key 1 belongs to two groups.
         UNKNOWN,
         (
             *ok_op(0, "read", "[[:r 0 nil] [:r 1 nil]]", "[[:r 0 1] [:r 1 nil]]"),
@@ -115,7 +113,7 @@ CASES: list[tuple[str, str, tuple[str, ...]]] = [
     ("set", VALID, (*ADDS, *ok_op(0, "read", "nil", "[2 1]"))),
     ("set", VALID, (*ADDS, *ok_op(1, "read", "nil", "#{}"), *ok_op(1, "read", "nil", "#{1 2}"))),
     ("set", VALID, ("0 invoke add 1", "0 info add 1", *ok_op(1, "read", "nil", "[1]"))),
-    ("set", VALID, (*ok_op(0, "read", "nil", "nil"), *ADDS)),  # the last read came too early
+    ("set", VALID, (*ok_op(0, "read", "nil", "nil"), *ADDS)),  # The last read precedes the adds.
     ("set", INVALID, (*ADDS, *ok_op(0, "read", "nil", "[1]"))),
     ("set", INVALID, (*ADDS, *ok_op(0, "read", "nil", "nil"))),
     ("set", INVALID, (*ADDS, *ok_op(0, "read", "nil", "[1 2 3]"))),
@@ -167,21 +165,21 @@ CASES: list[tuple[str, str, tuple[str, ...]]] = [
         INVALID,
         (*ENQUEUES, "0 invoke dequeue nil", "0 fail dequeue nil ; :error :empty"),
     ),
-    ("total-queue", UNKNOWN, (*ENQUEUES, *ok_op(0, "dequeue", "nil", "1"))),  # 2 may still be there
+    ("total-queue", UNKNOWN, (*ENQUEUES, *ok_op(0, "dequeue", "nil", "1"))),  # 2 may remain queued.
     ("total-queue", UNKNOWN, (*ENQUEUES, "0 invoke drain nil", "0 info drain nil")),
     (
         "total-queue",
-        VALID,  # somebody may have got 2
+        VALID,  # The indeterminate dequeue may have removed 2.
         ("1 invoke dequeue nil", "1 info dequeue nil", *ENQUEUES, *ok_op(0, "drain", "nil", "[1]")),
     ),
     (
         "total-queue",
-        INVALID,  # not both
+        INVALID,  # It cannot have removed both 1 and 2.
         ("1 invoke dequeue nil", "1 info dequeue nil", *ENQUEUES, *ok_op(0, "drain", "nil", "[]")),
     ),
     (
         "total-queue",
-        INVALID,  # it had got 1
+        INVALID,  # It removed 1, so 2 is lost.
         ("1 invoke dequeue nil", "1 info dequeue 1", *ENQUEUES, *ok_op(0, "drain", "nil", "[1]")),
     ),
     ("unordered-queue", VALID, ("1 invoke enqueue 3", *ok_op(0, "dequeue", "nil", "3"))),
@@ -258,13 +256,13 @@ def test_workload_checker_returns_expected_verdict(
 
 
 def test_every_workload_has_a_history_of_each_verdict() -> None:
-    for name in set(WORKLOAD_CHECKERS) - {"causal", "kafka"}:  # which have tests of their own
+    for name in set(WORKLOAD_CHECKERS) - {"causal", "kafka"}:  # These have separate tests.
         verdicts = {verdict for model, verdict, _ in CASES if model.partition(":")[0] == name}
         assert verdicts == {VALID, INVALID, UNKNOWN}, name
 
 
 def causal_op(value: str, link: str, f: str = "read", position: int = 0) -> tuple[str, str]:
-    """An operation of the workload `causal_op` on key 3."""
+    """Return the invocation and completion of a `causal` workload operation on key 3."""
     invoked = f"[3 {value}]" if f == "write" else "[3 nil]"
     return f"0 invoke {f} {invoked}", f"0 ok {f} [3 {value}] ; :position {position} :link {link}"
 
@@ -276,7 +274,7 @@ def causal_op(value: str, link: str, f: str = "read", position: int = 0) -> tupl
         (INVALID, causal_op("0", "12", position=13)),
         (INVALID, causal_op("nil", "12", position=13)),
         (INVALID, causal_op("1", "11", position=13)),
-        (VALID, ("0 invoke read-init [4 nil]", "0 fail read-init [4 nil]")),  # tells nothing
+        (VALID, ("0 invoke read-init [4 nil]", "0 fail read-init [4 nil]")),  # No information.
         (
             VALID,
             (

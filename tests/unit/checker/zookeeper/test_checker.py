@@ -1,4 +1,4 @@
-"""The checker `zookeeper`: no correct history is accused, and each rule catches what breaks it."""
+"""Tests that the `zookeeper` checker accepts correct histories and that each rule detects bugs."""
 
 from __future__ import annotations
 
@@ -24,8 +24,7 @@ ALL_RULES = [*(f"Z{i}" for i in range(1, 12)), *(f"W{i}" for i in range(1, 7))]
 
 @pytest.fixture(autouse=True)
 def limit_consistency_search(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What is left of a broken history, test_consistency_levels.py asks; its search takes most of
-    the time."""
+    """Limit the slow search for weaker models, which test_consistency_levels.py covers."""
     monkeypatch.setattr("weaklink.checker.zookeeper.consistency_levels.MAX_FALLBACK_CONFIGS", 20)
 
 
@@ -34,7 +33,7 @@ def check_history(history: History) -> CheckResult:
 
 
 def filter_logs(history: History, keep: Callable[[str, list[Any]], list[Any]]) -> History:
-    """The history with less of each node's log."""
+    """Return the history with each node's log replaced by `keep(node, log)`."""
     dumps = {
         node: NodeState(keep(node, dump.log), None, "")
         for node, dump in history.node_states.items()
@@ -43,7 +42,7 @@ def filter_logs(history: History, keep: Callable[[str, list[Any]], list[Any]]) -
 
 
 def with_log_gaps(history: History) -> History:
-    """Every node holds other stretches of the log."""
+    """Remove different random ranges from each node's log."""
     rng = Random(len(history.ops))
 
     def keep(node: str, log: list[Any]) -> list[Any]:
@@ -57,7 +56,7 @@ def with_log_gaps(history: History) -> History:
 
 
 def with_shuffled_log_slices(history: History) -> History:
-    """Every node says some part of its log, in any order, or nothing."""
+    """Replace each node's log with a shuffled random slice of it, which may be empty."""
     rng = Random(len(history.ops))
 
     def keep(node: str, log: list[Any]) -> list[Any]:
@@ -85,12 +84,11 @@ LOG_MODES: dict[str, Callable[[History], History]] = {
 }
 
 
-# --- correct histories
+# Correct histories
 
 
 @pytest.mark.parametrize("mode", LOG_MODES)
 def test_correct_history_has_no_false_positives(mode: str, seeds: Seeds) -> None:
-    """Of services of many kinds."""
     for seed in seeds(6):
         rng = Random(f"{mode}/{seed}")
         service = FakeZkEnsemble(
@@ -105,16 +103,16 @@ def test_correct_history_has_no_false_positives(mode: str, seeds: Seeds) -> None
 
 
 def test_deleting_znode_implies_children_are_gone_without_log() -> None:
-    """/q0 was made by a write of unknown outcome before the logs begin, and deleted after."""
+    """An indeterminate write creates /q0 before the logs begin, and /q0 is deleted later."""
     history = FakeZkEnsemble(2819, unknown=0.04, expiry_probability=0.03).run(120)
     assert check_history(LOG_MODES["logs that begin late"](history)).verdict == Verdict.VALID
 
 
 def test_watch_need_not_fire_if_logs_end_before_session_moves() -> None:
-    """So its watch had nothing to tell at the session's next server."""
+    """The watch may have had no change to report at the session's next server."""
     service = FakeZkEnsemble(
-        11521, sessions=4, pipeline=1, unknown=0.05, expiry_probability=0.08, move_probability=0.004, paths=5,
-        read_ratio=0.3,
+        11521, sessions=4, pipeline=1, unknown=0.05, expiry_probability=0.08,
+        move_probability=0.004, paths=5, read_ratio=0.3,
     )  # fmt: skip
     assert (
         check_history(LOG_MODES["logs that end early"](service.run(168))).verdict == Verdict.VALID
@@ -134,10 +132,10 @@ def test_reports_rules_skipped_without_logs() -> None:
     assert data["not_checked"]["Z8"] == "no node reported its log at the end"
 
 
-# --- one bug each
+# Seeded bugs
 
 
-ANOMALIES_BY_BUG = {  # what each is called, and the rule that it breaks
+ANOMALIES_BY_BUG = {  # Bug: {expected anomaly: violated rule}.
     "zxid-reuse": {"zxid used twice": "Z1", "zxid used twice in the log": "Z7"},
     "sync-local": {
         "stale sync": "Z1",
@@ -189,7 +187,7 @@ def test_seeded_bug_is_reported_with_expected_anomaly(bug: str) -> None:
             assert anomaly.description.startswith(f"{anomaly.violation_label}: ")
         if not remaining:
             return
-    raise AssertionError(f"not named in 25 runs: {remaining}")
+    raise AssertionError(f"anomalies not reported in 25 runs: {remaining}")
 
 
 ISOLATING_BUG_BY_RULE = {
@@ -200,7 +198,7 @@ ISOLATING_BUG_BY_RULE = {
     "W3": "watch-out-of-order", "W4": "watch-lost", "W5": "watch-for-nothing",
     "W6": "events-after-close",
 }  # fmt: skip
-FIRST_SEED_BY_RULE = {"Z2": 13, "Z5": 55, "Z9": 18, "W3": 86}  # seeds before these show nothing
+FIRST_SEED_BY_RULE = {"Z2": 13, "Z5": 55, "Z9": 18, "W3": 86}  # Earlier seeds do not qualify.
 
 
 @pytest.mark.parametrize("rule", ALL_RULES)
@@ -213,10 +211,10 @@ def test_each_rule_finds_a_bug_that_no_other_rule_finds(rule: str) -> None:
         )
         if list(result.data["violations"]) == [rule]:
             return
-    raise AssertionError("some other rule found it too, each time")
+    raise AssertionError("no run violated only this rule")
 
 
-# --- one line each
+# Histories with one corrupted operation or log entry
 
 
 def replace_op(history: History, index: int, **fields: Any) -> History:
@@ -226,7 +224,7 @@ def replace_op(history: History, index: int, **fields: Any) -> History:
 
 
 def find_completion(history: History, predicate: Callable[[Op, Op], bool]) -> int:
-    """The line of the first completion with its invocation that is wanted."""
+    """Return the index of the first ok or fail for which `predicate(invocation, op)` holds."""
     ops, partner = history.ops, history.partner
     return next(
         i
@@ -236,7 +234,7 @@ def find_completion(history: History, predicate: Callable[[Op, Op], bool]) -> in
 
 
 def edit_logs(history: History, change: Callable[[dict[str, Any]], None]) -> History:
-    """The history with each line of each log changed."""
+    """Return the history with copies of the logs, after applying `change` to each entry."""
     dumps = {}
     for node, dump in history.node_states.items():
         lines = [dict(line) for line in dump.log]
@@ -274,8 +272,10 @@ def test_z3_detects_wrong_data() -> None:
 
 def test_z3_detects_missing_child() -> None:
     history = FakeZkEnsemble(5, paths=2).run(300)
-    index = find_completion(history, lambda invocation, op: op.f == "getChildren" and op.type == "ok"
-              and len(op.value[0]) > 1)  # fmt: skip
+    index = find_completion(
+        history,
+        lambda invocation, op: op.f == "getChildren" and op.type == "ok" and len(op.value[0]) > 1,
+    )
     corrupted = replace_op(
         history, index, value=[history.ops[index].value[0][1:], history.ops[index].value[1]]
     )
@@ -320,8 +320,15 @@ def test_z1_detects_write_ordered_before_acknowledged_write() -> None:
     first = find_completion(
         history, lambda invocation, op: op.f in ("create", "setData") and op.type == "ok"
     )
-    later = find_completion(history, lambda invocation, op: op.f in ("create", "setData") and op.type == "ok"
-                 and invocation.time > ops[first].time and op.session != ops[first].session)  # fmt: skip
+    later = find_completion(
+        history,
+        lambda invocation, op: (
+            op.f in ("create", "setData")
+            and op.type == "ok"
+            and invocation.time > ops[first].time
+            and op.session != ops[first].session
+        ),
+    )
     a, b = ops[first].position, ops[later].position
     swapped = replace_op(replace_op(history, first, position=b), later, position=a)
     corrupted = edit_logs(swapped, lambda line: None)
@@ -344,7 +351,7 @@ def test_z1_compares_with_highest_acknowledged_zxid() -> None:
 
 
 def test_z2_detects_writes_reordered_within_session() -> None:
-    """Open at the same time, so that real time says nothing."""
+    """The writes are concurrent, so only the session orders them."""
     history = FakeZkEnsemble(3, pipeline=4, read_ratio=0.1).run(400)
     ops, partner = history.ops, history.partner
     pairs = [
@@ -437,7 +444,7 @@ def test_z8_detects_write_dropped_by_later_epoch() -> None:
     last = max(op.position for op in history.ops if op.is_client and op.type == "ok" and op.f in
                ("create", "setData", "delete", "multi"))  # fmt: skip
     truncated = filter_logs(history, lambda n, log: log[: (last & 0xFFFFFFFF) - 1])
-    assert check_history(truncated).verdict == Verdict.VALID  # the nodes may be behind
+    assert check_history(truncated).verdict == Verdict.VALID  # The nodes may be lagging.
     for dump in truncated.node_states.values():
         index = len(dump.log) + 1
         term = dump.log[-1]["term"] + 1
@@ -448,11 +455,11 @@ def test_z8_detects_write_dropped_by_later_epoch() -> None:
     assert "acknowledged write lost" in anomaly_names(truncated)
 
 
-# --- what is not known is not accused
+# Incomplete information must not cause false positives
 
 
 def test_log_decides_outcome_of_indeterminate_write() -> None:
-    """Its effect is seen by others: judged by the log, and missed where the log has it refused."""
+    """Other clients observe the write, so a log that shows it as rejected is invalid."""
     for seed in range(40):
         history = FakeZkEnsemble(seed, unknown=0.1).run(200)
         indeterminate = {
@@ -473,7 +480,7 @@ def test_log_decides_outcome_of_indeterminate_write() -> None:
 
         if check_history(edit_logs(history, reject)).verdict == Verdict.INVALID:
             return
-    raise AssertionError("no history in which it mattered")
+    raise AssertionError("no history depended on the outcome of an indeterminate write")
 
 
 def test_history_without_zxids_falls_back_to_search() -> None:

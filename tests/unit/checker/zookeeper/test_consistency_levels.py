@@ -1,4 +1,4 @@
-"""The strongest model that held: each rung against a slow twin, and all of them in their order."""
+"""Tests for ZooKeeper's hierarchy of consistency models, each against a slow reference."""
 
 from __future__ import annotations
 
@@ -96,7 +96,8 @@ def test_each_model_implies_all_weaker_models(seeds: Seeds) -> None:
         rng = Random(f"implies/{seed}")
         calls, history = random_history(rng, tree=rng.random() < 0.3)
         history = History([replace(op, time=i) for i, op in enumerate(history.ops)])
-        is_unpipelined = all(d.session is None for d in calls)  # pipelined: real time is not all
+        # Pipelined requests are ordered by their session as well as by real time.
+        is_unpipelined = all(d.session is None for d in calls)
         evidence = ZooKeeperHistoryIndex(history)
         results = [
             check_by_search(evidence, UNLIMITED),
@@ -116,7 +117,7 @@ def test_each_model_implies_all_weaker_models(seeds: Seeds) -> None:
     assert set(strongest) == {*CONSISTENCY_LEVELS, "none"}, strongest
 
 
-# --- session guarantees
+# Session guarantees
 
 
 def test_session_guarantees_agree_with_brute_force(seeds: Seeds) -> None:
@@ -139,11 +140,11 @@ def test_session_guarantees_agree_with_brute_force(seeds: Seeds) -> None:
     assert len(violations) == 6 and min(violations.values()) > seeds.case_count / 100, violations
 
 
-Access = tuple[int, str, bool, Any]  # process, key, whether it wrote, the version
+Access = tuple[int, str, bool, Any]  # (process, key, is_write, version)
 
 
 def _random_accesses(rng: Random) -> list[Access]:
-    """Up to 7 writes and reads of 3 processes; a read sees any version, also one to come."""
+    """Generate up to 7 accesses by 3 processes. Reads return any version, even future ones."""
     requests = [
         (rng.randrange(3), rng.choice("xy"), rng.random() < 0.5) for _ in range(rng.randint(2, 7))
     ]
@@ -173,7 +174,7 @@ def _build_history(accesses: list[Access]) -> History:
 
 
 def _brute_force_guarantees(accesses: list[Access]) -> dict[str, bool]:
-    """Each guarantee, and all four at once, by trying every order of each key's versions."""
+    """Decide each guarantee, and "all" four together, by trying every version order of each key."""
     rules = {name: {name} for name in SESSION_GUARANTEES} | {"all": set(SESSION_GUARANTEES)}
     by_key = {key: [access for access in accesses if access[1] == key] for key in "xy"}
     return {
@@ -212,11 +213,14 @@ def _satisfies_guarantees(
     return True
 
 
-# --- linearizability by zxids
+# Linearizability by zxids
 
 
 class LogOrderModel:
-    """The entries one after another; a read is right after certain numbers of them."""
+    """A model whose state is the number of log entries applied, in log order.
+
+    The value of a read lists the states in which the read is legal.
+    """
 
     def initial(self) -> int:
         return 0
@@ -228,7 +232,7 @@ class LogOrderModel:
 
 
 def _to_log_order_history(history: History) -> History:
-    """The same history for InOrder: what each read was told is looked up in every state."""
+    """Translate a history for `LogOrderModel`, by comparing each read's reply with every state."""
     evidence = ZooKeeperHistoryIndex(history)
     log, requests = evidence.log, evidence.requests
     states = [ReplayTree()]
@@ -269,7 +273,7 @@ def _to_log_order_history(history: History) -> History:
 
 
 def _state_matches_reply(state: ReplayTree, request: ZooKeeperCall) -> bool:
-    """Whether this state would have answered that."""
+    """Return whether the read `request` would have received the same reply in `state`."""
     path = request.path or ""
     znode = state.znodes.get(path)
     if request.f == "read":
@@ -302,7 +306,7 @@ def test_linearizability_by_zxids_agrees_with_the_search(seeds: Seeds) -> None:
 
 def test_strongest_model_is_found_for_history_with_zxids(seeds: Seeds) -> None:
     found = set()
-    for seed in seeds([0, 6]):  # the first is linearizable, too
+    for seed in seeds([0, 6]):  # Seed 0 is also linearizable.
         for bug in (None, "sync-local"):
             result = ZooKeeperChecker().check(FakeZkEnsemble(seed, bug=bug).run(300), UNLIMITED)
             strongest = result.data["strongest"]
@@ -314,7 +318,7 @@ def test_strongest_model_is_found_for_history_with_zxids(seeds: Seeds) -> None:
 
 
 def test_stale_non_monotonic_read_after_sync_violates_z2_and_z5() -> None:
-    """The first alone leaves the order of the zxids; the second does not."""
+    """A stale read after a sync violates only Z5, unless its zxid also decreases in the session."""
 
     def metadata(seq: int, position: int) -> dict[str, Any]:
         return {"session": "0x1", "seq": seq, "position": position}
@@ -359,7 +363,7 @@ def test_search_confirms_realtime_only_violation_is_sequential(bug: str, seeds: 
 
 def test_broken_session_guarantees_need_no_search(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail_if_called(*_: Any, **__: Any) -> Any:
-        raise AssertionError("an order was looked for")
+        raise AssertionError("check_by_search must not be called")
 
     monkeypatch.setattr(
         "weaklink.checker.zookeeper.consistency_levels.check_by_search", fail_if_called

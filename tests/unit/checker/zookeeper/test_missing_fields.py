@@ -1,4 +1,4 @@
-"""Histories of others: what they do not tell accuses nobody; what they must tell is asked for."""
+"""Tests on external ZooKeeper histories: optional fields may be missing, required ones may not."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ OMITTED_FIELD_CASES: dict[str, tuple[tuple[str, ...], float]] = {
 def drop_fields(
     history: History, fields: tuple[str, ...], probability: float, rng: Random
 ) -> History:
-    """The history with answers that tell less."""
+    """Remove `fields` from each completion with the given probability."""
     ops = [
         replace(op, **dict.fromkeys(fields, UNSET))
         if op.type != INVOKE and op.process != WATCH and rng.random() < probability
@@ -59,7 +59,7 @@ def test_omitted_reply_fields_cause_no_false_positives(case: str, seeds: Seeds) 
 
 
 def test_session_id_need_not_be_a_zxid() -> None:
-    """ZooKeeper's own session ids are no zxids, and greater than any."""
+    """Apache ZooKeeper's session ids are not zxids, and are larger than any zxid."""
     ops = [
         Op(0, 0, 0, "invoke", "exists", "/a"),
         Op(1, 5, 0, "ok", "exists", None, session="0x10000a3b4c50000", seq=1, position=1 << 32 | 2),
@@ -69,7 +69,7 @@ def test_session_id_need_not_be_a_zxid() -> None:
 
 @pytest.mark.parametrize("session", ["0x2", UNSET])
 def test_process_without_session_id_may_have_changed_session(session: Any) -> None:
-    """It is its own session only where no answer names any."""
+    """A process counts as one session only if no reply in the history has a session id."""
     ops = [
         Op(0, 0, 0, "invoke", "exists", "/a"),
         Op(1, 5, 0, "ok", "exists", None, position=9),
@@ -102,11 +102,11 @@ def test_reply_gets_same_verdict_with_and_without_zxid(
 
 MALFORMED_OPS = {
     "unknown operation": (Op(0, 0, 0, "invoke", "fly", 1), "fly is not a ZooKeeper request"),
-    "a version too few": (
+    "missing version": (
         Op(0, 0, 0, "invoke", "setData", ["/a", 1]),
         "setData takes [path, data, version], version -1 for any, not [",
     ),
-    "a zxid in words": (
+    "zxid as a string": (
         Op(0, 0, 0, "invoke", "exists", "/a", position="0x100000002"),
         "position must be the zxid as an integer",
     ),
@@ -136,7 +136,7 @@ def test_log_entry_without_term_is_rejected(tmp_path: Path) -> None:
 
 
 def test_node_logs_load_from_log_jsonl_alone(tmp_path: Path) -> None:
-    """Beside history.jsonl: <node>/log.jsonl, which is all that others have of a node."""
+    """External histories provide only <node>/log.jsonl for each node, next to history.jsonl."""
     from msgspec.json import Encoder
 
     history = FakeZkEnsemble(3).run(60)
@@ -154,7 +154,7 @@ def test_node_logs_load_from_log_jsonl_alone(tmp_path: Path) -> None:
 @pytest.mark.parametrize("code", ["bad-version", "node-exists"])
 @pytest.mark.parametrize(("seen", "verdict"), [(2, "valid"), (3, "invalid")])
 def test_cas_that_lost_a_race_has_no_effect(code: str, seen: int, verdict: str) -> None:
-    """Apache ZooKeeper gives the refusal a zxid, and shows no log that has the version."""
+    """Apache ZooKeeper assigns a zxid to the rejection, and exposes no log with the version."""
     ops = [
         Op(0, 0, 0, "invoke", "cas", [None, 3], key=1),
         Op(1, 1, 1, "invoke", "write", 2, key=1),

@@ -1,4 +1,4 @@
-"""Ordered sequential consistency by search, against every order tried one by one."""
+"""Tests of the search for ordered sequential consistency, including a brute-force comparison."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ TREE_FEATURES = ("multi", "ephemeral", "sequential", "close")
 
 
 def history_features(calls: Sequence[ZkOracleOp]) -> set[str]:
-    """What a history has."""
+    """Return the operation names and features that occur in a history, to measure coverage."""
     functions = {call.f for call in calls}
     creates = [part for call in calls for part in sub_operations(call) if part[0] == "create"]
     conditions = {
@@ -75,14 +75,14 @@ def history_features(calls: Sequence[ZkOracleOp]) -> set[str]:
 
 
 def sub_operations(call: ZkOracleOp) -> list[list[Any]]:
-    """The operations that it is made of, as those of a multi."""
+    """Return the call as a list of `[f, *args]` sub-operations, in the format of a multi."""
     if call.f == "multi":
         return list(call.value)
     return [[call.f, *call.value]] if isinstance(call.value, list) else []
 
 
 def test_brute_force_oracle_does_not_import_checker() -> None:
-    """So that a mistake of the one is not one of the other."""
+    """The oracle must not share bugs with the checker."""
     source = Path(zookeeper_order.__file__).read_text(encoding="utf-8")
     imported = [line for line in source.splitlines() if line.startswith(("import ", "from "))]
     assert not [line for line in imported if "checker" in line], imported
@@ -95,10 +95,13 @@ def test_brute_force_oracle_does_not_import_checker() -> None:
 def test_brute_force_oracle_on_handwritten_histories(
     tree: bool, order: list[str], holds: bool
 ) -> None:
-    """By hand: one process writes and then reads at the key 1."""
+    """One process writes key 1 and then reads it."""
     calls = [
-        ZkOracleOp("write" if token[0] == "w" else "read", int(token[1]) if token[0] == "w" else None, 1, 0,
-            None, None, call=10 * i, ret=10 * i + 5, outcome="ok", result=int(token[1]), history_index=i)
+        ZkOracleOp(
+            "write" if token[0] == "w" else "read", int(token[1]) if token[0] == "w" else None,
+            1, 0, None, None, call=10 * i, ret=10 * i + 5, outcome="ok", result=int(token[1]),
+            history_index=i,
+        )
         for i, token in enumerate(order)
     ]  # fmt: skip
     assert has_legal_order(calls, TreeOracleModel if tree else RegisterOracleModel, True) is holds
@@ -113,7 +116,7 @@ def read_op(start: float, end: float, process: int, value: Any, key: str = "x") 
 
 
 def search_verdicts(*parts: list[Any]) -> tuple[str, str]:
-    """Of ordered sequential consistency, and of sequential consistency."""
+    """Return the verdicts for ordered sequential consistency and for sequential consistency."""
     evidence = ZooKeeperHistoryIndex(build_history(*parts))
     results = (
         check_by_search(evidence, UnlimitedBudget()),
@@ -149,7 +152,7 @@ def test_write_is_ordered_after_completed_operations() -> None:
 
 
 def test_keys_are_checked_together() -> None:
-    """Each register alone has an order; both together have not (Herlihy and Wing, section 4)."""
+    """Each register is consistent alone, but the two together are not (Herlihy and Wing)."""
     x = write_op(0, 1, 0, 1, "x"), read_op(6, 7, 1, None, "x")
     y = write_op(0, 1, 1, 2, "y"), read_op(6, 7, 0, None, "y")
     assert search_verdicts(*x) == search_verdicts(*y) == ("valid", "valid")
@@ -187,7 +190,7 @@ def test_indeterminate_write_may_apply_late_or_never() -> None:
 def tree_read_op(
     start: float, process: int, f: str, path: str, result: Any, **fields: Any
 ) -> list[Any]:
-    """Two rows: a read of the tree and its ok, over a millisecond later."""
+    """Return the rows of a successful tree read that takes 1 ms."""
     return [(start, process, "invoke", f, path), (start + 1, process, "ok", f, result, fields)]
 
 
@@ -200,12 +203,12 @@ def test_ephemeral_znode_is_deleted_when_session_ends() -> None:
     assert search_verdicts(create, close, synced, gone) == ("valid", "valid")
     late = ok_op(8, 9, 2, "create", ["/a", 2, ""], session="0x2", seq=9)
     assert search_verdicts(create, close, late)[0] == "valid"
-    assert search_verdicts(create, late)[0] == "valid"  # it may have expired
+    assert search_verdicts(create, late)[0] == "valid"  # The session may have expired.
     old = tree_read_op(10, 0, "getData", "/a", [1, {}], **owner, seq=3)
-    # read before that, at a server that is behind
+    # A lagging server may serve the read from a state before the expiry.
     assert search_verdicts(create, late, old)[0] == "valid"
     again = ok_op(10, 11, 0, "sync", None, **owner, seq=3)
-    assert search_verdicts(create, late, again)[0] == "invalid"  # but once expired it asks no more
+    assert search_verdicts(create, late, again)[0] == "invalid"  # An expired session cannot sync.
 
 
 def test_ephemeral_znode_exists_while_session_is_active() -> None:
@@ -214,7 +217,7 @@ def test_ephemeral_znode_exists_while_session_is_active() -> None:
     synced = ok_op(2, 3, 1, "sync", None, session="0x2", seq=1)
     gone = tree_read_op(4, 1, "exists", "/a", None, session="0x2", seq=2)
     later = ok_op(6, 7, 0, "sync", None, **owner, seq=2)
-    assert search_verdicts(create, synced, gone) == ("valid", "valid")  # it may have expired
+    assert search_verdicts(create, synced, gone) == ("valid", "valid")  # It may have expired.
     assert search_verdicts(create, synced, gone, later)[0] == "invalid"
 
 

@@ -1,4 +1,4 @@
-"""A session may expire only when its timeout has passed since a write of it was called."""
+"""Tests that a session cannot expire within its timeout of invoking a write."""
 
 from __future__ import annotations
 
@@ -22,12 +22,15 @@ def log_entry(index: int, type_: str, value: Any, session: str | None = None, **
         "time": index,
         "error": None,
     }
-    return {**defaults, "session": session, "seq": 1 if session else 0, "type": type_, "value": value,
-            **fields}  # fmt: skip
+    seq = 1 if session else 0
+    return {**defaults, "session": session, "seq": seq, "type": type_, "value": value, **fields}
 
 
 def anomaly_counts(end_ms: int, *extra_ops: Any, **close_fields: Any) -> dict[str, int]:
-    """Session `a`, of 1 s, creates a znode at 100 ms, and is over by a reply at `end_ms` (ms)."""
+    """Count the anomalies of a history in which a reply at `end_ms` shows that a session ended.
+
+    The session has a timeout of 1 s, and invokes a create at 100 ms.
+    """
     log = [
         log_entry(1, "createSession", {"session": "a", "timeout_ms": 1000}),
         log_entry(2, "create", ["/x", 1], "a"),

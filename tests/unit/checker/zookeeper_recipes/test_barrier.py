@@ -1,4 +1,4 @@
-"""The checkers of the double barrier: what they accuse, and what they must not."""
+"""Tests for the safety and progress checkers of the double barrier recipe."""
 
 from __future__ import annotations
 
@@ -191,7 +191,7 @@ def test_history_without_entering_or_without_zxids_is_unknown():
     assert check_barrier(op_with_outcome(0, 1, "enter", 1, "ok")).verdict == "unknown"
 
 
-# pace
+# Progress
 
 SECOND_MS = 1000
 

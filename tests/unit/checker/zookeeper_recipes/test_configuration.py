@@ -1,4 +1,4 @@
-"""The checker `config`: what it accuses, and what it must not."""
+"""Tests for the `config` checker of the configuration recipe."""
 
 from __future__ import annotations
 
@@ -54,14 +54,14 @@ CONFIG_1, CONFIG_2 = configure_ok(0, 1, 1, 5), configure_ok(10, 11, 2, 15)
     [
         [CONFIG_1, read(2, 3, [1, 1], 5)],
         [CONFIG_1, CONFIG_2, read(2, 3, [1, 1], 5), read(12, 13, [2, 2], 15)],
-        [CONFIG_1, CONFIG_2, read(12, 13, [1, 1], 9)],  # an old one, of an old server
+        [CONFIG_1, CONFIG_2, read(12, 13, [1, 1], 9)],  # Stale, from a lagging server.
         [CONFIG_1, CONFIG_2, read(12, 13, [2, 2], 15), read(14, 15, [1, 1], 9, session="s")],
         [CONFIG_1, CONFIG_2, read(2, 14, [1, 1], 9), read(12, 13, [2, 2], 15, process=2)],
         [CONFIG_1, configure_not_ok(2, 3, 2, "fail"), read(4, 5, [1, 1], 6)],
-        [CONFIG_1, configure_not_ok(2, 3, 2, "info"), read(4, 5, [1, 1], 6)],  # it was not done
-        [CONFIG_1, configure_not_ok(2, 3, 2, "info"), read(4, 5, [2, 2], 9)],  # it was done
+        [CONFIG_1, configure_not_ok(2, 3, 2, "info"), read(4, 5, [1, 1], 6)],  # Not applied.
+        [CONFIG_1, configure_not_ok(2, 3, 2, "info"), read(4, 5, [2, 2], 9)],  # Applied.
         [CONFIG_1, CONFIG_2, read(9, 12, [2, 2], 15)],
-        [CONFIG_1, read(1, 2, [1, 1], 5, session="w")],  # the writer reads what it wrote
+        [CONFIG_1, read(1, 2, [1, 1], 5, session="w")],  # The writer reads its own write.
     ],
 )
 def test_complete_monotonic_configurations_are_valid(parts: list[Any]) -> None:
@@ -75,16 +75,16 @@ def test_complete_monotonic_configurations_are_valid(parts: list[Any]) -> None:
         ([CONFIG_1, CONFIG_2, read(9, 11, [1, 2], 14)], CONFIG_MIXED),
         ([CONFIG_1, CONFIG_2, read(9, 11, [2, 1], 14)], CONFIG_MIXED),
         ([CONFIG_1, configure_not_ok(2, 3, 2, "info"), read(4, 5, [2, 1], 9)], CONFIG_MIXED),
-        ([CONFIG_1, read(2, 3, [1, None], 5)], CONFIG_NOT_READY),  # a part that was never written
+        ([CONFIG_1, read(2, 3, [1, None], 5)], CONFIG_NOT_READY),  # One part was never written.
         ([CONFIG_1, read(2, 3, [7, 7], 5)], UNWRITTEN_CONFIG),
-        ([CONFIG_1, CONFIG_2, read(2, 3, [2, 2], 15)], UNWRITTEN_CONFIG),  # before it was asked for
+        ([CONFIG_1, CONFIG_2, read(2, 3, [2, 2], 15)], UNWRITTEN_CONFIG),  # Read before the write.
         ([CONFIG_1, configure_not_ok(2, 3, 2, "fail"), read(4, 5, [2, 2], 9)], UNWRITTEN_CONFIG),
         ([CONFIG_1, CONFIG_2, read(12, 13, [2, 2], 15), read(14, 15, [1, 1], 15)], STALE_CONFIG),
-        # of one session
+        # Non-monotonic reads within one session.
         ([CONFIG_1, CONFIG_2, read(12, 13, [2, 2], 15), read(14, 15, [1, 1], 9)], STALE_CONFIG),
-        # the writer's own session
+        # The writer's session misses its own write.
         ([CONFIG_1, CONFIG_2, read(12, 13, [1, 1], 9, session="w")], STALE_CONFIG),
-        # at a zxid after the newer one
+        # The read's zxid is later than that of the newer configuration.
         ([CONFIG_1, CONFIG_2, read(12, 13, [1, 1], 16)], STALE_CONFIG),
         ([CONFIG_1, CONFIG_2, read(9, 12, [2, 2], 14)], CONFIG_NOT_READY),
     ],
@@ -118,9 +118,9 @@ def test_mixed_configuration_report_shows_both_configurations() -> None:
     [
         [CONFIG_1],
         [CONFIG_1, [(2, 1, "invoke", "read", None, KEY), (3, 1, "ok", "read", [1, 1], KEY)]],
-        # two at a time
+        # Concurrent writers.
         [CONFIG_1, configure_not_ok(0.5, 3, 2, "info", process=5), read(4, 5, [1, 1], 6)],
-        # not in the order of their numbers
+        # Configurations written out of numerical order.
         [CONFIG_2, configure_ok(20, 21, 1, 25), read(30, 31, [2, 2], 26)],
     ],
 )
@@ -129,7 +129,7 @@ def test_history_with_insufficient_information_is_unknown(parts: list[Any]) -> N
 
 
 def random_valid_ops(rng: Random) -> list[Any]:
-    """What readers of a ready file see: each in its session, of some state no older than before."""
+    """Generate a valid history of the ready-znode recipe, with monotonic reads in each session."""
     parts, changes, zxid, now = [], list[tuple[int, int, int]](), 1, 0
     for number in range(1, rng.randrange(3, 8)):
         start_zxid, zxid = zxid + 1, zxid + rng.randrange(3, 6)
@@ -153,7 +153,7 @@ def random_valid_ops(rng: Random) -> list[Any]:
             time += rng.randrange(1, 20)
             if complete and not is_changing:
                 values = [complete[-1]] * 3
-                late = now + time  # an old state is seen at any later time
+                late = now + time  # A stale state may be read at any later time.
                 parts.append(read(late, late + 1, values, seen_zxid, process, f"r{process}"))
     return parts
 

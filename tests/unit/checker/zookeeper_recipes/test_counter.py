@@ -1,4 +1,4 @@
-"""The checker `counter`: what it accuses, and what it must not; and `retries`."""
+"""Tests for the `counter` and `retries` checkers of the counter recipe."""
 
 from __future__ import annotations
 
@@ -57,21 +57,21 @@ INCREMENT_1, INCREMENT_2 = increment(0, 1, 0, 1, 5), increment(2, 3, 1, 2, 8)
     [
         [INCREMENT_1, INCREMENT_2],
         [INCREMENT_1, INCREMENT_2, read(4, 5, 2, 2, 8)],
-        # they overlap: either is right
+        # The read is concurrent with the increment, so it may return either value.
         [INCREMENT_1, increment(0.5, 3, 1, 2, 8), read(0.7, 2, 2, 1, 7)],
         [INCREMENT_1, failed_increment(1, 2, 3), INCREMENT_2],
-        [INCREMENT_1, indeterminate_increment(1, 2, 3), INCREMENT_2],  # it was not done
-        [INCREMENT_1, indeterminate_increment(1, 2, 3), increment(4, 5, 1, 3, 9)],  # it was done
+        [INCREMENT_1, indeterminate_increment(1, 2, 3), INCREMENT_2],  # Not applied.
+        [INCREMENT_1, indeterminate_increment(1, 2, 3), increment(4, 5, 1, 3, 9)],  # Applied.
         [INCREMENT_1, indeterminate_increment(1, 2, 3, 2), increment(4, 5, 1, 3, 9)],
         [INCREMENT_1, indeterminate_increment(1, 2, 3), read(4, 5, 1, 2, 9), read(6, 7, 1, 2, 9)],
-        # done late
+        # Applied late.
         [
             INCREMENT_1,
             indeterminate_increment(1, 2, 3),
             read(4, 5, 1, 1, 6),
             increment(6, 7, 1, 3, 9),
         ],
-        [INCREMENT_1, increment(0, 1, 1, 1, 6, key=2)],  # counters are counted one by one
+        [INCREMENT_1, increment(0, 1, 1, 1, 6, key=2)],  # Counters are independent.
     ],
 )
 def test_correct_counter_histories_are_valid(parts: list[Any]) -> None:
@@ -82,33 +82,34 @@ def test_correct_counter_histories_are_valid(parts: list[Any]) -> None:
 @pytest.mark.parametrize(
     ("parts", "rule"),
     [
-        ([INCREMENT_1, increment(2, 3, 1, 1, 8)], LOST_UPDATE),  # the same value again
-        # also where they overlap
+        ([INCREMENT_1, increment(2, 3, 1, 1, 8)], LOST_UPDATE),  # Duplicate value.
+        # Duplicate value from concurrent increments.
         ([INCREMENT_1, increment(0, 1, 1, 1, 6), increment(4, 5, 2, 2, 9)], LOST_UPDATE),
-        ([INCREMENT_1, INCREMENT_2, read(4, 5, 2, 1, 8)], LOST_UPDATE),  # read too little
-        ([INCREMENT_1, increment(0, 9, 1, 2, 8), read(4, 5, 2, 1, 8)], LOST_UPDATE),  # by its zxid
-        ([INCREMENT_1, increment(2, 3, 1, 3, 8)], COUNTER_TOO_HIGH),  # nobody made 2
-        # a refused one did not
+        ([INCREMENT_1, INCREMENT_2, read(4, 5, 2, 1, 8)], LOST_UPDATE),  # The read is too low.
+        # Low for its zxid.
+        ([INCREMENT_1, increment(0, 9, 1, 2, 8), read(4, 5, 2, 1, 8)], LOST_UPDATE),
+        ([INCREMENT_1, increment(2, 3, 1, 3, 8)], COUNTER_TOO_HIGH),  # 2 was skipped.
+        # A failed increment cannot account for 2.
         ([INCREMENT_1, failed_increment(1, 2, 3), increment(2, 3, 1, 3, 8)], COUNTER_TOO_HIGH),
-        # it was asked for too late
+        # The indeterminate increment was invoked too late to account for 2.
         (
             [INCREMENT_1, indeterminate_increment(4, 5, 3), increment(2, 3, 1, 3, 8)],
             COUNTER_TOO_HIGH,
         ),
-        # it would have made 3
+        # The indeterminate increment would have produced 3, not 2.
         (
             [INCREMENT_1, indeterminate_increment(1, 2, 3, 3), increment(2, 3, 1, 3, 8)],
             COUNTER_TOO_HIGH,
         ),
-        # one cannot have made two
+        # One indeterminate increment cannot account for both 2 and 3.
         (
             [INCREMENT_1, indeterminate_increment(1, 2, 3), increment(2, 3, 1, 4, 8)],
             COUNTER_TOO_HIGH,
         ),
-        ([INCREMENT_1, INCREMENT_2, read(4, 5, 2, 3, 9)], COUNTER_TOO_HIGH),  # nobody made 3
-        ([INCREMENT_1, increment(2, 3, 1, 2, 4)], COUNTER_DECREASED),  # its zxid is lower
+        ([INCREMENT_1, INCREMENT_2, read(4, 5, 2, 3, 9)], COUNTER_TOO_HIGH),  # 3 was never written.
+        ([INCREMENT_1, increment(2, 3, 1, 2, 4)], COUNTER_DECREASED),  # Its zxid is lower.
         ([increment(0, 1, 0, 2, 8), increment(2, 3, 1, 1, 5)], COUNTER_DECREASED),
-        # read before it was made
+        # The read returns 2 at a zxid before the increment to 2.
         ([INCREMENT_1, increment(4, 5, 1, 2, 9), read(0.5, 6, 2, 2, 8)], COUNTER_DECREASED),
     ],
 )

@@ -1,4 +1,4 @@
-"""The checker `counter` against a judge that tries every order, on small random histories."""
+"""Differential test of the `counter` checker against brute force on small random histories."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from weaklink.harness.history.history import History
 
 
 def random_counter_history(rng: Random) -> History:
-    """At most six operations: what really happened, with now and then a value or a zxid changed."""
+    """Generate up to six operations of a correct counter, and corrupt some values and zxids."""
     value, parts = 0, []
     for process in range(rng.randrange(2, 7)):
         time = 10 * process + rng.choice((0, 0, 0, 5, -5))

@@ -1,4 +1,4 @@
-"""The checkers `herd`, `progress` and `atomicity`."""
+"""Tests for the `herd`, `progress` and `atomicity` checkers of the lock recipe."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from weaklink.checker.zookeeper_recipes.herd_effect import HerdEffectChecker
 from weaklink.checker.zookeeper_recipes.lock import LockAtomicityChecker, LockProgressChecker
 from weaklink.harness.contracts.checker import CheckResult
 
-SECOND_MS = 1000  # in ms
+SECOND_MS = 1000
 
 
 def acquire(start: float, end: float, process: int, events: int = 0, token: int = 1) -> list[Any]:
@@ -38,7 +38,7 @@ def run_checker(checker: Any, *parts: list[Any]) -> CheckResult:
     return result
 
 
-# herd
+# Herd effect
 
 
 def test_one_wakeup_per_acquire_is_not_a_herd_effect():
@@ -61,7 +61,7 @@ def test_herd_check_is_unknown_with_too_few_acquires():
     assert run_checker(HerdEffectChecker(1.5), *lock_cycles(19, 9)).verdict == "unknown"
 
 
-# progress
+# Progress
 
 
 def test_waiting_for_held_lock_is_not_a_stall():
@@ -138,7 +138,7 @@ def test_abandoned_session_allows_stall_only_with_orphans_option():
     assert run_checker(LockProgressChecker("4s"), session_closed, waiter).verdict == "invalid"
 
 
-# atomicity
+# Atomicity
 
 
 def test_reads_of_complete_updates_are_valid():

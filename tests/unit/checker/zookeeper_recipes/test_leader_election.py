@@ -1,4 +1,4 @@
-"""The checker `leader`: what it accuses, and what it must not."""
+"""Tests for the `leader` checker of the leader election recipe."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checker `lock`: what it accuses, and what it must not."""
+"""Tests for the `lock` checker of the lock recipe."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checker `queue`: what it accuses, and what it must not."""
+"""Tests for the `queue` checker of the queue recipe."""
 
 from __future__ import annotations
 
@@ -64,21 +64,21 @@ TAKE_A, TAKE_B, DRAINED = take(4, 5, 0, 0, 7), take(6, 7, 1, 1, 9), empty_take(2
     "parts",
     [
         [PUT_A, PUT_B, TAKE_A, TAKE_B, DRAINED],
-        # answered in the other order
+        # The responses arrive out of order.
         [PUT_A, PUT_B, take(4, 9, 0, 0, 7), take(4.5, 5, 1, 1, 9), DRAINED],
-        # unknown: it took 0
+        # The indeterminate take removed item 0.
         [PUT_A, PUT_B, unsuccessful_op("take", 4, 5, 3, "info", [0, 100]), TAKE_B, DRAINED],
         [PUT_A, PUT_B, unsuccessful_op("take", 4, 5, 3, "info"), TAKE_B, DRAINED],
-        [PUT_A, unsuccessful_op("put", 2, 3, 7, "info", 101), TAKE_A, DRAINED],  # it was not put
-        [PUT_A, unsuccessful_op("put", 2, 3, 7, "info", 101), TAKE_A, TAKE_B, DRAINED],  # it was
-        # it did not
+        [PUT_A, unsuccessful_op("put", 2, 3, 7, "info", 101), TAKE_A, DRAINED],  # Not applied.
+        [PUT_A, unsuccessful_op("put", 2, 3, 7, "info", 101), TAKE_A, TAKE_B, DRAINED],  # Applied.
+        # The indeterminate take had no effect.
         [PUT_A, unsuccessful_op("take", 4, 5, 3, "info", [0, 100]), take(6, 7, 1, 0, 9), DRAINED],
         [PUT_A, unsuccessful_op("put", 2, 3, 7, "fail", 101), TAKE_A, DRAINED],
         [empty_take(0, 0.5), PUT_A, TAKE_A, DRAINED],
-        [PUT_A, empty_take(3.5, 6), TAKE_A, DRAINED],  # a take had begun by then
+        [PUT_A, empty_take(3.5, 6), TAKE_A, DRAINED],  # Concurrent with a take.
         [PUT_A, empty_take(3.5, 6, zxid=7), TAKE_A, DRAINED],
         [PUT_A, empty_take(0.5, 2, zxid=2), TAKE_A, DRAINED],
-        [PUT_A, empty_take(0.5, 2), TAKE_A, DRAINED],  # the put had not returned when it asked
+        [PUT_A, empty_take(0.5, 2), TAKE_A, DRAINED],  # Concurrent with the put.
     ],
 )
 def test_lossless_fifo_histories_are_valid(parts: list[Any]) -> None:
@@ -90,17 +90,18 @@ def test_lossless_fifo_histories_are_valid(parts: list[Any]) -> None:
     ("parts", "rule"),
     [
         ([PUT_A, TAKE_A, take(6, 7, 1, 0, 9), DRAINED], DUPLICATE_DELIVERY),
-        # one value as two items
+        # One value is delivered as two items.
         ([PUT_A, TAKE_A, take(6, 7, 1, 1, 9, value=100), DRAINED], DUPLICATE_DELIVERY),
         ([PUT_A, TAKE_A, take(6, 7, 1, 5, 9), DRAINED], UNEXPECTED_ITEM),
-        # the other one's value
+        # The take returns the other item's value.
         ([PUT_A, PUT_B, take(4, 5, 0, 0, 7, value=101), DRAINED], UNEXPECTED_ITEM),
-        ([PUT_A, take(1.2, 1.5, 0, 1, 7), PUT_B, DRAINED], UNEXPECTED_ITEM),  # before it was put
+        # Taken before its put.
+        ([PUT_A, take(1.2, 1.5, 0, 1, 7), PUT_B, DRAINED], UNEXPECTED_ITEM),
         (
             [PUT_A, unsuccessful_op("put", 2, 3, 7, "fail", 101), TAKE_A, TAKE_B, DRAINED],
             UNEXPECTED_ITEM,
         ),
-        # 0 was there: passed over
+        # Item 0 was in the queue, but was skipped.
         ([PUT_A, PUT_B, take(4, 5, 0, 1, 7), take(6, 7, 1, 0, 9), DRAINED], ITEM_LOST),
         ([PUT_A, PUT_B, take(4, 5, 0, 1, 7), take(4, 7, 1, 0, 9), DRAINED], OUT_OF_ORDER),
         ([PUT_A, PUT_B, take(4, 5, 0, 0, 9), take(6, 7, 1, 1, 7), DRAINED], OUT_OF_ORDER),
@@ -110,12 +111,12 @@ def test_lossless_fifo_histories_are_valid(parts: list[Any]) -> None:
         ),
         ([PUT_A, PUT_B, TAKE_A, DRAINED], ITEM_LOST),
         ([PUT_A, PUT_B, TAKE_B, DRAINED], ITEM_LOST),
-        # it did not take 1
+        # The indeterminate take cannot account for item 1.
         ([PUT_A, PUT_B, unsuccessful_op("take", 4, 5, 3, "info", [0, 100]), DRAINED], ITEM_LOST),
         ([PUT_A, empty_take(3, 3.5), TAKE_A, DRAINED], ITEM_LOST),
-        # by its zxid it was there
+        # The item was in the queue at the zxid of the empty take.
         ([PUT_A, empty_take(3.5, 6, zxid=6), TAKE_A, DRAINED], ITEM_LOST),
-        # by its zxid it was not there yet
+        # The item was not yet in the queue at the zxid of the take.
         ([PUT_A, take(0.5, 5, 0, 0, 2), DRAINED], UNEXPECTED_ITEM),
         (
             [
@@ -128,11 +129,12 @@ def test_lossless_fifo_histories_are_valid(parts: list[Any]) -> None:
             UNEXPECTED_ITEM,
         ),
         ([put(0, 1, 0, 9), put(2, 3, 1, 10), take(4, 5, 0, 0, 11), put(6, 7, 2, 10)], OUT_OF_ORDER),
-        # a take's zxid again
+        # A put reuses the zxid of a take.
         ([PUT_A, TAKE_A, put(6, 7, 1, 7), take(8, 9, 1, 1, 9), DRAINED], OUT_OF_ORDER),
-        # two takes at one zxid
+        # Two takes share a zxid.
         ([PUT_A, PUT_B, TAKE_A, take(4.5, 7, 1, 1, 7), DRAINED], OUT_OF_ORDER),
-        ([PUT_A, put(0.5, 3, 1, 3), TAKE_A, TAKE_B, DRAINED], OUT_OF_ORDER),  # two puts
+        # Two puts share a zxid.
+        ([PUT_A, put(0.5, 3, 1, 3), TAKE_A, TAKE_B, DRAINED], OUT_OF_ORDER),
     ],
 )
 def test_lost_duplicated_or_reordered_item_reports_its_rule(
@@ -170,8 +172,8 @@ def test_lost_item_report_includes_evidence() -> None:
     [
         [],
         [PUT_A],
-        [PUT_A, PUT_B, TAKE_A],  # not drained
-        [PUT_A, TAKE_A, empty_take(0.5, 6)],  # nor since the put had returned
+        [PUT_A, PUT_B, TAKE_A],  # Not drained.
+        [PUT_A, TAKE_A, empty_take(0.5, 6)],  # The empty take began before the put returned.
         [
             PUT_A,
             [(4, 0, "invoke", "take", None, KEY), (5, 0, "ok", "take", [0, 100], KEY)],
@@ -184,8 +186,7 @@ def test_history_with_insufficient_information_is_unknown(parts: list[Any]) -> N
 
 
 def random_valid_ops(rng: Random) -> list[Any]:
-    """What a queue does: each operation at one moment between its call and its answer, which may
-    get lost; drained at the end."""
+    """Generate a linearizable queue history with some lost responses, drained at the end."""
     parts, items, number = [], list[list[int]](), 0
     for step in range(rng.randrange(4, 40)):
         time = 10 * step

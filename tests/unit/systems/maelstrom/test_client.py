@@ -1,4 +1,4 @@
-"""What a client of Maelstrom's workloads asks, and what it makes of the answer."""
+"""Tests for the requests of Maelstrom clients and their handling of responses."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ def make_client(workload: str) -> Any:
 
 
 def run_op(client: Any, op: Op, *responses: dict[str, Any]) -> tuple[list[dict[str, Any]], Op]:
-    """The bodies that were sent, each answered by the next of `responses`, and the completion."""
+    """Run `op`, replying to each request with the next of `responses`.
+
+    Returns the request bodies without their `msg_id`, and the completion.
+    """
     sent: list[dict[str, Any]] = []
     effects = list(client.invoke(op, 0))
     for response in responses:

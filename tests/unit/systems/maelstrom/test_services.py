@@ -1,4 +1,4 @@
-"""Maelstrom's services keep what they promise, and no more."""
+"""Tests that Maelstrom's services provide their consistency guarantees, and no stronger ones."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from weaklink.systems.maelstrom.services import create_services
 
 
 def call_service(service: Any, f: str, source: str = "n0", **fields: Any) -> Any:
-    """A value, a code of an error, or None for a plain yes."""
+    """Send a request, and return the error code, the value, or None for a plain acknowledgment."""
     response = service.handle_request(source, {"type": f, "key": "x", **fields})
     return response["code"] if response["type"] == "error" else response.get("value")
 
@@ -29,14 +29,14 @@ def test_lin_kv_returns_maelstrom_error_codes() -> None:
 
 
 def test_seq_kv_reads_may_be_stale_but_are_monotonic(seeds: Seeds) -> None:
-    first_reads = []  # what another sees first
+    first_reads = []  # The first value that n1 reads, for each seed.
     for seed in seeds(10):
         store = create_services(Random(seed))["seq-kv"]
         for value in range(20):
             call_service(store, "write", value=value)
             assert call_service(store, "read") == value
         seen = [call_service(store, "read", "n1") for _ in range(100)]
-        seen = [-1 if value == 20 else value for value in seen]  # before the first write
+        seen = [-1 if value == 20 else value for value in seen]  # Error 20: key not yet written.
         assert seen == sorted(seen)
         assert seen[-1] == 19
         first_reads.append(seen[0])
@@ -48,11 +48,11 @@ def test_seq_kv_applies_writes_to_latest_state() -> None:
     for value in range(50):
         fields = {"from": value - 1, "to": value, "create_if_not_exists": True}
         responses = [call_service(store, "cas", f"n{value}", **fields) for _ in range(100)]
-        assert responses.count(None) == 1  # 22 where the state that it met was older, or newer
+        assert responses.count(None) == 1  # The others fail with error 22 (precondition failed).
 
 
 def test_lww_kv_replicas_diverge_and_then_converge(seeds: Seeds) -> None:
-    distinct_counts = []  # how many values are met until all have heard of the last
+    distinct_counts = []  # The number of distinct values read before convergence, for each seed.
     for seed in seeds(10):
         store = create_services(Random(seed))["lww-kv"]
         for value in range(30):

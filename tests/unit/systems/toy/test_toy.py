@@ -1,4 +1,4 @@
-"""The toy: right while nothing is wrong, and its split brain is seen."""
+"""Tests that the toy system is correct without faults, and that its split brain is detected."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from weaklink.systems.toy import (
 
 
 class IsolateN1Nemesis(RandomNemesis):
-    """Cuts n1 from all others, once; or does nothing."""
+    """A nemesis that isolates n1 once (kind "part"), or injects no faults (kind "nothing")."""
 
     def _nothing(self, view: ClusterView, rng: Random) -> Sequence[Action]:
         return ()
@@ -59,8 +59,8 @@ def simulate(nodes: int, seed: int, kind: str, **options: Any) -> StressRun:
     system = build_system(spec)
     final_reads = [invoke("read", key=k, node=n) for k in range(3) for n in system.nodes]
     generator = StressInterpreter(
-        system, register_op_factory(3), random_stream(seed, "storm"), clients=6, fault_duration=3 * SECOND,
-        recovery=2 * SECOND, think_time=60 * MS, final_ops=final_reads,
+        system, register_op_factory(3), random_stream(seed, "storm"), clients=6,
+        fault_duration=3 * SECOND, recovery=2 * SECOND, think_time=60 * MS, final_ops=final_reads,
     )  # fmt: skip
     setup = DriverConfig(spec, system, IsolateN1Nemesis((kind,)), seed, 6)
     return StressRun(generator, SimDriver().drive(setup, generator, lambda status: None))
@@ -79,7 +79,8 @@ def test_partition_causes_detectable_split_brain(seeds: Seeds) -> None:
     for seed in seeds(4):
         run = simulate(2 + seed % 2, seed, "part")
         assert check(run.history, CasRegisterModel()).verdict == "invalid"
-        assert len({dump.digest for dump in run.dumps}) == 1  # they are alike again
+        # The replicas converged after healing.
+        assert len({dump.digest for dump in run.dumps}) == 1
 
 
 def test_backup_ignores_writes_from_former_primary() -> None:
