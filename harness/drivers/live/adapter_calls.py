@@ -44,7 +44,7 @@ class AdapterFailures:
 
     @contextmanager
     def catch(self, method: str, node: NodeId) -> Iterator[None]:
-        """Suppress and record an exception from one call of a method."""
+        """Suppress and record an exception that the adapter's `method` raises for `node`."""
         try:
             yield
         except Exception as error:
@@ -55,7 +55,7 @@ class AdapterFailures:
             self._errors.get(method, {}).pop(node, None)
 
     def notes(self) -> list[RunNote]:
-        """Return a note for each method that always failed on some node."""
+        """Return a note for each adapter method that failed in every call for some node."""
         return [
             RunNote(
                 NoteCode.ADAPTER_METHOD_FAILED,

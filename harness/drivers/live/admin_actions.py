@@ -55,7 +55,7 @@ class ClusterOperator:
         self._running_commands: dict[str, tuple[list[str], asyncio.Task[CommandResult]]] = {}
 
     def get_system(self, node: NodeId) -> ExternalSystem:
-        """Return the system that launches a node: the plan's, unless the node was reconfigured."""
+        """Return the adapter that launches a node: the plan's, unless a fault reconfigured it."""
         return self._reconfigured.get(node, self._system)
 
     def build_reconfigured_system(
@@ -87,12 +87,18 @@ class ClusterOperator:
         return new_system
 
     async def reconfigure(self, member: ClusterMember, system: ExternalSystem) -> dict[str, str]:
-        """Launch the node with `system` from now on, and return its old version as evidence."""
+        """Use `system` for the node's future starts, and return `{"was": old_version}`.
+
+        The result is {} if the node does not report a version.
+        """
         self._reconfigured[member.name] = system
         return await self.fetch_version(member, "was")
 
     async def fetch_version(self, member: ClusterMember, evidence_key: str) -> dict[str, str]:
-        """Return `{evidence_key: version}` for a reconfigured node, or {} if it reports none."""
+        """Ask a reconfigured node for its software version, and return `{evidence_key: version}`.
+
+        The result is {} if the node was never reconfigured, is not running, or reports no version.
+        """
         version, name = "", member.name
         service = self._system.service_of(name)
         is_running = member.process is not None and not member.paused
@@ -105,10 +111,13 @@ class ClusterOperator:
     async def back_up_or_restore(
         self, action: Backup | RestoreBackup, member: ClusterMember
     ) -> dict[str, int]:
-        """Take a backup on a node, or restore the latest one to it, and return the evidence.
+        """Take a backup on a node, or restore the latest backup to the node.
 
         The controller stores the backup, so any node can restore it. If a restore fails, the node
         keeps its previous data.
+
+        Returns:
+            `{"bytes": size}` for a backup, or `{"restored": 1}` for a restore.
 
         Raises:
             InfrastructureError: If the tool fails or the backup is empty.
@@ -161,7 +170,11 @@ class ClusterOperator:
         self._running_commands[action.tag] = command, task
 
     async def wait_for_command(self, tag: str) -> dict[str, int]:
-        """Wait for the command with this tag, and raise InfrastructureError if it fails."""
+        """Wait for the background command of the fault with this tag, and return `{"exit": 0}`.
+
+        Raises:
+            InfrastructureError: If the command fails or times out.
+        """
         command, task = self._running_commands.pop(tag)
         result = await task
         if result.exit_code:

@@ -68,16 +68,17 @@ async def select_fabric(
     secret: bytes,
     failed: asyncio.Future[None],
 ) -> NetworkFabric:
-    """Return the network fabric for hosts that are already open.
+    """Choose and create the network layer that connects the nodes and injects link faults.
 
-    State machines on separate hosts connect directly if the kernels support all link faults of
-    the plan, and through proxies otherwise. External programs cannot use proxies. On a single
-    machine, they can use TCP relays if they learn their peers' addresses from the plan.
+    State machines on separate hosts connect directly if the kernels support all link faults of the
+    plan, and through proxies otherwise. External programs cannot use proxies. On a single machine,
+    they can use TCP relays if they learn their peers' addresses from the plan.
 
-    `secret` authenticates the run's connections. `failed` completes when the fabric breaks.
+    `hosts` must already be open. `secret` authenticates the run's connections. `failed` receives an
+    exception if the network layer breaks during the run.
 
     Raises:
-        InfrastructureError: If the fabric that the plan needs is not available.
+        InfrastructureError: If the hosts cannot inject the link faults that the plan needs.
     """
     if hosts.kind == SimulatedHosts.kind:
         return SimulatedFabric()

@@ -144,6 +144,7 @@ class BlockingCluster:
     # The event loop's thread
 
     def _run_loop_thread(self) -> None:
+        """Run the cluster in a new event loop in the background thread, until stopped."""
         try:
             with (
                 ensure_run_directory(self._config.directory) as directory,
@@ -160,7 +161,7 @@ class BlockingCluster:
             self._ready.set_exception(error)
 
     async def _run_cluster(self, directory: Any) -> None:
-        """Start the cluster, report its errors until cancelled, and then stop it."""
+        """Start the cluster, pass its errors to `on_error` until cancelled, then stop it."""
         loop = asyncio.get_running_loop()
         self._loop_error: asyncio.Future[None] = loop.create_future()
         loop.set_exception_handler(self._on_loop_exception)
@@ -201,6 +202,7 @@ class BlockingCluster:
         return asyncio.run_coroutine_threadsafe(self._await_or_fail(coroutine), self._loop).result()
 
     async def _await_or_fail(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        """Await a coroutine, but raise the event loop's or cluster's error if one fails first."""
         task = asyncio.ensure_future(coroutine)
         futures: list[asyncio.Future[Any]] = [
             task,
@@ -221,20 +223,24 @@ class BlockingCluster:
             self._loop_error.set_exception(error)
 
     async def _get_view(self) -> ClusterView:
+        """Return a snapshot of the cluster's state, from within the cluster's event loop."""
         return self._environment.cluster.view()
 
     async def _invoke(self, op: Op, thread: int) -> Op:
+        """Run an operation on the client of a logical thread, and return its completion."""
         completion: asyncio.Future[Op] = asyncio.get_running_loop().create_future()
         self._pending_ops[op.process] = completion
         self._environment.clients.invoke(InvokeCommand(thread, op))
         return await completion
 
     def _on_completion(self, op: Op) -> None:
+        """Pass a completed operation to the `invoke` call that is waiting for it, if any."""
         future = self._pending_ops.pop(op.process, None)
         if future is not None and not future.done():
             future.set_result(op)
 
     async def _fetch_node_states(self) -> dict[NodeId, NodeState]:
+        """Query all running nodes concurrently, and return the states of those that respond."""
         view = self._environment.cluster.view()
         states: dict[NodeId, NodeState] = {}
 

@@ -46,6 +46,10 @@ def run_child_process(
 async def _serve_control_channel(
     create_server: Callable[[], tuple[ControlChannel, Awaitable[None] | None]], control_fd: int
 ) -> None:
+    """Create the child's server, connect its channel to `control_fd`, and await its main task.
+
+    Without a main task, wait forever.
+    """
     channel, main_task = create_server()
     loop = asyncio.get_running_loop()
     await loop.create_unix_connection(lambda: channel, sock=socket.socket(fileno=control_fd))
@@ -75,6 +79,7 @@ def exit_with_error(message: str, error: BaseException | None) -> None:
 
 
 def _on_loop_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Print an unhandled exception from the event loop, and exit the process with status 1."""
     exit_with_error(context["message"], context.get("exception"))
 
 

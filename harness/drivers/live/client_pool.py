@@ -98,9 +98,10 @@ class LiveClientPool:
         self._admin_completion: asyncio.Future[Op] = self._loop.create_future()
 
     async def connect_external(self, system: ExternalSystem, addresses: NodeAddresses) -> None:
-        """Create a gateway to each node of an external system.
+        """Connect the clients to an external system, with one `ExternalClientGateway` per node.
 
-        If the system's clients are slow to start, also open them in advance and wait for them.
+        If the system's client library is slow to start, also open its clients in advance and wait
+        for them.
 
         Raises:
             InfrastructureError: If such a client cannot be started.
@@ -118,12 +119,12 @@ class LiveClientPool:
             )
 
     def connect_stdio(self, cluster: StdioCluster) -> None:
-        """Connect to the nodes of a stdio system through the cluster, which routes messages."""
+        """Connect the clients to nodes that exchange messages over stdin and stdout."""
         for node in self._config.system.nodes:
             self._connections[node] = cluster.connect(node, self._on_message)
 
     async def wait_closed(self) -> None:
-        """Wait, after `close`, until the gateways have closed their library clients."""
+        """Wait until all connections to an external system have closed. Call `close` first."""
         gateways = [
             connection
             for connection in self._connections.values()
@@ -145,7 +146,10 @@ class LiveClientPool:
         )
 
     async def wait_for_reconnect(self, node: NodeId) -> None:
-        """Wait briefly for the connection to a restarted node, which may still be partitioned."""
+        """Wait until the clients have reconnected to a restarted node, or a short timeout passes.
+
+        A timeout is not an error, because the node may still be partitioned.
+        """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(RECONNECT_TIMEOUT_S):
                 await self._connections[node].wait_connected()
@@ -166,9 +170,9 @@ class LiveClientPool:
         self._apply_effects(client, client.state_machine.invoke(op, self._clock.now()))
 
     async def invoke_admin_op(self, op: Op, home_node: NodeId) -> Op:
-        """Run an operation on the admin client, and return its completion.
+        """Run an administrative operation on a dedicated client, and return its completion.
 
-        The operation is not recorded in the history. If a new admin client is needed, it contacts
+        The operation is not recorded in the history. If that client has to be created, it contacts
         `home_node` first.
         """
         client = self._admin_client
@@ -190,18 +194,21 @@ class LiveClientPool:
             connection.close()
 
     def _create_workload_client(self, client_id: NodeId, index: int) -> LiveClient:
+        """Create a client for the workload. `index` selects its home node, round-robin."""
         nodes = self._config.system.nodes
         return self._create_client(client_id, nodes[index % len(nodes)], self._config.create_client)
 
     def _create_client(
         self, client_id: NodeId, home_node: NodeId, factory: ClientFactory
     ) -> LiveClient:
+        """Create and register a client that contacts `home_node` first."""
         state_machine = factory(client_id, home_node, random_stream(self._config.seed, client_id))
         timers = NamedTimers(self._loop, self._clock, partial(self._on_timer, client_id))
         client = self._clients[client_id] = LiveClient(client_id, state_machine, timers)
         return client
 
     def _on_message(self, node: NodeId, client_id: NodeId, message: Message) -> None:
+        """Deliver a message from `node` to a client, unless that client has been discarded."""
         client = self._clients.get(client_id)
         if client is not None:  # Otherwise the client has been retired.
             self._apply_effects(
@@ -209,10 +216,16 @@ class LiveClientPool:
             )
 
     def _on_timer(self, client_id: NodeId, timer: str, now: Nanos) -> None:
+        """Tell a client's state machine that its timer has fired, and execute the effects."""
         client = self._clients[client_id]
         self._apply_effects(client, client.state_machine.on_timer(timer, now))
 
     def _apply_effects(self, client: LiveClient, effects: Iterable[Effect]) -> None:
+        """Execute the effects that a client's state machine returned.
+
+        Messages are sent and timers are updated first. Completions and observations are reported
+        afterwards.
+        """
         outputs: list[CompleteOp | RecordObservation] = []  # In the order of the effects.
         for effect in effects:
             if isinstance(effect, Send):
@@ -239,6 +252,10 @@ class LiveClientPool:
                 self._on_completion(effect.op)
 
     def _on_admin_output(self, client: LiveClient, effect: CompleteOp | RecordObservation) -> None:
+        """Pass an administrative operation's completion to `invoke_admin_op`. Ignore observations.
+
+        After an indeterminate completion, the administrative client is discarded.
+        """
         if isinstance(effect, RecordObservation):
             return
         if effect.op.type == INFO:
@@ -312,10 +329,14 @@ class ExternalClientGateway:
         )
 
     async def wait_connected(self) -> None:
-        """Return immediately, because sessions connect on their first request."""
+        """Return immediately, because each client connects to the node on its first request."""
 
     async def open_spare_session(self) -> None:
-        """Open a session for the next client that needs one, or raise InfrastructureError."""
+        """Open a client library connection in advance, for the next client that needs one.
+
+        Raises:
+            InfrastructureError: If the connection cannot be opened.
+        """
         session = _GatewaySession(asyncio.create_task(self._open_client("", pinned=False)))
         self._spare_sessions.append(session)
         try:
@@ -328,7 +349,10 @@ class ExternalClientGateway:
             ) from error
 
     def release_client(self, client_id: NodeId) -> None:
-        """Close a retired client's sessions, or keep them as spares if they are slow to start."""
+        """Close the library connections of a discarded client, or keep them if slow to start.
+
+        Connections that are kept are reused by later clients.
+        """
         for pinned in (False, True):
             session = self._sessions.pop((client_id, pinned), None)
             if session is not None and self._system.client_settings.slow_start:
@@ -337,23 +361,28 @@ class ExternalClientGateway:
                 self._start_closing(session)
 
     def close(self) -> None:
-        """Start closing all sessions."""
+        """Start closing all client library connections to the node, without waiting."""
         for session in (*self._sessions.values(), *self._spare_sessions):
             self._start_closing(session)
         self._sessions.clear()
         self._spare_sessions.clear()
 
     def _start_closing(self, session: _GatewaySession) -> None:
+        """Close one client library connection in a background task that `wait_closed` awaits."""
         task = asyncio.create_task(_close_session(session))
         self._close_tasks.add(task)
         task.add_done_callback(self._close_tasks.discard)
 
     async def wait_closed(self) -> None:
-        """Wait until all sessions have closed or timed out."""
+        """Wait until all client library connections to the node have closed or timed out."""
         await asyncio.gather(*self._close_tasks, return_exceptions=True)
 
     def _get_session(self, client_id: NodeId, *, pinned: bool) -> _GatewaySession:
-        """Return a client's session, opening a new one if it has none or the last open failed."""
+        """Return a client's library connection, opening one if it has none or the last open failed.
+
+        Operations that are `pinned` to this node use a separate connection from the client's other
+        operations.
+        """
         session = self._sessions.get((client_id, pinned))
         if session is None and self._spare_sessions:
             session = self._spare_sessions.pop()
@@ -365,7 +394,7 @@ class ExternalClientGateway:
         return session
 
     def _get_least_busy_session(self) -> _GatewaySession:
-        """Return the usable session with the fewest pending operations, opening one if needed."""
+        """Return the library connection with the fewest pending operations, or open one."""
         sessions = [
             session
             for session in (*self._spare_sessions, *self._sessions.values())
@@ -377,6 +406,11 @@ class ExternalClientGateway:
         return min(sessions, key=lambda session: len(session.op_tasks))
 
     async def _open_client(self, client_id: NodeId, *, pinned: bool) -> ExternalClient:
+        """Connect to the node with the system's client library, on behalf of `client_id`.
+
+        With `pinned`, the new client sends operations only to this node.
+        """
+
         def on_observation(op: Op) -> None:
             self._on_message(client_id, GatewayObservation(op))
 
@@ -387,6 +421,7 @@ class ExternalClientGateway:
     async def _handle_request(
         self, client_id: NodeId, session: _GatewaySession, request: GatewayRequest
     ) -> None:
+        """Run a request's operation with the client library, and report its completion."""
         try:
             client = await asyncio.shield(session.open_task)
         except Exception as error:  # Nothing was sent, so the operation definitely failed.
@@ -401,6 +436,7 @@ class ExternalClientGateway:
         self._on_message(client_id, GatewayResponse(request.request_id, completion))
 
     async def _invoke(self, client: ExternalClient, op: Op) -> Op:
+        """Run an operation, and return its completion. An exception becomes a `fail` or `info`."""
         try:
             completion = await client.invoke(op)
         except Exception as error:  # For example, an unexpected response.
@@ -410,7 +446,10 @@ class ExternalClientGateway:
     def _on_op_task_done(
         self, session: _GatewaySession, key: tuple[NodeId, int], task: asyncio.Task[None]
     ) -> None:
-        """Forget a finished operation. If its task raised, end the run, since it has no outcome."""
+        """Stop tracking a finished operation, which `key` identifies as `(client, request ID)`.
+
+        If its task raised an exception, the operation has no completion, so the run is aborted.
+        """
         session.op_tasks.discard(task)
         self._op_tasks.pop(key, None)
         if not task.cancelled() and task.exception() is not None:
@@ -422,11 +461,12 @@ class ExternalClientGateway:
 
 
 def _has_failed(open_task: asyncio.Task[ExternalClient]) -> bool:
+    """Return whether the task that opens a client was cancelled or raised an exception."""
     return open_task.done() and (open_task.cancelled() or open_task.exception() is not None)
 
 
 async def _close_session(session: _GatewaySession) -> None:
-    """Cancel a session's operations and close its client, giving up after a timeout."""
+    """Cancel the pending operations of a library client and close it, with a timeout."""
     for task in list(session.op_tasks):
         task.cancel()
     session.open_task.cancel()

@@ -49,11 +49,10 @@ async def reset_faults(call: HostCall, wal_path: Path) -> None:
 async def apply_clock_fault(
     action: ClockAction, call: HostCall, wal_path: Path, read_clock: ClockReader | None
 ) -> ActionResult:
-    """Bump, strobe or reset a node's clock.
+    """Bump, strobe or reset a node's clock, and measure by how much it moved.
 
-    The evidence comes from the node's own readings before and after the change. `read_clock` is
-    None for a node that is down or paused. Such a clock can only be reset, and there is no
-    evidence.
+    `read_clock` asks the node for its time before and after the change. It is None for a node that
+    is down or paused, whose clock can only be reset, without a measurement.
     """
     before = await read_clock() if read_clock else None
     path = str(wal_path.with_name(clocks.CLOCK_CONTROL_FILE))
@@ -68,21 +67,27 @@ async def apply_clock_fault(
         shift = _compute_offset(await read_clock()) - _compute_offset(before)
     if isinstance(action, ResetClock):
         residual = abs(_compute_offset(before) + shift)
-        reason = f"its clock is still {residual // MS} ms off" if residual > RESET_TOLERANCE else ""
+        reason = (
+            f"the node's clock is still {residual // MS} ms off after the reset"
+            if residual > RESET_TOLERANCE
+            else ""
+        )
         return ActionResult(
             not reason, reason, _make_offset_evidence("off_ms", _compute_offset(before))
         )
     if abs(shift) < MS:
         await call(clocks.write_clock_fault, path, 0, 0, 0)
-        return ActionResult(False, "its clock did not change")
+        return ActionResult(False, "the node's clock did not change")
     return ActionResult(True, "", _make_offset_evidence("moved_ms", shift))
 
 
 def _compute_offset(reading: ClockReading) -> Nanos:
+    """Return how far clock faults have moved a clock ahead, in nanoseconds (negative: behind)."""
     return reading.observed - reading.unskewed
 
 
 def _make_offset_evidence(key: str, offset: Nanos) -> dict[str, int]:
+    """Return `{key: absolute offset in ms}`, or {} if the offset is less than 1 ms."""
     return {key: abs(offset) // MS} if abs(offset) >= MS else {}
 
 
@@ -98,7 +103,10 @@ async def _sample_max_offset(read_clock: ClockReader, period: Nanos) -> Nanos:
 
 
 async def apply_disk_fault(action: DiskAction, call: HostCall, wal_path: Path) -> ActionResult:
-    """Apply or heal a disk fault. The evidence is the counters of the node's disk layer."""
+    """Slow down, fill, corrupt or heal a node's disk.
+
+    After a heal, the result counts the syncs that were delayed or the writes that were rejected.
+    """
     if isinstance(action, SlowDisk):
         await call(wal.set_sync_delay, str(wal_path), action.delay)
     elif isinstance(action, FillDisk):
@@ -122,7 +130,13 @@ async def apply_disk_fault(action: DiskAction, call: HostCall, wal_path: Path) -
 async def discard_unsynced_records(
     call: HostCall, wal_path: Path, rng: Random, *, torn: bool
 ) -> dict[str, int]:
-    """Discard a killed node's unsynced records, or a random suffix of them if `torn`."""
+    """Simulate a power failure by discarding the unsynced records of a killed node's log.
+
+    If `torn`, a random prefix of the unsynced bytes survives.
+
+    Returns:
+        The number of records "lost", and `"torn": 1` if unsynced bytes remain.
+    """
     fraction = rng.random() if torn else 0.0
     lost: dict[str, int] = await call(wal.discard_unsynced, str(wal_path), torn, fraction)
     return lost

@@ -32,7 +32,7 @@ class MonotonicClock:
         return time.monotonic_ns() - self.origin
 
     def true_time(self) -> Nanos:
-        """Return the time since the origin, without skew."""
+        """Return the nanoseconds since `origin`, unaffected by clock faults."""
         return time.monotonic_ns() - self.origin
 
 
@@ -59,6 +59,7 @@ class ControllerClock(MonotonicClock):
         )
 
     def now(self) -> Nanos:
+        """Return the nanoseconds since the run started, excluding stalls of the controller."""
         now = time.monotonic_ns()
         if self._last_reading is not None:
             elapsed, self._last_reading = now - self._last_reading, now
@@ -68,6 +69,7 @@ class ControllerClock(MonotonicClock):
         return now - self.origin
 
     def true_time(self) -> Nanos:
+        """Return `now()`, because clock faults never affect the controller."""
         return self.now()
 
     def missed_time(self) -> Nanos:
@@ -99,6 +101,7 @@ class SkewedNodeClock(MonotonicClock):
         return self.true_time() + self.base_offset
 
     def now(self) -> Nanos:
+        """Return the time that the node sees, in nanoseconds, including injected clock faults."""
         monotonic = time.monotonic_ns()
         slots = self._slots
         skewed = monotonic - self.origin + self.base_offset + slots[OFFSET_SLOT]
@@ -107,7 +110,11 @@ class SkewedNodeClock(MonotonicClock):
 
 
 def write_clock_fault(path: str, offset: Nanos, delta: Nanos, period: Nanos) -> None:
-    """Set the offset and strobe in a clock's control file. A `period` of 0 disables the strobe."""
+    """Write a clock fault to the control file at `path`, from which a node reads its skew.
+
+    The clock is shifted by `offset`, and by a further `delta` during every second `period`. A
+    `period` of 0 disables this strobing.
+    """
     write_slots(
         path,
         [
@@ -174,12 +181,14 @@ class NamedTimers:
         self._timers.clear()
 
     def _arm(self, name: str, timer: _TimerState, delay: Nanos) -> None:
+        """Ask the event loop to check a timer after `delay`, replacing any earlier request."""
         if timer.handle is not None:
             timer.handle.cancel()
         timer.armed_deadline = timer.deadline
         timer.handle = self._loop.call_later(delay / SECOND, self._on_wakeup, name, timer)
 
     def _on_wakeup(self, name: str, timer: _TimerState) -> None:
+        """Fire a timer if it is due, reschedule it if not, or forget it if it was cancelled."""
         timer.armed_deadline, timer.handle = -1, None
         if timer.deadline < 0:
             del self._timers[name]

@@ -95,7 +95,7 @@ class LiveCluster(ABC):
 
     @abstractmethod
     async def open(self) -> None:
-        """Open the hosts and the fabric, and start all nodes, or raise InfrastructureError."""
+        """Prepare the hosts and the network, and start all nodes, or raise InfrastructureError."""
 
     @abstractmethod
     async def start(self, node: NodeId, *, wait_until_ready: bool = False) -> ActionResult:
@@ -130,7 +130,7 @@ class LiveCluster(ABC):
                 self._reaper.close()
 
     async def _start_all(self, launcher: HandshakeLauncher) -> None:
-        """Open the fabric, and start all nodes so that they begin at the same time."""
+        """Set up the network, and start all nodes so that they begin at the same time."""
         nodes = self._nodes.values()
         spawns = (self._supervisor.spawn(member, launcher) for member in nodes)
         await asyncio.gather(self.fabric.open(), *spawns)
@@ -141,7 +141,7 @@ class LiveCluster(ABC):
     # Observation
 
     def poll_triggers(self) -> None:
-        """Start to watch the nodes' logs and files, if a fault is triggered by them."""
+        """Start watching the nodes' logs and files, if the plan triggers a fault on such events."""
         for member in self._nodes.values() if self.triggers.has_verb(*PROGRAM_VERBS) else ():
             if isinstance(self.hosts, SimulatedHosts) and self.hosts.watch_triggers(
                 member.name, self.roles
@@ -199,7 +199,10 @@ class LiveCluster(ABC):
         return states
 
     async def fetch_final_state(self, node: NodeId) -> NodeState | None:
-        """Return a node's state at the end of the run. A failure to do so is a node failure."""
+        """Return a node's state at the end of the run, or None if it is not available.
+
+        If the node does not respond, a node failure is recorded.
+        """
         try:
             return await self.fetch_node_state(node)
         except InfrastructureError as error:
@@ -251,19 +254,19 @@ class LiveCluster(ABC):
         return ActionResult(True, "", {"state": state})
 
     async def apply_link_fault(self, action: DropLinks | ShapeLinks) -> ActionResult:
-        """Apply a link fault."""
+        """Start dropping, delaying or otherwise disturbing the traffic on the action's links."""
         await self.fabric.apply_fault(action)
         self.link_fault_tags.add(action.tag)
         return ActionResult(True)
 
     async def heal_link_fault(self, tag: str) -> ActionResult:
-        """Heal a link fault. The evidence counts the messages that it affected."""
+        """Heal the link fault with this tag. The result counts the messages that it affected."""
         counts = await self.fabric.heal_fault(tag)
         self.link_fault_tags.discard(tag)
         return ActionResult(True, "", dict(counts))
 
     async def apply_disk_fault(self, action: DiskAction) -> ActionResult:
-        """Apply or heal a disk fault. The evidence says whether a full disk made the node exit."""
+        """Apply or heal a disk fault. The result says whether a full disk made the node exit."""
         member = self._nodes[action.node]
         if isinstance(action, FillDisk):
             self.node_faults.record(action)  # The node may exit before its host confirms the fault.
@@ -285,7 +288,7 @@ class LiveCluster(ABC):
         """Shift or reset a node's clock, or raise InfrastructureError."""
 
     async def run_admin_action(self, action: ExternalSystemAction) -> ActionResult:
-        """Perform an administrative action. Only external programs support these."""
+        """Back up, restore or reconfigure a node, or run a command (external programs only)."""
         raise AssertionError(f"{action!r} applies only to external programs")
 
     # Attribution
@@ -296,18 +299,23 @@ class LiveCluster(ABC):
         return is_full or (node, DISK_CORRUPTED) in self.node_faults.active
 
     async def record_node_failure(self, node: NodeId, error: InfrastructureError) -> None:
-        """Record that a node is not running, and attribute that to it or to its environment."""
+        """Record that a node crashed or did not start.
+
+        A port conflict counts as an infrastructure error, and anything else as a failure of the
+        node.
+        """
         is_external = error.code == ErrorCode.PORT_IN_USE
         (self.infrastructure_errors if is_external else self.node_failures).append(error.info)
 
     async def _on_exit(self, member: ClusterMember, error: InfrastructureError | None) -> None:
+        """Disconnect a node that exited unexpectedly, and record `error` unless it is None."""
         if error is not None:
             await self.record_node_failure(member.name, error)
         await self.fabric.detach(member.name)
 
 
 async def _exits_for_lack_of_space(member: ClusterMember) -> bool:
-    """Wait briefly for a node to exit after its disk has rejected a write."""
+    """Return whether a node exits within about a second after its full disk rejected a write."""
     for _ in range(EXIT_POLLS):
         if member.out_of_space:
             break

@@ -45,7 +45,9 @@ class ClusterMember:
     async def start(
         self, environment: Mapping[str, str], pipe: ControlPipe | None = None, **task_fields: Any
     ) -> ProcessHandle:
-        """Start the node's next incarnation.
+        """Start a new process for the node, and increment its incarnation number.
+
+        `task_fields` are additional fields of the `ProcessSpec`.
 
         Raises:
             InfrastructureError: If the host cannot start the process.
@@ -68,7 +70,9 @@ class ClusterMember:
         return self.process
 
     async def request(self, send: Callable[[], None], timeout_s: float) -> Any:
-        """Send a request to the node, and return the value that is passed to `resolve_request`.
+        """Call `send` to send a request to the node, and wait for and return the node's response.
+
+        The response arrives through `resolve_request`.
 
         Raises:
             InfrastructureError: If the node is down, or exits before it responds.
@@ -85,12 +89,12 @@ class ClusterMember:
             self._response = None
 
     def resolve_request(self, response: object) -> None:
-        """Complete the pending request, if there is one."""
+        """Pass the node's response to the `request` call that is waiting for it, if any."""
         if self._response is not None and not self._response.done():
             self._response.set_result(response)
 
     def fail_request(self, error: InfrastructureError) -> bool:
-        """Fail the pending request, and return whether there was one."""
+        """Make the waiting `request` call raise `error`. Return False if no call is waiting."""
         if self._response is None or self._response.done():
             return False
         self._response.set_exception(error)
@@ -99,7 +103,7 @@ class ClusterMember:
     async def make_error(
         self, code: ErrorCode, event: str, **fields: Unpack[ErrorFields]
     ) -> InfrastructureError:
-        """Return an error that reports `event`, with the last lines of the node's log."""
+        """Return an error with the message "node NAME `event`" and the end of the node's log."""
         try:
             lines, fields["fatal_error"], self._inspected_log_size = await self.host.call(
                 host_files.inspect_log, self.log_path, self._log_start

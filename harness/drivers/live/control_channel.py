@@ -214,6 +214,7 @@ class ControlChannel(asyncio.Protocol):
         self._transport = transport  # type: ignore[assignment]
 
     def data_received(self, data: bytes) -> None:
+        """Decode each complete length-prefixed message, and pass it to `on_message`."""
         data = self._buffer + data
         start = 0
         while start + 4 <= len(data):

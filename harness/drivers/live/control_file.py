@@ -19,7 +19,7 @@ SLOT = struct.Struct("<q")
 
 
 def read_slots(path: str, count: int) -> list[int]:
-    """Return the first `count` slots of a control file. Missing slots or files read as zeros."""
+    """Return the first `count` 64-bit integers of a file, with zeros for any that are missing."""
     try:
         data = Path(path).read_bytes()
     except FileNotFoundError:
@@ -29,7 +29,10 @@ def read_slots(path: str, count: int) -> list[int]:
 
 
 def write_slots(path: str, updates: Sequence[tuple[int, int]]) -> None:
-    """Write `(index, value)` pairs in order, each atomically, creating the file if necessary."""
+    """Write `(index, value)` pairs to a file of 64-bit integers, creating it if necessary.
+
+    The values are written in order, and each write is atomic.
+    """
     Path(path).parent.mkdir(parents=True, exist_ok=True)
     fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o644)
     try:
@@ -40,7 +43,7 @@ def write_slots(path: str, updates: Sequence[tuple[int, int]]) -> None:
 
 
 def map_slots(path: Path, count: int) -> memoryview:
-    """Map `count` slots of a control file into memory, creating it with zeros if necessary."""
+    """Memory-map a file as `count` 64-bit integers, creating it with zeros if necessary."""
     size = count * SLOT.size
     fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o644)
     try:

@@ -140,7 +140,10 @@ class _LiveRun:
             await self._close(earlier_error=sys.exception())
 
     async def _close(self, earlier_error: BaseException | None) -> None:
-        """Stop all processes. A timeout is reported only if there is no earlier error."""
+        """Stop all processes, and raise InfrastructureError if some of them do not exit.
+
+        That error is suppressed if the run is already failing with `earlier_error`.
+        """
         try:
             await self._environment.close()
         except TimeoutError:
@@ -164,7 +167,7 @@ class _LiveRun:
         await poller.poll_eventually()
 
     async def _run_until_stop(self) -> None:
-        """Execute the interpreter's commands until it stops, and report the status periodically."""
+        """Run the workload and the faults until they end, and report progress periodically."""
         self._cluster.roles.start_reporting(self._on_observation)
         self._cluster.poll_triggers()
         self._execute_commands(self._interpreter.start(self._clock.now()))
@@ -181,7 +184,10 @@ class _LiveRun:
         self._finished.result()
 
     def _execute_commands(self, commands: Sequence[DriverCommand]) -> None:
-        """Execute commands in order. Commands from reentrant calls are queued behind them."""
+        """Execute the generator interpreter's commands in order.
+
+        If this is called while a command executes, the new commands are queued behind the others.
+        """
         self._commands.extend(commands)
         if self._is_executing:
             return
@@ -191,6 +197,7 @@ class _LiveRun:
         self._is_executing = False
 
     def _execute_command(self, command: DriverCommand) -> None:
+        """Invoke an operation, set the wake-up timer, start a fault, or finish the run."""
         if isinstance(command, InvokeCommand):
             self._environment.clients.invoke(command)
         elif isinstance(command, WakeCommand):
@@ -203,14 +210,17 @@ class _LiveRun:
             self._finished.set_result(None)
 
     def _on_completion(self, op: Op) -> None:
+        """Report a completed operation to the generator interpreter, and execute its commands."""
         if self._environment.property_poller:
             self._environment.property_poller.on_completion(op)
         self._execute_commands(self._interpreter.on_completion(op, self._clock.now()))
 
     def _on_observation(self, op: Op) -> None:
+        """Report an event, such as a new leader, to the interpreter, and execute its commands."""
         self._execute_commands(self._interpreter.on_observation(op, self._clock.now()))
 
     def _on_wake(self, _: str, now: Nanos) -> None:
+        """Wake the generator interpreter at the time it requested, and execute its commands."""
         self._execute_commands(self._interpreter.on_wake(now))
 
     async def _inject(self, op: Op) -> None:
@@ -225,6 +235,7 @@ class _LiveRun:
         self._on_completion(completion)
 
     def _on_injection_done(self, task: asyncio.Task[None]) -> None:
+        """Forget a finished fault injection task, and fail the run if it raised an exception."""
         self._injections.discard(task)
         if not task.cancelled() and task.exception() is not None and not self._finished.done():
             error = task.exception()

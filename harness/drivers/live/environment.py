@@ -44,6 +44,7 @@ from weaklink.harness.history.op import Op
 
 
 def _create_cluster(config: DriverConfig, directory: Path, options: LiveOptions) -> LiveCluster:
+    """Create the kind of cluster that runs the plan's system, without starting it."""
     match config.system:
         case ExternalSystem():
             return ExternalCluster(config, directory, options)
@@ -119,6 +120,10 @@ class LiveEnvironment:
         return await asyncio.gather(*map(self._try_action, actions))
 
     async def _try_action(self, action: Action) -> ActionResult:
+        """Apply a nemesis action if possible. Otherwise, return a result that says why not.
+
+        Failures of nodes and hosts are also recorded on the cluster.
+        """
         cluster = self.cluster
         view = cluster.view()
         reason = skip_reason(action, view, cluster.link_fault_tags, self._supports)
@@ -150,7 +155,7 @@ class LiveEnvironment:
         return result
 
     async def _apply_action(self, action: Action) -> ActionResult:
-        """Apply an applicable action. After starting a node, wait for the clients to reconnect."""
+        """Apply a nemesis action. If it starts a node, also wait for the clients to reconnect."""
         result = await apply_action(action, self.cluster)
         if isinstance(action, StartNode):
             await self.clients.wait_for_reconnect(action.node)

@@ -109,6 +109,7 @@ class ExternalCluster(LiveCluster):
         self._restarter = AutoRestarter(self._supervisor, self.start)
 
     async def open(self) -> None:
+        """Check the required programs, set up the hosts and network, and start all nodes."""
         config, system, network = self._config, self.system, self.network
         services = {name: system.service_of(name) for name in self._nodes}
         check_client_libraries(dict.fromkeys((system, *services.values())))
@@ -139,6 +140,7 @@ class ExternalCluster(LiveCluster):
             )
 
     async def close(self) -> None:
+        """Stop all processes, and release the hosts and the reserved ports."""
         try:
             await self.network.close()
             await super().close()
@@ -149,8 +151,8 @@ class ExternalCluster(LiveCluster):
         """Restart a node, and wait until it accepts connections.
 
         With `wait_until_ready`, also wait until it serves requests. Does not wait while other nodes
-        are down or partitioned, because the node may itself wait for them. The evidence is the
-        node's version, if a fault has changed it.
+        are down or partitioned, because the node may itself wait for them. If a fault has
+        reconfigured the node, the result includes its new version.
         """
         member = self._nodes[node]
         try:
@@ -177,19 +179,24 @@ class ExternalCluster(LiveCluster):
                     await self.record_node_failure(member.name, error)
 
     async def _abandon_start(self, member: ClusterMember) -> None:
+        """Kill a node that failed to start, and note whether a full disk was the cause."""
         if member.process is not None:
             await self._supervisor.reap(member)
         member.out_of_space = await self._launcher.ran_out_of_space(member, 0)
 
     def _lacks_peers(self, member: ClusterMember) -> bool:
-        """Return whether a link fault is active, or another node is down or paused."""
+        """Return whether a node may be unable to reach its peers.
+
+        That is the case while any link fault is active, or another node is down or paused.
+        """
         peers = (other for other in self._nodes.values() if other is not member)
         return bool(self.link_fault_tags) or not all(peer.is_active() for peer in peers)
 
     async def record_node_failure(self, node: NodeId, error: InfrastructureError) -> None:
-        """Record that a node is not running, or restart it if the plan asks for that.
+        """Record that a node crashed or did not start, or restart it if the plan asks for that.
 
-        The node is not at fault if another program has taken its port, or if it lacks its peers.
+        The failure counts as an infrastructure error if another program has taken the node's port,
+        or if other nodes were down or partitioned.
         """
         address, member = self.network.addresses[node], self._nodes[node]
         if member.process is None:
@@ -219,10 +226,12 @@ class ExternalCluster(LiveCluster):
     # Faults
 
     async def kill(self, node: NodeId) -> ActionResult:
+        """Send SIGKILL to all processes of a node, and keep its ports reserved."""
         self.network.hold_ports(node)
         return await super().kill(node)
 
     async def wipe(self, node: NodeId) -> ActionResult:
+        """Delete the data directory of a node that is down. The result counts the deleted files."""
         member = self._nodes[node]
         assert member.process is None
         return ActionResult(
@@ -232,15 +241,18 @@ class ExternalCluster(LiveCluster):
         )
 
     async def crash(self, node: NodeId, *, torn: bool) -> ActionResult:
+        """Kill a node and discard its unsynced writes, or only some of them if `torn`."""
         killed = await self.kill(node)
         fraction = self._rng.random() if torn else 0.0
         lost = await self._disks.discard_unsynced(self._nodes[node], torn=torn, fraction=fraction)
         return ActionResult(True, "", killed.evidence | lost)
 
     async def set_clock(self, action: ClockAction) -> ActionResult:
+        """Shift, strobe or reset the clock that a node's program sees."""
         return await self._clocks.set_clock(action, self._nodes[action.node])
 
     async def apply_disk_fault(self, action: DiskAction) -> ActionResult:
+        """Slow down, fill or heal a node's disk. Corrupting a record is not supported."""
         if isinstance(action, CorruptRecord):
             return ActionResult(
                 False,
@@ -274,6 +286,11 @@ class ExternalCluster(LiveCluster):
     async def fetch_node_state(
         self, node: NodeId, timeout_s: float = RESPONSE_TIMEOUT_S
     ) -> NodeState | None:
+        """Ask a node for its data, or return None if the system's adapter does not support that.
+
+        Raises:
+            InfrastructureError: If the query fails or times out.
+        """
         try:
             return await self._query_node_state(node, timeout_s)
         except Exception as error:
@@ -281,14 +298,15 @@ class ExternalCluster(LiveCluster):
             raise await self._nodes[node].make_error(ErrorCode.DUMP_FAILED, event) from error
 
     async def _query_node_state(self, node: NodeId, timeout_s: float) -> NodeState | None:
+        """Ask a node for its data through the adapter, or return None if that is not supported."""
         async with asyncio.timeout(timeout_s):
             state = await fetch_state(self.system, self.network.addresses[node])
         return None if state is None else make_node_state([], state)
 
     async def fetch_final_state(self, node: NodeId) -> NodeState | None:
-        """Return a node's final state, with retries because it may still be recovering.
+        """Return a node's state at the end of the run, retrying while it may still be recovering.
 
-        A node that never responds is omitted from the dumps, which the checker then reports.
+        Returns None if the node never responds. The checker then reports the missing state.
         """
         deadline = time.monotonic() + FINAL_DUMP_TIMEOUT_S
         while time.monotonic() < deadline and self._nodes[node].process is not None:
@@ -298,12 +316,16 @@ class ExternalCluster(LiveCluster):
         return None
 
     async def collect_metrics(self) -> dict[str, Any]:
-        """Return the common metrics, and the disk backend if the plan has disk faults."""
+        """Return the memory and traffic metrics, and the disk backend's name if one is used."""
         backend = {"disk": self._disks.backend} if self._disks.backend else {}
         return {**await super().collect_metrics(), **backend}
 
     async def collect_notes(self) -> Sequence[RunNote]:
-        """Return notes on the adapter, namespaces, restarted nodes and unreachable services."""
+        """Return notes for the user about problems that did not end the run.
+
+        These are adapter methods that always failed, missing network isolation, automatic restarts,
+        and outside services that the nodes could not reach.
+        """
         failures = self._adapter_failures.notes()
         if isinstance(self.hosts, LocalHosts) and self.hosts.fallback_reason:
             message = (

@@ -65,11 +65,13 @@ class ExternalLauncher:
         self.operator = ClusterOperator(config, system, self._get_layout, adapter_failures)
 
     async def reset(self, member: ClusterMember) -> None:
+        """Delete a node's data and clear its clock and disk faults, before its first start."""
         for name in DISK_DIRECTORIES:
             await member.host.call(host_files.remove_directory, f"{member.directory}/{name}")
         await clock_disk_faults.reset_faults(member.host.call, Path(member.wal_path))
 
     async def launch(self, member: ClusterMember) -> ProcessHandle:
+        """Prepare a node's disk, clock and ports, and start its program."""
         service = self._system.service_of(member.name)
         spec = self.operator.get_system(member.name).launch(*self._get_layout(member))
         check_return_type(spec, service, "launch", LaunchSpec)
@@ -90,7 +92,7 @@ class ExternalLauncher:
         return running
 
     async def launch_job(self, job: ClusterMember) -> ProcessHandle:
-        """Start a one-off command, such as a migration, which sees the nodes as clients do."""
+        """Start a one-off command, such as a migration, and give it the clients' node addresses."""
         port_names, address = (
             self._system.service_of(job.name).node_settings.ports,
             job.host.address,
@@ -104,9 +106,9 @@ class ExternalLauncher:
         return await self._execute(job, spec)
 
     async def ran_out_of_space(self, member: ClusterMember, exit_code: int) -> bool:
-        """Return whether the node's disk is full and has rejected a write.
+        """Return whether a fault has filled the node's disk and a write was rejected.
 
-        The exit code of an arbitrary program has no known meaning.
+        `exit_code` is ignored, because its meaning is unknown for an arbitrary program.
         """
         if (member.name, DISK_FULL) not in self._active_faults.active:
             return False
@@ -115,7 +117,10 @@ class ExternalLauncher:
     async def _execute(
         self, member: ClusterMember, spec: LaunchSpec, prefix: Sequence[str] = ()
     ) -> ProcessHandle:
-        """Write the files of a node or job, and start its command after `prefix`."""
+        """Write the files in `spec` to the node's directory, and start its command.
+
+        `prefix` is prepended to the command line.
+        """
         service, directory = self._system.service_of(member.name), member.directory
         await member.host.call(host_files.make_directory, member.data_dir)
         for name, text in {**spec.files, "command": shlex.join(map(redact, spec.argv))}.items():

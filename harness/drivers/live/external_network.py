@@ -76,7 +76,13 @@ class ExternalNetwork:
         self._nat_lock = asyncio.Lock()
 
     async def open(self, fabric: NetworkFabric) -> None:
-        """Assign addresses and set up routes over an open fabric, or raise InfrastructureError."""
+        """Assign each node an address and ports, and make the nodes reachable through `fabric`.
+
+        `fabric` is the network layer that injects link faults, and must already be open.
+
+        Raises:
+            InfrastructureError: If a port is unavailable or routing cannot be set up.
+        """
         self.direct_addresses = self.addresses = self._assign_addresses()
         if isinstance(fabric, TcpRelayFabric):
             self._relays = fabric
@@ -108,24 +114,29 @@ class ExternalNetwork:
         await self._port_forwarder.close()
 
     def to_advertised_address(self, address: NodeAddress) -> NodeAddress:
-        """Return an address in the form in which programs are given it."""
+        """Return the address to tell programs: 127.0.0.1 if NAT redirects it, or else `address`."""
         return replace(address, address=LOOPBACK) if self._uses_loopback else address
 
     def get_advertised_addresses(self, name: NodeId) -> NodeAddresses:
-        """Return the addresses of all nodes as they are given to one node, or to CLIENTS."""
+        """Return the address of each node as `name`, a node or CLIENTS, must use it to connect."""
         return {
             node: self.to_advertised_address(address) for node, address in self.routes[name].items()
         }
 
     def open_relays(self, node: NodeId, *, for_clients: bool) -> None:
-        """Let peers, or clients, connect to a node through its relays, if the fabric has any."""
+        """Let peers, or clients, connect through the TCP relays in front of a node, if any."""
         if self._relays is not None:
             self._relays.admit_connections(node, for_clients=for_clients)
 
     # Port reservations
 
     def hand_over_ports(self, node: NodeId, environment: dict[str, str]) -> dict[str, str]:
-        """Let a starting node bind its ports, and return `environment` extended for that."""
+        """Let a starting node bind the ports that are reserved for it.
+
+        Returns:
+            `environment`, plus the variables that preload the port-sharing library if ports are
+                reserved.
+        """
         if node in self._reservations:
             self._reservations[node].set_bindable(True)
         if not self._reservations:
@@ -140,18 +151,22 @@ class ExternalNetwork:
             self._reservations[node].set_bindable(False)
 
     def share_ports(self) -> None:
-        """Keep the ports reserved permanently if the started programs can share them."""
+        """Keep each node's ports reserved across restarts, if its program sets SO_REUSEPORT."""
         for reservation in self._reservations.values():
             reservation.enable_sharing()
 
     def release_ports(self) -> None:
-        """Give up all reservations."""
+        """Release the TCP ports that were reserved for the nodes."""
         for reservation in self._reservations.values():
             reservation.close()
         self._reservations.clear()
 
     def _assign_addresses(self) -> dict[NodeId, NodeAddress]:
-        """Use the default ports if each node has a host to itself, and distinct ports otherwise."""
+        """Choose and return the address and ports on which each node listens.
+
+        Nodes use their service's default ports if each has a separate host, and distinct ports
+        otherwise.
+        """
         hosts = self._hosts
         default_ports = {
             node: self._system.service_of(node).node_settings.ports for node in self._nodes
@@ -192,9 +207,9 @@ class ExternalNetwork:
     # Loopback NAT
 
     async def route_new_ports(self, member: ClusterMember) -> None:
-        """Route the ports that a node has opened although the plan does not name them.
+        """Add NAT rules so that others can reach ports that a node opened beyond its assigned ones.
 
-        A port on which several nodes listen stays private to each of them.
+        A port on which several nodes listen gets no rule, so it stays private to each of them.
 
         Raises:
             InfrastructureError: If nft fails.
@@ -266,7 +281,11 @@ class ExternalNetwork:
             await _run_nft(host, loopback_nat.build_install_command(host.address), table)
 
     def _build_nat_targets(self, source: NodeId) -> loopback_nat.PortMap:
-        """Map the other nodes' own ports, which they may announce, and those of their relays."""
+        """Return where `source`'s connections to each port on 127.0.0.1 must be redirected.
+
+        The map covers the other nodes' real ports, which they may announce to peers, and the ports
+        of the TCP relays in front of them.
+        """
         return {
             port: (route.address, route.ports[name])
             for node, route in self.routes[source].items()
@@ -276,10 +295,12 @@ class ExternalNetwork:
         }
 
     def _get_host(self, name: NodeId) -> Host:
+        """Return the host of a node, or the controller's host if `name` is CLIENTS."""
         return self._hosts.controller_host if name == CLIENTS else self._hosts.by_node[name]
 
 
 async def _run_nft(host: Host, command: Sequence[str], script: str) -> None:
+    """Run an nft `command` on a host with `script` as its input, or raise InfrastructureError."""
     result = await host.run(command, input=script.encode())
     if result.exit_code:
         raise InfrastructureError(

@@ -78,7 +78,11 @@ class ReadinessProbe:
         await self._wait_until(member, is_ready, "ready")
 
     async def wait_until_serving(self, member: ClusterMember) -> None:
-        """Wait until a restarted node serves requests, exits, is blocked, or times out."""
+        """Wait until a restarted node serves requests, without raising an error if it never does.
+
+        The wait also ends if the node exits, if its peers are down or partitioned, or after the
+        startup timeout.
+        """
         deadline = (
             time.monotonic() + self._system.service_of(member.name).node_settings.startup_timeout_s
         )
@@ -94,7 +98,14 @@ class ReadinessProbe:
     async def _wait_until(
         self, member: ClusterMember, check: Callable[[NodeAddress], Awaitable[bool]], state: str
     ) -> None:
-        """Poll until `check` passes, then admit clients. Being blocked restarts the timeout."""
+        """Poll a starting node until `check` passes, and then let clients connect to it.
+
+        The startup timeout does not run while the node's peers are down or partitioned. `state`
+        ("up" or "ready") names the condition in error messages.
+
+        Raises:
+            InfrastructureError: If the node exits or the timeout expires.
+        """
         address = self._network.addresses[member.name]
         timeout_s = self._system.service_of(member.name).node_settings.startup_timeout_s
         deadline = time.monotonic() + timeout_s
@@ -119,13 +130,14 @@ class ReadinessProbe:
                 raise await self._startup_error(
                     member,
                     ErrorCode.NODE_START_TIMEOUT,
-                    f"not {state} in {timeout_s:g} s ({reason})",
+                    f"was not {state} within {timeout_s:g} s ({reason})",
                 )
             await asyncio.sleep(READY_INTERVAL_S)
 
     async def _startup_error(
         self, member: ClusterMember, code: ErrorCode, event: str
     ) -> InfrastructureError:
+        """Return an error for a node that did not start, with its log tail and network hints."""
         error = await member.make_error(code, event)
         hints = await self._network.unreachable_service_hints(member.host)
         return error.with_context(hint="\n".join(hints))
@@ -139,11 +151,13 @@ async def poll_role(
     interval_s: float,
     adapter_failures: AdapterFailures,
 ) -> None:
-    """Keep a node's entry in `roles` current, and route the ports that it opens. Never returns.
+    """Poll a node forever for its role, such as leader, and record the role in `roles`.
 
-    Few databases read their role and their term atomically, so one response can combine values
-    from before and after an election. A term's leader is therefore recorded in the history only
-    after two identical responses in a row.
+    Each poll also sets up routing for any ports that the node has newly opened.
+
+    Few databases read their role and their term atomically, so one response can combine values from
+    before and after an election. A term's leader is therefore recorded in the history only after
+    two identical responses in a row.
     """
     service = system.service_of(member.name)
     has_terms = service.capabilities.has_terms
@@ -170,7 +184,7 @@ async def poll_role(
 
 
 async def _failure_reason(check: Awaitable[bool]) -> str:
-    """Return why a check failed (a timeout, an exception or a negative result), or ""."""
+    """Await a health check, and return why it failed or timed out, or "" if it passed."""
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
             return "" if await check else "its health check failed"
@@ -181,7 +195,11 @@ async def _failure_reason(check: Awaitable[bool]) -> str:
 
 
 async def _accepts_connections(address: NodeAddress) -> bool:
-    """Connect to a node's client port, if it has one. Raise OSError on failure."""
+    """Return True if a node's client port accepts a connection, or it has no such port.
+
+    Raises:
+        OSError: If the connection fails.
+    """
     if "client" in address.ports:
         _, writer = await asyncio.open_connection(address.address, address.ports["client"])
         writer.close()

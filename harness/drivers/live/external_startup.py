@@ -40,10 +40,12 @@ class StartupSequence:
         self._probe = probe
 
     async def run(self, nodes: Mapping[NodeId, ClusterMember], job_host: Host) -> None:
-        """Return once all nodes are ready and all jobs and setup tasks have succeeded.
+        """Start the nodes, one-off jobs and setup tasks in dependency order, and wait for them.
+
+        Jobs run on `job_host`.
 
         Raises:
-            InfrastructureError: If one of them fails or times out.
+            InfrastructureError: If a node, job or task fails or times out.
         """
         for stage in self._system.startup_stages():
             members = [nodes[name] for name in stage if name in nodes]
@@ -57,6 +59,7 @@ class StartupSequence:
             await asyncio.gather(self._start_nodes(members), *steps)
 
     async def _start_nodes(self, members: Collection[ClusterMember]) -> None:
+        """Start these nodes concurrently, and wait until all of them are ready."""
         await asyncio.gather(
             *(self._supervisor.spawn(member, self._launcher) for member in members)
         )

@@ -63,7 +63,7 @@ class ExternalClocks:
         return environment
 
     async def set_clock(self, action: ClockAction, member: ClusterMember) -> ActionResult:
-        """Shift or reset a program's clock. The evidence is the offset that it last observed."""
+        """Shift, strobe or reset a program's clock, and check that the program sees the change."""
 
         async def read_clock() -> ClockReading:
             return await _wait_for_clock_read(member)
@@ -130,7 +130,7 @@ def add_reuseport_preload(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def read_clock_stats(node_dir: str) -> list[int]:
-    """Return how often a program has read its clock, and the last offset it saw, in nanoseconds."""
+    """Return `[number of clock reads, last offset seen in ns]` for a node's program."""
     counters = read_slots(str(Path(node_dir) / clocks.CLOCK_CONTROL_FILE), SLOT_COUNT)
     return [counters[READ_COUNT_SLOT], counters[LAST_OFFSET_SLOT]]
 

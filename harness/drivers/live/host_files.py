@@ -31,7 +31,11 @@ def read_tail(path: str, max_lines: int = 8) -> str:
 
 
 def inspect_log(path: str, start: int = 0) -> tuple[str, str, int]:
-    """Return a log's last lines, the fatal error reported after byte `start`, and its size."""
+    """Read the end of a log, and look for a fatal error message after byte `start`.
+
+    Returns:
+        The log's last lines, the fatal error ("" if there is none), and the log's size in bytes.
+    """
     try:
         with open(path, "rb") as file:
             size = file.seek(0, os.SEEK_END)
@@ -80,7 +84,7 @@ def write_private(path: str, data: bytes) -> None:
 
 
 def write_inside(directory: str, name: str, data: bytes) -> None:
-    """Write the file `name` below `directory`, as `write_private` does.
+    """Write the file `name` under `directory`, readable only by this user.
 
     Raises:
         PermissionError: If `..`, an absolute path or a symbolic link leads out of `directory`.

@@ -49,6 +49,10 @@ def ensure_built(source: str | Path, *, shared: bool = False, packages: Sequence
 
 
 def _query_pkg_config(source: str, packages: Sequence[str]) -> list[str]:
+    """Return the compiler and linker flags for `packages`, or raise InfrastructureError.
+
+    `source` names the C file in error messages.
+    """
     if not packages:
         return []
     command = ["pkg-config", "--cflags", "--libs", *packages]
@@ -57,7 +61,7 @@ def _query_pkg_config(source: str, packages: Sequence[str]) -> list[str]:
         result = subprocess.run(command, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S)
     except FileNotFoundError:
         raise InfrastructureError(
-            f"{source} needs pkg-config to be built: apt-get install pkg-config",
+            f"building {source} requires pkg-config: apt-get install pkg-config",
             code=ErrorCode.DEPENDENCY_MISSING,
             program="pkg-config",
         ) from None
@@ -65,7 +69,7 @@ def _query_pkg_config(source: str, packages: Sequence[str]) -> list[str]:
         names = " ".join(packages)
         dev_packages = " ".join(f"lib{name}-dev" for name in packages)
         raise InfrastructureError(
-            f"{source} needs {names} to be built: apt-get install {dev_packages}",
+            f"building {source} requires {names}: apt-get install {dev_packages}",
             code=ErrorCode.DEPENDENCY_MISSING,
             program=names,
         )
@@ -73,7 +77,10 @@ def _query_pkg_config(source: str, packages: Sequence[str]) -> list[str]:
 
 
 def _compile(source: Path, binary: Path, flags: Sequence[str], packages: Sequence[str]) -> None:
-    """Compile to a temporary file and rename it, since other processes may build concurrently."""
+    """Compile a C file to `binary`, or raise InfrastructureError.
+
+    The output is renamed into place, because other processes may build it concurrently.
+    """
     compiler = which("cc") or which("gcc")
     if compiler is None:
         raise InfrastructureError(

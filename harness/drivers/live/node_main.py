@@ -81,6 +81,7 @@ class NodeRuntime:
         )
 
     def _on_control_message(self, request: control_channel.ToNode) -> None:
+        """Handle a controller's request to configure, start, or report the clock or the state."""
         if isinstance(request, control_channel.ConfigureNode | control_channel.ActivateNode):
             coroutine = (
                 self._configure(request)
@@ -155,16 +156,22 @@ class NodeRuntime:
         self.channel.send(control_channel.NodeReady())
 
     def _on_message(self, source: NodeId, message: Message) -> None:
+        """Deliver a message to the node's state machine, and execute the resulting effects."""
         if self._state_machine is not None and self._clock.origin:
             if self._triggers:
                 self._triggers.on_typed_event(self._node_id, RECEIVES, type(message).__name__)
             self._apply_effects(self._state_machine.receive(source, message, self._clock.now()))
 
     def _on_timer(self, name: str, now: Nanos) -> None:
+        """Tell the node's state machine that a timer has fired, and execute the effects."""
         assert self._state_machine is not None
         self._apply_effects(self._state_machine.on_timer(name, now))
 
     def _apply_effects(self, effects: Iterable[Effect]) -> None:
+        """Execute the state machine's effects: send messages, set timers, and write to the WAL.
+
+        Messages and reports that follow a write are held back until that write is durable.
+        """
         deferred = self._deferred
         for effect in effects:
             kind = type(effect)
@@ -195,7 +202,7 @@ class NodeRuntime:
     def _emit_or_defer(
         self, effect: Send | ReportState | control_channel.NodeStateResponse
     ) -> None:
-        """Emit an effect now, or defer it until all earlier records are durable."""
+        """Send a message or report now, or hold it back until earlier WAL writes are durable."""
         if self._deferred:
             self._deferred.append(effect)
         elif isinstance(effect, Send):
@@ -218,7 +225,7 @@ class NodeRuntime:
                 self.channel.send(report)
 
     def _on_durable(self, sequence: int) -> None:
-        """Emit the deferred effects that waited for the records up to `sequence`."""
+        """Send the messages and reports that were waiting for WAL records up to `sequence`."""
         deferred = self._deferred
         ready: list[Any] = []
         while deferred:
@@ -236,6 +243,7 @@ class NodeRuntime:
         self._deferred = remaining
 
     def _log(self, text: str) -> None:
+        """Write a line to the node's log (stderr), prefixed with the time and the node's name."""
         sys.stderr.write(f"{self._clock.true_time() / 1e9:12.6f} {self._node_id} {text}\n")
         sys.stderr.flush()
 
@@ -296,7 +304,7 @@ class NodeTransport:
                 )
 
     def send(self, target: NodeId, message: Message) -> None:
-        """Send to a node, or to a client through the clients' connection."""
+        """Send a message to a peer, to this node itself, or to a client."""
         connection = self._peer_streams.get(target)
         if connection is not None:
             connection.send(self._node_id, message)
@@ -306,9 +314,11 @@ class NodeTransport:
             self._client_connection.send(target, message)
 
     def _create_connection(self) -> FramedConnection:
+        """Create the protocol object for an incoming connection."""
         return FramedConnection(self._codec, self._on_message)
 
     def _create_client_connection(self) -> FramedConnection:
+        """Create the protocol for the clients' shared connection, and keep it for responses."""
         self._client_connection = self._create_connection()
         return self._client_connection
 

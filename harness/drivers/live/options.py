@@ -33,6 +33,7 @@ class DiskBackend(StrEnum):
 
 
 def _parse_network(value: str) -> str:
+    """Return `value` if it is an IPv4 network of size /24 or larger, or raise ValueError."""
     if IPv4Network(value).prefixlen > 24:
         raise ValueError(f"expected a /24 or larger network, got {value!r}")
     return value

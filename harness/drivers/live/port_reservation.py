@@ -44,10 +44,10 @@ class PortReservation:
                 raise InfrastructureError(message, code=code, node=address.name, port=port)
 
     def enable_sharing(self) -> None:
-        """Keep other users out permanently, if the node's program sets SO_REUSEPORT.
+        """Keep the ports reserved even while the node runs, if its program sets SO_REUSEPORT.
 
-        Call this once the node listens on its client port. A program that shares that port is
-        assumed to always share its ports.
+        Other users can then never bind them. Call this once the node listens on its client port. A
+        program that shares that port is assumed to share all its ports.
         """
         address, client_port = self._address.address, self._address.ports.get("client")
         if (
@@ -65,7 +65,7 @@ class PortReservation:
             _can_share(address, port, reuse=False)
 
     def set_bindable(self, bindable: bool) -> None:
-        """Allow or forbid programs without SO_REUSEPORT to listen on the ports.
+        """Allow or forbid programs that do not set SO_REUSEPORT to listen on the reserved ports.
 
         This must be allowed for as long as the node is up, because a ZooKeeper node opens a port
         when it becomes the leader.
@@ -95,7 +95,7 @@ def find_free_ports(address: str, count: int) -> list[int]:
 
 
 def describe_port_conflict(address: str, ports: Sequence[int]) -> str:
-    """Describe the first of a stopped node's ports that another program has taken, or return ""."""
+    """Return a message if another program has taken one of a stopped node's ports, or else ""."""
     for port in ports:
         with socket.socket() as sock:
             # Share with the reservation.
@@ -107,9 +107,10 @@ def describe_port_conflict(address: str, ports: Sequence[int]) -> str:
 
 
 def describe_wrong_port(session_id: int, port: int) -> str:
-    """Describe the ports on which a session's processes listen instead of `port`.
+    """Return a message if a node listens on other ports instead of its assigned `port`.
 
-    Returns "" if they listen on `port` or on no port, or if that cannot be determined.
+    `session_id` is the Unix session of the node's processes. Returns "" if they listen on `port` or
+    on no port, or if that cannot be determined.
     """
     table = read_tcp_table(session_id)  # From the session's network namespace.
     port_by_inode = {

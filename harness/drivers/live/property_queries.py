@@ -47,7 +47,7 @@ class PropertyPoller:
         self._acknowledged, self._op_count = AcknowledgedOps(), 0
 
     def on_completion(self, op: Op) -> None:
-        """Record an acknowledged or indeterminate client operation for later queries."""
+        """Remember an `ok` or `info` client operation, so that property queries can refer to it."""
         if op.is_client and op.type in (OK, INFO):
             self._op_count += 1
             self._acknowledged.record(op.f, self._op_count, op.value, is_acknowledged=op.type == OK)
@@ -58,6 +58,7 @@ class PropertyPoller:
         await asyncio.gather(*map(self._poll_forever, always))
 
     async def _poll_forever(self, prop: QueryProperty) -> None:
+        """Query a property periodically until cancelled, recording each result in the history."""
         while True:
             self._on_observation(await self._observe_property(prop))
             await asyncio.sleep(prop.every / SECOND)
@@ -78,12 +79,16 @@ class PropertyPoller:
             clock_task.cancel()
 
     async def _keep_clock_running(self) -> None:
-        """Read the clock regularly, since it would treat a gap in the readings as a stall."""
+        """Read the run's clock regularly, so that it does not treat idle time as a stall."""
         while True:
             self._clock.now()
             await asyncio.sleep(MIN_POLL_INTERVAL_S)
 
     async def _poll_until_satisfied(self, prop: QueryProperty) -> None:
+        """Query an `eventually` property until it holds or times out, and record the last result.
+
+        The deadline is extended while the number of missing items keeps falling.
+        """
         started = self._clock.now()
         deadline, fewest_missing = started + prop.within, inf
         while True:
@@ -115,6 +120,11 @@ class PropertyPoller:
             return observation(PROPERTY_F, {**fields, "error": format_client_error(error)})
 
     async def _run_queries(self, prop: QueryProperty) -> Any:
+        """Run a property's query, and return the result.
+
+        With `for_each`, the query runs once per acknowledged operation, and the result is a list of
+        `[bindings, result]` pairs.
+        """
         semaphore = asyncio.Semaphore(MAX_CONCURRENT_QUERIES)
 
         async def run_query(bindings: Mapping[str, Any]) -> Any:

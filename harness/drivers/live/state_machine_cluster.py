@@ -42,6 +42,7 @@ class StateMachineCluster(LiveCluster):
         self._rejected_connections = 0  # Connections to nodes from outside this run.
 
     async def open(self) -> None:
+        """Prepare the hosts and the network, and start a process for each node."""
         await self.hosts.open()
         self.fabric = await select_fabric(
             self._config, self.hosts, self._options, self.secret, self.failed
@@ -52,10 +53,12 @@ class StateMachineCluster(LiveCluster):
         await self._start_all(self._launcher)
 
     async def start(self, node: NodeId, *, wait_until_ready: bool = False) -> ActionResult:
+        """Restart a node from its write-ahead log. This always waits until the node is ready."""
         await self._supervisor.restart(self._nodes[node], self._launcher, self.origin)
         return ActionResult(True)
 
     async def wipe(self, node: NodeId) -> ActionResult:
+        """Delete the write-ahead log of a node that is down. The result counts its records."""
         member = self._nodes[node]
         assert member.process is None
         return ActionResult(
@@ -63,6 +66,7 @@ class StateMachineCluster(LiveCluster):
         )
 
     async def crash(self, node: NodeId, *, torn: bool) -> ActionResult:
+        """Kill a node and discard its unsynced log records, or only some of them if `torn`."""
         killed, member = await self.kill(node), self._nodes[node]
         lost = await clock_disk_faults.discard_unsynced_records(
             member.host.call, Path(member.wal_path), self._rng, torn=torn
@@ -70,6 +74,7 @@ class StateMachineCluster(LiveCluster):
         return ActionResult(True, "", killed.evidence | lost)
 
     async def set_clock(self, action: ClockAction) -> ActionResult:
+        """Shift, strobe or reset a node's clock."""
         member = self._nodes[action.node]
         read_clock = partial(_request, member, control_channel.ClockRequest(), RESPONSE_TIMEOUT_S)
         return await clock_disk_faults.apply_clock_fault(
@@ -82,6 +87,7 @@ class StateMachineCluster(LiveCluster):
     async def fetch_node_state(
         self, node: NodeId, timeout_s: float = RESPONSE_TIMEOUT_S
     ) -> NodeState | None:
+        """Ask a node for a dump of its state machine, or raise InfrastructureError on a timeout."""
         member = self._nodes[node]
         response: control_channel.NodeStateResponse = await _request(
             member, control_channel.NodeStateRequest(), timeout_s
@@ -90,7 +96,7 @@ class StateMachineCluster(LiveCluster):
         return response.state
 
     async def collect_metrics(self) -> dict[str, Any]:
-        """Return the common metrics, and the number of rejected connections if there were any."""
+        """Return the memory, fsync and traffic metrics, and the number of rejected connections."""
         metrics = await super().collect_metrics()
         if self._rejected_connections:
             by_fabric = metrics.get("connections_refused", 0)
@@ -98,6 +104,7 @@ class StateMachineCluster(LiveCluster):
         return metrics
 
     def _on_message(self, member: ClusterMember, message: control_channel.FromNode) -> None:
+        """Handle a node's control message: record a report, or complete the pending request."""
         if isinstance(message, control_channel.RoleReport):
             self.roles.set_role(member.name, Role(message.role, message.epoch, message.group))
         elif isinstance(message, control_channel.TriggerReport):
@@ -129,16 +136,18 @@ class StateMachineLauncher:
         self._clock_lead = HOUR if has_clock_faults(config.nemesis) else 0
 
     async def reset(self, member: ClusterMember) -> None:
+        """Delete a node's log and clear its clock and disk faults, before its first start."""
         await member.host.call(host_files.make_directory, member.directory)
         await member.host.call(wal.remove_wal, member.wal_path)
         await clock_disk_faults.reset_faults(member.host.call, Path(member.wal_path))
 
     async def launch(self, member: ClusterMember) -> ProcessHandle:
+        """Start a node's process, with a control channel to the controller."""
         pipe = ControlPipe(control_channel.FromNode, partial(self._on_message, member))
         return await member.start({}, pipe, module=NODE_MAIN)
 
     async def configure(self, member: ClusterMember) -> None:
-        """Send a node its identity, and attach the ports that it opens to the fabric."""
+        """Send a new node its configuration, and connect it to the network once it listens."""
         request = control_channel.ConfigureNode(
             member.name,
             self._setup.spec,
@@ -155,10 +164,15 @@ class StateMachineLauncher:
         await self._fabric.attach(member.name, (listening.peer_port, listening.client_port))
 
     async def activate(self, member: ClusterMember, origin: Nanos) -> None:
+        """Tell a configured node to start its state machine, and wait until it has.
+
+        `origin` is the controller's monotonic clock at the start of the run.
+        """
         request = control_channel.ActivateNode(origin + member.host.clock_offset, self._clock_lead)
         await _request(member, request, READY_TIMEOUT_S)
 
     async def ran_out_of_space(self, member: ClusterMember, exit_code: int) -> bool:
+        """Return whether the node exited because a fault had filled its disk."""
         return (
             exit_code == wal.DISK_FULL_EXIT_CODE
             and (member.name, DISK_FULL) in self._active_faults.active
@@ -180,8 +194,8 @@ async def _request(member: ClusterMember, request: Any, timeout_s: float) -> Any
         elif isinstance(request, control_channel.ClockRequest):
             code, event = ErrorCode.NODE_UNRESPONSIVE, "did not report its clock"
         else:
-            code, event = ErrorCode.NODE_START_TIMEOUT, "not ready"
-        raise await member.make_error(code, f"{event} in {timeout_s:.0f} s") from None
+            code, event = ErrorCode.NODE_START_TIMEOUT, "was not ready"
+        raise await member.make_error(code, f"{event} within {timeout_s:.0f} s") from None
     if isinstance(response, control_channel.ProcessFailed):
         raise InfrastructureError.from_info(response.error.with_context(node=member.name))
     return response

@@ -77,24 +77,32 @@ class StdioCluster(LiveCluster):
         self._message_log = MessageLogWriter(directory)
 
     async def open(self) -> None:
+        """Start all node programs, and complete their initialization handshakes."""
         await self.hosts.open()
         await self._start_all(self._launcher)
 
     async def close(self) -> None:
+        """Stop all node programs, and close their pipes and the message log."""
         await super().close()
         self._launcher.close()
         self._message_log.close()
 
     def connect(self, node: NodeId, on_response: ResponseCallback) -> StdioConnection:
-        """Return the clients' connection to a node. `on_response` serves all nodes."""
+        """Return a connection through which clients send requests to a node.
+
+        `on_response(node, client, body)` is called for the responses of all nodes, and replaces any
+        earlier callback.
+        """
         self._on_response = on_response
         return StdioConnection(partial(self._send_request, node))
 
     async def start(self, node: NodeId, *, wait_until_ready: bool = False) -> ActionResult:
+        """Restart a node's program. This always waits until it has answered its handshake."""
         await self._supervisor.restart(self._nodes[node], self._launcher, self.origin)
         return ActionResult(True)
 
     async def wipe(self, node: NodeId) -> ActionResult:
+        """Delete the data directory of a node that is down. The result counts the deleted files."""
         member = self._nodes[node]
         return ActionResult(
             True,
@@ -107,6 +115,7 @@ class StdioCluster(LiveCluster):
         return await self.kill(node)
 
     async def set_clock(self, action: ClockAction) -> ActionResult:
+        """Skip the action, because stdio programs do not support clock faults."""
         return ActionResult(False, f"{self._system.name!r} does not support clock faults")
 
     async def fetch_node_state(
@@ -124,6 +133,7 @@ class StdioCluster(LiveCluster):
     # Messages
 
     def _send_request(self, node: NodeId, client: NodeId, body: MessageBody) -> None:
+        """Send a client's request to a node, subject to the faults on the link between them."""
         line = json.encode(StdioMessage(client, node, body))
         deliver = partial(self._deliver_request, node, client, body, line)
         self._memory_fabric.transmit((CLIENTS, node), 0, InFlightMessage(client, line, deliver))
@@ -131,7 +141,10 @@ class StdioCluster(LiveCluster):
     def _deliver_request(
         self, node: NodeId, client: NodeId, body: MessageBody, line: bytes
     ) -> bool:
-        """Deliver a client's request. If the node is down, send an error and return False."""
+        """Write a client's request to a node's stdin, and return whether the node was up.
+
+        If the node is down, the client receives an error response.
+        """
         if self._deliver_to_node(node, body, line):
             return True
         response = {"type": "error", "code": NODE_DOWN_CODE, "text": f"{node} is down"}
@@ -142,7 +155,10 @@ class StdioCluster(LiveCluster):
     def _deliver_to_node(
         self, node: NodeId, body: MessageBody, line: bytes, *, immediate: bool = False
     ) -> bool:
-        """Write a message to a node's stdin, or return False if the node is down."""
+        """Write a message to a node's stdin, and return whether the node was up.
+
+        While the node initializes, the message is queued unless it is `immediate`.
+        """
         if self._nodes[node].process is None:
             return False
         self._launcher.stdin[node].write_or_queue(line, immediate=immediate)
@@ -150,7 +166,10 @@ class StdioCluster(LiveCluster):
         return True
 
     def _on_stdout_line(self, member: ClusterMember, line: bytes) -> None:
-        """Parse a line from a node's stdout, and route it or complete the handshake request."""
+        """Parse a line from a node's stdout as a message, and send it to its destination.
+
+        A response to the harness's own initialization request completes that request.
+        """
         try:
             message = json.decode(line, type=StdioMessage)
         except JSON_DECODE_ERRORS as error:
@@ -164,10 +183,10 @@ class StdioCluster(LiveCluster):
             member.resolve_request(message.body)
 
     def _route_message(self, source: NodeId, message: StdioMessage, line: bytes) -> bool:
-        """Send a message towards its destination, or return False if that does not exist.
+        """Send a message to a node, service or client. Return False if the target is unknown.
 
-        `source` is the node or service that wrote it. This differs from `message.src` when a node
-        forwards a client's request.
+        `source` is the node or service that wrote the message. This differs from `message.src` when
+        a node forwards a client's request.
         """
         target = message.dest
         if target in self._nodes:
@@ -190,11 +209,12 @@ class StdioCluster(LiveCluster):
         return True
 
     def _deliver_to_client(self, source: NodeId, message: StdioMessage) -> bool:
+        """Pass a node's response to the client that it addresses, and return True (delivered)."""
         self._on_response(source, message.dest, message.body)
         return True
 
     def _deliver_to_service(self, request: StdioMessage) -> bool:
-        """Let a service handle a request, and route its response."""
+        """Let a built-in service, such as a key-value store, answer a request. Return True."""
         service, body = self._services[request.dest], request.body
         reply = {**service.handle_request(request.src, body), "in_reply_to": body.get("msg_id")}
         response = StdioMessage(request.dest, request.src, reply)
@@ -212,6 +232,7 @@ class StdioCluster(LiveCluster):
             )
 
     def _sample_latency(self) -> Nanos:
+        """Return a random network latency for one message, from the system's distribution."""
         return self._system.sample_latency(self._latency_rng)
 
     def _report_protocol_error(self, member: ClusterMember, line: bytes, reason: str) -> None:
@@ -246,9 +267,11 @@ class StdioLauncher:
         self.stdin: dict[NodeId, StdinWriter] = {}
 
     async def reset(self, member: ClusterMember) -> None:
+        """Delete the data that an earlier run left in a node's directory."""
         await member.host.call(host_files.remove_directory, member.data_dir)
 
     async def launch(self, member: ClusterMember) -> ProcessHandle:
+        """Start a node's program, with pipes to its standard input and output."""
         await member.host.call(host_files.make_directory, member.data_dir)
         environment = {DATA_DIR_ENV_VAR: member.data_dir, **python_path_variables(self._command)}
         child_stdin, stdin_fd = os.pipe()
@@ -272,14 +295,17 @@ class StdioLauncher:
         return running
 
     async def configure(self, member: ClusterMember) -> None:
+        """Send a new node its `init` message, and wait for the response."""
         await self._handshake(member, self._system.init_messages(member.name)[:1])
 
     async def activate(self, member: ClusterMember, origin: Nanos) -> None:
+        """Send a node its remaining initialization messages, then those queued while it started."""
         await self._handshake(member, self._system.init_messages(member.name)[1:])
         self.stdin[member.name].flush_backlog()
 
     async def ran_out_of_space(self, member: ClusterMember, exit_code: int) -> bool:
-        return False  # Stdio programs do not support disk faults.
+        """Return False, because stdio programs do not support disk faults."""
+        return False
 
     def close(self) -> None:
         """Close the standard input of all nodes."""
@@ -287,7 +313,11 @@ class StdioLauncher:
             stdin.close()
 
     async def _handshake(self, member: ClusterMember, requests: Sequence[MessageBody]) -> None:
-        """Send requests one at a time. Raise InfrastructureError if one fails."""
+        """Send initialization requests to a node, waiting for the response to each.
+
+        Raises:
+            InfrastructureError: If the node responds with an error, exits or times out.
+        """
         for msg_id, body in enumerate(requests, 1):
             line = json.encode(
                 StdioMessage(HARNESS_CLIENT_ID, member.name, {**body, "msg_id": msg_id})
@@ -326,6 +356,7 @@ class StdoutReader(asyncio.Protocol):
         self._buffer = b""
 
     def data_received(self, data: bytes) -> None:
+        """Split the program's output into lines, and pass each non-blank line to `on_line`."""
         *lines, self._buffer = (self._buffer + data).split(b"\n")
         for line in lines:
             if line.strip():
@@ -345,13 +376,16 @@ class StdinWriter:
         self._backlog: list[bytes] | None = []
 
     def write_now(self, line: bytes) -> None:
-        """Write a line, bypassing the queue."""
+        """Write a line to the program's stdin immediately, ahead of any queued lines."""
         self._handshake_started = True
         if not self._pipe.is_closing():
             self._pipe.write(line + b"\n")
 
     def write_or_queue(self, line: bytes, *, immediate: bool) -> None:
-        """Write a line, or queue it until `flush_backlog` if the handshake is not complete."""
+        """Write a line to the program's stdin, or queue it while the program initializes.
+
+        An `immediate` line skips the queue once the program has been sent its first line.
+        """
         if self._backlog is None or (immediate and self._handshake_started):
             self.write_now(line)
         else:
@@ -422,6 +456,7 @@ class InMemoryFabric(NetworkFabric):
                 self._deliver(link, in_flight, now)
 
     def _deliver(self, link: DirectedLink, in_flight: InFlightMessage, sent_at: Nanos) -> None:
+        """Deliver a message that is due, unless its link is partitioned, and log the outcome."""
         rules = self._link_faults.rules_for(*link)
         rules.count_dropped()
         ended_at = time.monotonic_ns()
@@ -429,11 +464,16 @@ class InMemoryFabric(NetworkFabric):
         self._log(in_flight, sent_at, ended_at, not is_delivered)
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
+        """Start dropping or disturbing the messages on the action's links."""
         self._faulted_links.update(action.links)
         self._link_faults.add(action)
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
-        """Heal a fault, and return its counts. Delayed messages keep their arrival times."""
+        """Heal a link fault, and return the number of affected messages by effect.
+
+        If its links never carried a message, the result is `{"unused": number of links}`. Messages
+        that are already delayed keep their arrival times.
+        """
         links = self._link_faults.active[tag].action.links
         counts = self._link_faults.heal(tag)
         # If the program never uses these links, a fault without effect is not an error.
@@ -441,7 +481,7 @@ class InMemoryFabric(NetworkFabric):
 
     @property
     def faulted_links_unused(self) -> bool:
-        """Whether some links had faults, and none of them ever carried a message."""
+        """Whether link faults were injected, but only on links that never carried a message."""
         return bool(self._faulted_links) and self._used_links.isdisjoint(self._faulted_links)
 
     async def collect_traffic(self) -> dict[str, int]:

@@ -45,7 +45,7 @@ class HandshakeLauncher(NodeLauncher, Protocol):
     """A launcher of nodes that start in two phases, so that all can begin at the same time."""
 
     async def configure(self, member: ClusterMember) -> None:
-        """Send a new process its identity, or raise InfrastructureError."""
+        """Send a new node process its name and configuration, or raise InfrastructureError."""
         ...
 
     async def activate(self, member: ClusterMember, origin: Nanos) -> None:
@@ -110,7 +110,12 @@ class NodeSupervisor:
                 await process.exited.wait()
 
     async def kill(self, member: ClusterMember) -> dict[str, int]:
-        """Send SIGKILL to all processes of a node, and return evidence of how it ended."""
+        """Send SIGKILL to all processes of a node, and return how its main process ended.
+
+        Returns:
+            `{"signal": number}` or `{"exit": code}`. A simulated host may add a key that describes
+                what the process was doing.
+        """
         process = member.process
         assert process is not None
         member.killed = True
@@ -121,7 +126,7 @@ class NodeSupervisor:
         return {**evidence, kill_point: 1} if kill_point else evidence
 
     async def set_paused(self, member: ClusterMember, paused: bool) -> str:
-        """Stop or continue all processes of a node, and return the state that the host confirms."""
+        """Pause or resume all processes of a node, and return "stopped" or "running" once done."""
         assert member.process is not None
         state = STOPPED if paused else RUNNING
         await member.process.set_state(state)
@@ -151,6 +156,7 @@ class NodeSupervisor:
     async def _monitor(
         self, member: ClusterMember, process: ProcessHandle, launcher: NodeLauncher
     ) -> None:
+        """Wait for a node's process to exit, and report a crash unless a fault stopped it."""
         await process.exited.wait()
         if self._closed or member.killed or member.process is not process:
             return
@@ -175,7 +181,7 @@ class AutoRestarter:
         self._restarts: Counter[NodeId] = Counter()
 
     def schedule(self, member: ClusterMember) -> None:
-        """Restart a node soon, unless a fault stops or starts it first."""
+        """Restart a crashed node after a delay, unless a fault stops or starts the node first."""
         self._restarts[member.name] += 1
         self._supervisor.run_in_background(self._restart(member, member.incarnation))
 
@@ -190,6 +196,10 @@ class AutoRestarter:
         ]
 
     async def _restart(self, member: ClusterMember, incarnation: int) -> None:
+        """Restart a node after a delay, unless a fault has since killed or restarted it.
+
+        `incarnation` is the number of the process that crashed.
+        """
         await asyncio.sleep(RESTART_DELAY_S)
         if member.incarnation == incarnation and not (member.killed or member.process):
             # If the node exits again, the supervisor reports that, which schedules a new attempt.

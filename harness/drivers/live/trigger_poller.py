@@ -31,9 +31,9 @@ async def poll_triggers(
     is_active: Callable[[], bool],
     capabilities: HostCapabilities,
 ) -> None:
-    """Report a node's new log output and file changes to `triggers`. Never returns.
+    """Watch a node's log and data files forever, and report changes that may trigger faults.
 
-    Files are polled only while `is_active()` is true.
+    Changes are reported to `triggers`. The data files are polled only while `is_active()` is true.
     """
     log_path, data_dir = (
         os.path.join(host.node_directory(node), name) for name in ("node.log", "data")

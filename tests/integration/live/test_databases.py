@@ -250,7 +250,7 @@ def test_startup_timeout_reports_readiness_exception(
 
     patch_adapter(monkeypatch, ready=ready, node_settings=NodeSettings(startup_timeout_s=0.5))
     with pytest.raises(
-        InfrastructureError, match=r"n1 not ready in 0\.5 s \(RuntimeError: the moon is wr"
+        InfrastructureError, match=r"n1 was not ready within 0\.5 s \(RuntimeError: the moon is wr"
     ):
         run(tiny_plan, tmp_path)
     assert not find_processes(run_token)

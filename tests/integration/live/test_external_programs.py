@@ -114,7 +114,7 @@ def test_unmatched_log_healthcheck_is_reported(
     plan = load_plan(PLAN)
     options = {**plan.system.options, "healthcheck": {"log": "elected"}, "startup_timeout": "1s"}
     with pytest.raises(
-        InfrastructureError, match=r"not ready in 1 s \(its log does not contain 'elected'\)"
+        InfrastructureError, match=r"not ready within 1 s \(its log does not contain 'elected'\)"
     ):
         run_until_conclusive(
             replace(plan, system=ComponentSpec(plan.system.name, options)), tmp_path

@@ -74,7 +74,9 @@ class ExternalDisks:
                     break
 
     async def mount(self, member: ClusterMember) -> Sequence[str]:
-        """Put a node's data directory on the backend's disk before the node starts.
+        """Prepare a node's data directory for disk faults, for example by mounting FUSE on it.
+
+        Call this before the node starts. It does nothing if the plan has no disk faults.
 
         Returns:
             The arguments to prepend to the node's command, if any.
@@ -128,10 +130,14 @@ class ExternalDisks:
     async def discard_unsynced(
         self, member: ClusterMember, *, torn: bool, fraction: float
     ) -> dict[str, int]:
-        """Discard the unsynced writes of a node that is down, or only some of them if `torn`.
+        """Discard the unsynced writes of a node that is down, as a power failure would.
+
+        If `torn`, the first part of each file's unsynced changes survives, and `fraction` (0 to 1)
+        selects how much.
 
         Returns:
-            The counts of `apply_power_loss`, with "files" renamed to "lost".
+            The number of files that "lost" data and the "bytes" lost. If nonzero, also the numbers
+                of "torn" and of fully "synced" files.
         """
         if self.backend == DiskBackend.FUSE:
             await self._unmount(member)

@@ -32,7 +32,7 @@ TEMPORARY_DIRECTORIES = (SYNCED_DIR,)  # Removed after the run.
 
 
 def unavailable_reason() -> str:
-    """Return why this backend cannot run on this machine, or "" if it can."""
+    """Return why FUSE disk faults cannot be injected on this machine, or "" if they can."""
     try:
         require_fuse()
         ensure_built(C_SOURCE, packages=PKG_CONFIG_PACKAGES)
@@ -83,9 +83,13 @@ def is_mounted(node_dir: str) -> bool:
 
 
 def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
-    """Discard the unsynced writes of a node that is down.
+    """Revert the files of a node that is down to their last synced contents.
 
-    See `apply_power_loss` for `torn`, `fraction` and the result.
+    If `torn`, the first part of each file's unsynced changes survives, and `fraction` (0 to 1)
+    selects how much.
+
+    Returns:
+        The numbers of "files" and "bytes" that were lost; see `apply_power_loss`.
 
     Raises:
         InfrastructureError: If the file system is still mounted.

@@ -63,16 +63,19 @@ def apply_power_loss(
 
 
 def _list_files(directory: Path) -> set[Path]:
-    """Return the regular files. A symbolic link may lead to a file that is not the run's."""
+    """Return the relative paths of all regular files under a directory.
+
+    Symbolic links are skipped, because they may point to files outside the run.
+    """
     files = (path for path in directory.rglob("*") if path.is_file() and not path.is_symlink())
     return {path.relative_to(directory) for path in files}
 
 
 def _tear_contents(current: bytes, synced: bytes, fraction: float) -> bytes:
-    """Return `current` up to a sector boundary, followed by the rest of `synced`.
+    """Return a file's contents after a torn write: a prefix of `current`, then `synced`.
 
-    `fraction` selects one of the boundaries that have unsynced bytes on both sides. Returns b"" if
-    there is none.
+    The prefix ends at a sector boundary inside the unsynced changes, and `fraction` (0 to 1)
+    selects which one. Returns b"" if there is no such boundary.
     """
     padded = synced.ljust(len(current), b"\0")
     boundaries = [

@@ -66,7 +66,7 @@ COPY_CHUNK_BYTES = 1 << 20
 
 
 def unavailable_reason() -> str:
-    """Return why this backend cannot run on this machine, or "" if it can."""
+    """Return why seccomp cannot intercept syncs on this machine, or "" if it can."""
     if sys.platform != "linux" or platform.machine() not in SYSCALLS_BY_ARCH:
         return f"seccomp is not supported on {platform.system()}, {platform.machine()}"
     try:
@@ -90,9 +90,13 @@ def prepare_disk(node_dir: str) -> list[str]:
 
 
 def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
-    """Discard the unsynced writes of a node that is down.
+    """Revert the files of a node that is down to their last synced contents.
 
-    See `apply_power_loss` for `torn`, `fraction` and the result.
+    If `torn`, the first part of each file's unsynced changes survives, and `fraction` (0 to 1)
+    selects how much.
+
+    Returns:
+        The numbers of "files" and "bytes" that were lost; see `apply_power_loss`.
     """
     data_dir, synced_dir, surviving_dir = (
         Path(node_dir) / name for name in (DATA_DIR, SYNCED_DIR, SURVIVING_DIR)
@@ -196,11 +200,13 @@ class SyncTracker:
             self._pin_inode(fd)
 
     def _list_files(self) -> list[Path]:
+        """Return all regular files in the node's data directory, without symbolic links."""
         return [
             path for path in self._data_dir.rglob("*") if path.is_file() and not path.is_symlink()
         ]
 
     def _snapshot_all(self) -> None:
+        """Record the current contents of every file in the data directory as synced."""
         for path in self._list_files():
             self._snapshot_file(str(path))
 
@@ -217,7 +223,10 @@ class SyncTracker:
         self._pin_inode(fd)
 
     def _pin_inode(self, fd: int) -> None:
-        """Keep `fd` open so that its inode is not reused, or close it if that is already pinned."""
+        """Keep a file open, so that its inode number is not reused for another file.
+
+        If another descriptor already keeps the file open, `fd` is closed.
+        """
         if self._fd_by_inode.setdefault(os.fstat(fd).st_ino, fd) != fd:
             os.close(fd)
 
@@ -241,6 +250,7 @@ def _copy_sparse(source_fd: int, target_fd: int) -> None:
 
 
 def _call_seccomp(*args: object) -> int:
+    """Make the seccomp(2) system call, and return its result or raise OSError."""
     return libc.call_libc("syscall", SYSCALLS_BY_ARCH[platform.machine()][1], *args)
 
 
@@ -278,7 +288,7 @@ def _install_filter() -> int:
 
 
 def main(node_dir: str, *command: str) -> None:
-    """Fork a `SyncTracker`, then execute `command` under the seccomp filter."""
+    """Execute `command`, with a forked process that records which of its writes are synced."""
     tracker_socket, program_socket = socket.socketpair()
     program_pid = os.getpid()
     if not os.fork():

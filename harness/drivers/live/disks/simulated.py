@@ -14,7 +14,7 @@ TEMPORARY_DIRECTORIES = ()
 
 
 def unavailable_reason() -> str:
-    """Return a reason, because this backend works only inside the simulator."""
+    """Return a message that the simulated disk cannot be used on a real host."""
     return "the simulated disk is available only in simulation"
 
 
@@ -29,9 +29,13 @@ def prepare_disk(node_dir: str) -> list[str]:
 
 
 def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
-    """Discard the unsynced writes of a node that is down.
+    """Have the simulator revert the files of a stopped node to their last synced contents.
 
-    See `power_loss.apply_power_loss` for `torn`, `fraction` and the result.
+    If `torn`, the first part of each file's unsynced changes survives, and `fraction` (0 to 1)
+    selects how much.
+
+    Returns:
+        The numbers of "files" and "bytes" that were lost; see `power_loss.apply_power_loss`.
     """
     lost: dict[str, int] = call_simulator("lose", Path(node_dir).name, torn, fraction)
     return lost

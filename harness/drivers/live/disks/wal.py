@@ -86,17 +86,17 @@ class WalFile:
         return bodies
 
     def append(self, data: bytes) -> None:
-        """Append framed records, and sync them."""
+        """Append records, encoded with `frame_record`, to the log and sync it."""
         self._write_all(self._fd, data)
         self._faults.sync(self._fd)
         self._faults.record_synced(self._fd)
 
     def replace(self, data: bytes) -> None:
-        """Atomically replace the whole log with framed records."""
+        """Atomically replace the whole log with `data`, records encoded with `frame_record`."""
         self.commit_staged(self.write_staged(data, "new"), b"")
 
     def write_staged(self, data: bytes, suffix: str) -> StagedWalFile:
-        """Write framed records to a new file next to the log.
+        """Write records to a temporary file that can later replace the log (see `commit_staged`).
 
         The file is synced in chunks, so that a concurrent append does not wait for all of it.
         """
@@ -108,7 +108,7 @@ class WalFile:
         return StagedWalFile(path, fd)
 
     def commit_staged(self, staged: StagedWalFile, data: bytes) -> None:
-        """Append framed records to a staged file, and atomically replace the log with it."""
+        """Append `data` to a file from `write_staged`, and atomically make that file the log."""
         self._write_all(staged.fd, data)
         self._faults.sync(staged.fd)
         os.replace(staged.path, self._path)
@@ -118,11 +118,12 @@ class WalFile:
         self._faults.record_synced(self._fd)
 
     def discard_staged(self, staged: StagedWalFile) -> None:
-        """Close and delete a staged file."""
+        """Close and delete a file from `write_staged` that will not replace the log."""
         os.close(staged.fd)
         staged.path.unlink()
 
     def _write_all(self, fd: int, data: bytes | memoryview) -> None:
+        """Write all of `data` to `fd`. Raise OSError if a fault has filled the disk."""
         self._faults.check_space()
         view = memoryview(data)
         while view:
@@ -190,11 +191,11 @@ class WalWriter:
 
     @property
     def torn_bytes(self) -> int:
-        """The size of the torn record that `load` dropped, or 0."""
+        """The size of the incomplete last record that `load` dropped, or 0 if there was none."""
         return self._file.torn_bytes
 
     def append(self, record: WalRecord) -> int:
-        """Queue a record for the next batch, and return its sequence number."""
+        """Queue a record to be appended to the log and synced, and return its sequence number."""
         body = self._encode(record)
         self._pending.append(body)
         if self._since_compaction is not None:
@@ -229,11 +230,13 @@ class WalWriter:
         return 0
 
     def _write_compacted(self, body: bytes, compaction_id: int) -> None:
+        """Write a snapshot to a temporary file, then notify the event loop. Runs in a thread."""
         with _exit_on_write_error():
             staged = self._file.write_staged(frame_record(body), str(compaction_id))
         self._loop.call_soon_threadsafe(self._on_compacted, staged, compaction_id)
 
     def _on_compacted(self, staged: StagedWalFile, compaction_id: int) -> None:
+        """Arrange for a written snapshot to replace the log, or delete it if it is obsolete."""
         if self._since_compaction is None or compaction_id != self._compaction_id:
             self._file.discard_staged(staged)
             return
@@ -242,6 +245,7 @@ class WalWriter:
             self._submit_batch()
 
     def _schedule_flush(self) -> int:
+        """Schedule a write of the queued records, and return the newest one's sequence number."""
         self.last_sequence += 1
         if not self._is_flush_scheduled and not self._is_writing:
             self._is_flush_scheduled = True
@@ -249,6 +253,7 @@ class WalWriter:
         return self.last_sequence
 
     def _submit_batch(self) -> None:
+        """Hand the queued records, and any finished snapshot, to the thread that writes the log."""
         self._is_flush_scheduled, self._is_writing = False, True
         if self._staged is not None:
             assert self._since_compaction is not None
@@ -260,6 +265,7 @@ class WalWriter:
         self._pending, self._pending_replaces_log = [], False
 
     def _run_writer_thread(self) -> None:
+        """Write and sync each batch of records, and then notify the event loop. Never returns."""
         while True:
             batch = self._batches.get()
             data = b"".join([frame_record(body) for body in batch.bodies])
@@ -273,6 +279,7 @@ class WalWriter:
             self._loop.call_soon_threadsafe(self._on_batch_written, batch.sequence)
 
     def _on_batch_written(self, sequence: int) -> None:
+        """Report that records up to `sequence` are durable, and start the next write, if any."""
         self._is_writing = False
         self.sync_count += 1
         if self._pending or self._staged is not None:
@@ -294,7 +301,7 @@ def _exit_on_write_error() -> Iterator[None]:
 
 
 def _remove_staged_files(path: Path) -> None:
-    """Delete staged files that never replaced the log at `path`."""
+    """Delete leftover temporary files that were written to replace the log at `path`."""
     for staged_path in path.parent.glob(f"{path.name}.*"):
         staged_path.unlink()
 
@@ -349,11 +356,12 @@ def _read_record(data: bytes, start: int) -> tuple[bytes | None, int]:
 
 
 def _has_record_after(data: bytes, start: int) -> bool:
-    """Return whether a valid record begins anywhere after offset `start`.
+    """Return whether a valid log record begins anywhere after offset `start`.
 
-    If so, the record at `start` has a corrupt length and is not a torn tail. Only offsets with a
-    zero byte are tried: a record whose length starts with another byte has at least 16 MB, so it is
-    a snapshot, and snapshots occur only at the beginning. No record is empty.
+    This distinguishes a corrupt record in the middle of the log from an incomplete last record.
+
+    For speed, only offsets with a zero byte are tried. A length that starts with another byte is at
+    least 16 MB, which only the snapshot at the start of the log reaches. No record is empty.
     """
     offset = start
     while 0 <= (offset := data.find(b"\0", offset + 1)) <= len(data) - RECORD_HEADER.size:
@@ -387,7 +395,7 @@ class WalFaultInjector:
         os.fsync(fd)
 
     def record_synced(self, fd: int) -> None:
-        """Record in the control file that the log is durable up to its current size."""
+        """Mark the log's current size as synced, so a simulated power failure keeps that much."""
         status = os.fstat(fd)
         self._slots[INODE_SLOT], self._slots[SYNCED_SIZE_SLOT] = status.st_ino, status.st_size
 
@@ -396,7 +404,7 @@ class WalFaultInjector:
 
 
 def remove_wal(wal_path: str) -> int:
-    """Delete a log and its staged files, and return how many records it held."""
+    """Delete a write-ahead log and its temporary files, and return how many records it held."""
     path = Path(wal_path)
     try:
         record_count = len(parse_records(path.read_bytes()))
@@ -408,18 +416,33 @@ def remove_wal(wal_path: str) -> int:
 
 
 def set_sync_delay(wal_path: str, delay: Nanos) -> dict[str, int]:
-    """Set the delay of each sync, and return how many were "slowed" since the last call."""
+    """Delay each of a node's future syncs by `delay`. A delay of 0 heals the fault.
+
+    Returns:
+        `{"slowed": count}` for the syncs delayed since the last call, or {} if there were none.
+    """
     return _set_fault(wal_path, DELAY_SLOT, delay, DELAYED_SYNCS_SLOT, "slowed")
 
 
 def set_disk_full(wal_path: str, full: bool) -> dict[str, int]:
-    """Fill or free the disk, and return how many writes it "refused" since the last call."""
+    """Make a node's writes fail with ENOSPC if `full`, or succeed again otherwise.
+
+    Returns:
+        `{"refused": count}` for the writes rejected since the last call, or {} if there were none.
+    """
     return _set_fault(wal_path, FULL_SLOT, int(full), REJECTED_WRITES_SLOT, "refused")
 
 
 def _set_fault(
     wal_path: str, slot: int, value: int, counter_slot: int, counter_name: str
 ) -> dict[str, int]:
+    """Set a disk fault in the node's control file, and read and reset the fault's counter.
+
+    `slot` and `counter_slot` are indices in that file, which is an array of integers.
+
+    Returns:
+        `{counter_name: count}`, or {} if the count was 0.
+    """
     path = str(Path(wal_path).with_name(DISK_CONTROL_FILE))
     count = read_slots(path, 6)[counter_slot]
     write_slots(path, [(slot, value), (counter_slot, 0)])
@@ -427,10 +450,10 @@ def _set_fault(
 
 
 def discard_unsynced(wal_path: str, torn: bool, fraction: float) -> dict[str, int]:
-    """Truncate a log to its synced size.
+    """Simulate a power failure by truncating a write-ahead log to its synced size.
 
-    If `torn`, keep about `fraction` (0 to 1) of the unsynced bytes, ending inside a record. A
-    staged file that has just replaced the log was fully synced, so it loses nothing.
+    If `torn`, keep about `fraction` (0 to 1) of the unsynced bytes, ending inside a record. A log
+    that has just been replaced by a new file loses nothing, because that file was fully synced.
 
     Returns:
         The number of records "lost", and `"torn": 1` if unsynced bytes remain.
@@ -456,7 +479,7 @@ def discard_unsynced(wal_path: str, torn: bool, fraction: float) -> dict[str, in
 
 
 def corrupt_record(wal_path: str, position: float, last: bool) -> dict[str, int]:
-    """Invert a byte in the middle of one record, and return the evidence.
+    """Invert a byte in the middle of one log record, and return `{"damaged": 1}`.
 
     If `last`, the last record is damaged. Otherwise `position`, in [0, 1), selects one of the
     others.
@@ -469,7 +492,9 @@ def corrupt_record(wal_path: str, position: float, last: bool) -> dict[str, int]
     record_ends = _find_record_ends(data)
     count = len(record_ends) - (not last)
     if count < 1:
-        raise InfrastructureError("its log has too few records", code=ErrorCode.TOO_FEW_RECORDS)
+        raise InfrastructureError(
+            "its log has too few records to corrupt one", code=ErrorCode.TOO_FEW_RECORDS
+        )
     index = count - 1 if last else int(position * count)
     start = record_ends[index - 1] if index else 0
     offset = (start + RECORD_HEADER.size + record_ends[index]) // 2

@@ -196,7 +196,7 @@ class AgentClient:
         self._heartbeat_task = self._loop.create_task(self._heartbeat_loop())
 
     def send(self, message: Any) -> None:
-        """Send a message that has no response."""
+        """Send a message to the remote agent, without expecting a response."""
         self.channel.send(message)
 
     async def request(self, make_request: Callable[[int], Any]) -> Any:
@@ -252,6 +252,7 @@ class AgentClient:
             self._heartbeat_task.cancel()
 
     async def _heartbeat_loop(self) -> None:
+        """Send heartbeats to the agent, and mark the connection as lost if it stays silent."""
         while True:
             self.channel.send(AgentHeartbeat())
             await asyncio.sleep(HEARTBEAT_INTERVAL_S)
@@ -259,6 +260,7 @@ class AgentClient:
                 self.mark_lost(f"{self._name} has not responded for {HEARTBEAT_TIMEOUT_S:.0f} s")
 
     def _on_message(self, message: Any) -> None:
+        """Handle a message from the agent: a response, its greeting, a heartbeat or an event."""
         self._last_received_at = time.monotonic()
         if isinstance(message, AgentResponse):
             self._resolve(
@@ -276,11 +278,13 @@ class AgentClient:
             self._on_event(message)
 
     def _resolve(self, request_id: int, resolve: Callable[[asyncio.Future[Any]], None]) -> None:
+        """Call `resolve` with the future of a request, if that request is still pending."""
         future = self._pending.get(request_id)
         if future is not None and not future.done():
             resolve(future)
 
     def _to_exception(self, response: AgentErrorResponse) -> Exception:
+        """Convert an error response from the agent into the exception to raise locally."""
         error = response.error
         if "host" not in error.fields:
             error = error.with_context(self._name, host=self._name)
@@ -337,6 +341,10 @@ class SshChannelTransport:
             thread.join(1)
 
     def _read_stdout(self) -> None:
+        """Pass the remote program's output, after the start marker, to `on_data` until EOF.
+
+        Then call `on_close`. This runs in a thread.
+        """
         started, preamble = False, b""
         with suppress(Exception):  # Any error means that the channel is closed.
             while data := self._channel.recv(READ_CHUNK_BYTES):
@@ -350,15 +358,18 @@ class SshChannelTransport:
         self._call_in_loop(self._on_close, self._stderr.decode(errors="replace").strip())
 
     def _read_stderr(self) -> None:
+        """Collect the last megabyte of the remote program's standard error. Runs in a thread."""
         with suppress(Exception):
             while data := self._channel.recv_stderr(READ_CHUNK_BYTES):
                 self._stderr = (self._stderr + data)[-MAX_STDERR_BYTES:]
 
     def _write_stdin(self) -> None:
+        """Send queued data to the remote program's stdin until closed. Runs in a thread."""
         with suppress(Exception):  # The reader thread reports the closed channel.
             while (data := self._outbox.get()) is not None:
                 self._channel.sendall(data)
 
     def _call_in_loop(self, callback: Callable[[Any], None], argument: Any) -> None:
+        """Schedule `callback(argument)` in the event loop from an I/O thread."""
         with suppress(RuntimeError):  # The event loop is closed.
             self._loop.call_soon_threadsafe(callback, argument)

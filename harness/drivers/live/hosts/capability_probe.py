@@ -77,7 +77,12 @@ BLOCKING_SYSCTLS = {
 
 
 def probe_host() -> dict[str, list[str]]:
-    """Run all probes, and map each probe's name to `["yes" or "no", detail]`."""
+    """Check which programs, libraries and kernel features this host has.
+
+    Returns:
+        `["yes" or "no", detail]` for each of them, by name. The detail is a version or the reason
+            for "no".
+    """
     findings: dict[str, list[str]] = {}
     for name, run_probe in PROBES.items():
         try:
@@ -148,6 +153,7 @@ def _is_local_module(arg: str) -> bool:
 
 
 def _has_uv(args: Sequence[str]) -> bool:
+    """Return whether any argument of a command line is the `uv` package manager."""
     return "uv" in map(os.path.basename, args)
 
 
@@ -208,7 +214,7 @@ def _try_command(command: Sequence[str], stdin: str = "") -> tuple[int, str]:
 
 
 def _try_in_namespace(command: Sequence[str], stdin: str = "") -> tuple[int, str]:
-    """Run a command in a temporary network namespace; see `_try_command`."""
+    """Run a command in a new network namespace, and return its exit code and first line."""
     flags = ["-n"] if os.geteuid() == 0 else ["-U", "-r", "-n"]
     return _try_command(["unshare", *flags, *command], stdin)
 
@@ -221,6 +227,7 @@ def unshare_error(*flags: str) -> str:
 
 
 def _probe_non_root() -> ProbeResult:
+    """Return whether programs can run as a non-root user here, and the reason if not."""
     error = unshare_error() if os.geteuid() == 0 else ""
     return (
         not error,
@@ -230,7 +237,7 @@ def _probe_non_root() -> ProbeResult:
 
 
 def check_can_drop_root(program: str) -> None:
-    """Raise InfrastructureError if a program that refuses to run as root cannot be started."""
+    """Raise InfrastructureError if this process is root and cannot run `program` as non-root."""
     is_possible, problem = _probe_non_root()
     if not is_possible:
         raise InfrastructureError(
@@ -240,7 +247,7 @@ def check_can_drop_root(program: str) -> None:
 
 
 def _version_probe(*command: str) -> Callable[[], ProbeResult]:
-    """Create a probe that runs a command to get a program's version."""
+    """Return a function that runs `command` and returns `(is_installed, version or error)`."""
 
     def run_probe() -> ProbeResult:
         code, output = _try_command(command)
@@ -252,7 +259,11 @@ def _version_probe(*command: str) -> Callable[[], ProbeResult]:
 def _network_probe(
     *command: str, stdin: str = "", success_message: str = ""
 ) -> Callable[[], ProbeResult]:
-    """Create a probe that runs a command in a temporary network namespace."""
+    """Return a function that tests a kernel feature by running `command` in a new namespace.
+
+    That function returns whether the command succeeded, and `success_message` or the command's
+    output.
+    """
 
     def run_probe() -> ProbeResult:
         code, output = _try_in_namespace(command, stdin)
@@ -264,19 +275,21 @@ def _network_probe(
 
 
 def _probe_python() -> ProbeResult:
+    """Return True, and a description of this Python interpreter and machine."""
     machine = f"{platform.system()} {platform.release()}, {platform.machine()}"
     return True, f"{platform.python_version()} ({sys.executable}), {machine}, {os.cpu_count()} CPUs"
 
 
 def _probe_root() -> ProbeResult:
+    """Return whether this process runs as root, and a description of its user."""
     return os.geteuid() == 0, "root" if os.geteuid() == 0 else f"user {os.geteuid()}"
 
 
 def _namespaces_probe(*args: str) -> Callable[[], ProbeResult]:
-    """Create a probe that checks whether each node can have a network namespace.
+    """Return a function that checks whether each node can have its own network namespace.
 
-    The probe runs in a subprocess, because it enters a user namespace. With any argument, it also
-    checks the loopback NAT that lets such nodes behave as if they shared the local network.
+    The check runs in a subprocess, because it enters a user namespace. If `args` is not empty, it
+    also tests the NAT rules that let such nodes reach each other at 127.0.0.1.
     """
 
     def run_probe() -> ProbeResult:
@@ -299,19 +312,22 @@ def _find_blocking_sysctls() -> Iterator[tuple[str, str]]:
 
 
 def _probe_fuse() -> ProbeResult:
+    """Return whether FUSE is usable, and the path of fusermount or what is missing."""
     if not os.access("/dev/fuse", os.R_OK | os.W_OK):
         exists = Path("/dev/fuse").exists()
         return False, "no permission to open /dev/fuse" if exists else "there is no /dev/fuse"
     program = which("fusermount3") or which("fusermount")
-    return program is not None, program or "/dev/fuse, but no fusermount3"
+    return program is not None, program or "/dev/fuse exists, but fusermount3 is not installed"
 
 
 def _probe_seccomp() -> ProbeResult:
+    """Return whether seccomp can intercept sync calls on this host, with an explanation."""
     reason = seccomp.unavailable_reason()
     return not reason, reason or "sync calls can be intercepted"
 
 
 def _probe_zookeeper() -> ProbeResult:
+    """Return whether ZooKeeper is installed, and the path of its jar or what is missing."""
     jars = sorted(JAR_DIRECTORY.glob("zookeeper-3*.jar"))
     if jars:
         return True, str(jars[-1])
@@ -319,22 +335,27 @@ def _probe_zookeeper() -> ProbeResult:
 
 
 def _probe_rabbitmq() -> ProbeResult:
+    """Return whether RabbitMQ is installed, and its version or the missing path."""
     server = RABBITMQ_DIRECTORY / "bin/rabbitmq-server"
     return server.exists(), server.resolve().parents[1].name if server.exists() else f"no {server}"
 
 
 def _probe_galera() -> ProbeResult:
+    """Return whether the Galera library is installed, and its path."""
     return GALERA_LIBRARY.exists(), str(
         GALERA_LIBRARY
     ) if GALERA_LIBRARY.exists() else f"there is no {GALERA_LIBRARY}"
 
 
 def _probe_sshd() -> ProbeResult:
+    """Return whether an SSH server is installed, and its path if so."""
     program = which("sshd")
     return program is not None, program or "not installed"
 
 
 def _library_probe(name: str) -> Callable[[], ProbeResult]:
+    """Return a function that reports whether a Python package is installed, and its version."""
+
     def run_probe() -> ProbeResult:
         try:
             return True, f"{name} {importlib.metadata.version(name)}"

@@ -54,10 +54,10 @@ def child_environment(
 async def start_command(
     command: Sequence[str], variables: Mapping[str, str] | None = None, **options: Any
 ) -> asyncio.subprocess.Process:
-    """Start a command of the current run on the controller's machine.
+    """Start a command on the controller's machine, with the run's restricted environment.
 
-    The command gets the run's mark and its own session, so that the reaper finds whatever it leaves
-    running.
+    The command runs in a new session and inherits the run's unique marker, so that any process that
+    it leaves behind can be found and killed.
 
     Args:
         command: The program and its arguments.
@@ -81,10 +81,11 @@ async def start_command(
 
 
 def _inherit_only(descriptors: Sequence[int]) -> None:
-    """Do what `close_fds` does, which uvloop lacks.
+    """Mark all file descriptors as close-on-exec, except stdio and `descriptors`.
 
-    Otherwise a command's background process holds copies of the output pipe even if its output is
-    redirected, and the command never seems to end.
+    This replaces Popen's `close_fds`, which uvloop lacks. Without it, a command's background
+    process holds copies of the output pipe even if its output is redirected, and the command never
+    seems to end.
     """
     for descriptor in map(int, os.listdir("/dev/fd")):
         if descriptor > 2 and descriptor not in descriptors:
@@ -104,5 +105,5 @@ def private_home_variables(directory: str) -> dict[str, str]:
 
 
 def set_run_variables(variables: Mapping[str, str]) -> None:
-    """Add these variables to every environment that the calling thread builds from now on."""
+    """Set the run's environment variables for all child processes that this thread starts."""
     _current_run.variables = variables

@@ -101,11 +101,13 @@ class ProcessHandle(Protocol):
         ...
 
     async def set_state(self, state: str) -> str | None:
-        """Put the process tree in the state STOPPED, RUNNING or KILLED, and wait until it is.
+        """Pause (STOPPED), resume (RUNNING) or kill (KILLED) the process and its descendants.
+
+        Waits until the change has taken effect.
 
         Returns:
-            A description of the kill point, if the host chose where in the process's work to kill
-                it.
+            For a kill on a simulated host, a description of what the process was doing at that
+                moment. Otherwise None or "".
 
         Raises:
             TimeoutError: If a process does not reach the state in time.

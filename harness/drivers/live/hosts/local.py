@@ -79,10 +79,11 @@ class LocalHost(LocalCallMixin):
         self._closed = False
 
     def node_directory(self, node: NodeId) -> str:
-        """Return an absolute path, because nodes run in different working directories."""
+        """Return the absolute path of a node's directory within the run's directory."""
         return str(self._directory.absolute() / node)
 
     async def start(self, spec: ProcessSpec, pipe: ControlPipe | None = None) -> LocalProcess:
+        """Start a process on this machine, with a control channel to it if `pipe` is given."""
         if self._closed:
             raise InfrastructureError(
                 f"{self.name}: the run has already ended", code=ErrorCode.RUN_CLOSED, host=self.name
@@ -115,6 +116,11 @@ class LocalHost(LocalCallMixin):
     def _launch(
         self, spec: ProcessSpec, pipe: socket.socket | None, mark: str
     ) -> subprocess.Popen[bytes]:
+        """Spawn the process in a new session, with its output appended to its log.
+
+        `pipe` is the child's end of the control channel. `mark` is a unique string that its
+        descendants inherit, so that they can be found later.
+        """
         Path(spec.directory).mkdir(parents=True, exist_ok=True)
         fds = () if pipe is None else (pipe.fileno(),)
         command: tuple[str, ...] = spec.argv
@@ -158,7 +164,7 @@ class LocalHost(LocalCallMixin):
     def _run_blocking(
         self, command: Sequence[str], input: bytes, timeout_s: float, abort: threading.Event
     ) -> CommandResult:
-        """Run a command in the calling thread. The reaper kills it if the controller dies."""
+        """Run a command in the calling thread until it exits, times out, or `abort` is set."""
         environment = self._reaper.environment | python_path_variables(command)
         if shutil.which(command[0], path=environment.get("PATH")) is None:
             raise InfrastructureError(
@@ -201,6 +207,7 @@ class LocalHost(LocalCallMixin):
         return CommandResult(process.returncode, stdout, stderr)
 
     def register_cleanup(self, command: Sequence[str]) -> None:
+        """Register a command to run when this host is closed or the controller dies."""
         self._cleanup_commands.append(list(command))
         self._reaper.register_cleanup(command)
 
@@ -270,6 +277,7 @@ class LocalHosts:
         """Do nothing, because the local machine needs no setup."""
 
     async def close(self) -> None:
+        """Kill all processes that the run started on this machine, and run the cleanup commands."""
         await self.controller_host.close()
 
 
@@ -314,6 +322,7 @@ class LocalProcess:
         return self._channel
 
     def signal(self, signum: int) -> None:
+        """Send a signal to the process group, unless the process has been reaped."""
         if self._process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self.pid, signum)
@@ -324,6 +333,7 @@ class LocalProcess:
         return self._process.returncode is not None
 
     async def set_state(self, state: str) -> None:
+        """Pause (STOPPED), resume (RUNNING) or kill (KILLED) the process and its descendants."""
         transition = {
             STOPPED: process_tree.stop_trees,
             RUNNING: process_tree.resume_trees,
@@ -333,13 +343,14 @@ class LocalProcess:
         self._is_tree_killed = state == KILLED
 
     async def reap(self) -> int:
+        """Kill what remains of the process and its descendants, and return its exit code."""
         if not self._is_tree_killed and not self.is_reaped:
             # Block the event loop, so that no other task restarts the node in the meantime.
             self._reaper.kill([self.root])
         return self.release()
 
     def release(self) -> int:
-        """Release a process whose tree has been killed, and return its exit code."""
+        """Reap an already killed process, close its control pipe, and return its exit code."""
         self._is_tree_killed = True
         exit_code = self._process.wait(SIGNAL_TIMEOUT_S)
         self._reaper.unwatch(self.pid)
@@ -352,6 +363,7 @@ class LocalProcess:
         return read_peak_memory_mb(self.pid)
 
     def _on_exit(self) -> None:
+        """Set the `exited` event, and stop watching for the process's exit."""
         self.exited.set()
         watcher, self._exit_watcher = self._exit_watcher, -1
         if isinstance(watcher, asyncio.Task):
@@ -361,12 +373,14 @@ class LocalProcess:
             os.close(watcher)
 
     async def _poll_for_exit(self) -> None:
+        """Poll until the process has exited, then set `exited`. For systems without pidfds."""
         flags = os.WEXITED | os.WNOWAIT | os.WNOHANG
         while not self._has_exited(flags):  # noqa: ASYNC110 there is no event without a pidfd
             await asyncio.sleep(EXIT_POLL_INTERVAL_S)
         self.exited.set()
 
     def _has_exited(self, flags: int) -> bool:
+        """Return whether the process has exited, using `os.waitid` with these `flags`."""
         return os.waitid(os.P_PID, self.pid, flags) is not None
 
 
@@ -405,6 +419,7 @@ class ReaperProcess:
             self._send(b"=%s\n" % segment.encode())
 
     def _spawn(self) -> None:
+        """Start the helper process that cleans up if the controller dies, with a pipe to it."""
         read_fd, write_fd = os.pipe()
         try:
             self._process = subprocess.Popen(
@@ -423,7 +438,7 @@ class ReaperProcess:
         self._pipe = write_fd
 
     def _supervise(self) -> None:
-        """Restart the reaper whenever it exits, until `close` is called."""
+        """Restart the cleanup process whenever it exits, until `close` is called."""
         while True:
             self._process.wait()
             with self._lock:
@@ -438,7 +453,7 @@ class ReaperProcess:
             time.sleep(REAPER_RESTART_DELAY_S)
 
     def watch(self, root: process_tree.TreeRoot) -> None:
-        """Tell the reaper to kill this process tree if the controller dies."""
+        """Have a process and its descendants killed if the controller dies."""
         self._send(b"+%d %s\n" % (root[0], root[1].encode()))
 
     def kill(self, roots: Sequence[process_tree.TreeRoot]) -> None:
@@ -451,7 +466,7 @@ class ReaperProcess:
             self._send(b"*%s\n" % segment.encode())
 
     def unwatch(self, pid: int) -> None:
-        """Stop watching a process that has exited, because its pid may be reused."""
+        """Cancel `watch` for a process that has exited, so that a reused pid is not killed."""
         self._send(b"-%d\n" % pid)
 
     def register_cleanup(self, command: Sequence[str]) -> None:
@@ -463,6 +478,7 @@ class ReaperProcess:
         self._send(b"~%s\n" % json.dumps(list(command)).encode())
 
     def _send(self, line: bytes) -> None:
+        """Send an instruction to the cleanup process, and keep it for replay after a restart."""
         with self._lock:
             self._sent_lines.append(line)
             if not self._closed:
@@ -470,7 +486,7 @@ class ReaperProcess:
                     os.write(self._pipe, line)
 
     def close(self) -> None:
-        """Have the reaper kill what it still watches, and wait until it has exited."""
+        """Make the cleanup process kill all watched processes now, and wait until it has exited."""
         with self._lock:
             self._closed = True
             os.close(self._pipe)
@@ -512,6 +528,9 @@ class RunReaper(ReaperProcess):
 
 
 def _python_variables() -> dict[str, str]:
-    """Let children import the modules that the controller can import."""
+    """Return environment variables that give child processes this process's import path.
+
+    They also turn off Python's output buffering.
+    """
     paths = [str(Path(p).resolve()) if not p else p for p in sys.path]
     return {"PYTHONPATH": os.pathsep.join(dict.fromkeys(paths)), "PYTHONUNBUFFERED": "1"}

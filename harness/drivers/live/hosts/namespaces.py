@@ -151,7 +151,7 @@ class NamespaceHosts:
 
     @property
     def netns_fds(self) -> list[int | None]:
-        """The arguments of `unshare.in_netns` for the controller (None) and each node."""
+        """The file descriptor of each node's network namespace, after None for the controller's."""
         return [None, *(node.netns_fd for node in self._node_hosts.values())]
 
     async def close(self) -> None:
@@ -165,6 +165,10 @@ class NamespaceHosts:
                 node.netns_fd = None
 
     async def _configure_interface(self, node: LocalHost, management_address: str) -> None:
+        """Assign a node's IP addresses in its network namespace, and bring its interfaces up.
+
+        The controller uses `management_address` to reach the node without being affected by faults.
+        """
         sysctl_path, milliseconds = MAX_RTO_SYSCTL
         with unshare.in_netns(node.netns_fd):
             if sysctl_path.exists():

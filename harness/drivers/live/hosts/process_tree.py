@@ -128,10 +128,12 @@ def _stop_all(
 
 @contextlib.contextmanager
 def open_mark(mark: str) -> Iterator[tuple[int, ...]]:
-    """Open a memfd named after the mark, for a child process to inherit.
+    """Open an in-memory file named after `mark`, for a child process to inherit.
+
+    The open file identifies the child's descendants, even those that become daemons.
 
     Yields:
-        A tuple for `pass_fds`. It is empty on platforms without memfd.
+        The file descriptors to give to Popen's `pass_fds`; none on platforms without memfd.
     """
     from weaklink.harness.drivers.live.hosts import libc
 
@@ -159,7 +161,7 @@ class _TreeScanner:
         self._unrelated_pids = {os.getpid()}
 
     def scan(self) -> dict[int, ProcessTableEntry]:
-        """Return the live processes of the trees, by pid."""
+        """Return the root processes and all their descendants that are still alive, by pid."""
         table = _read_process_table(self._unrelated_pids)
         table = {
             pid: entry for pid, entry in table.items() if entry.session != self._excluded_session
@@ -180,6 +182,10 @@ class _TreeScanner:
         return members
 
     def _is_marked(self, pid: int) -> bool:
+        """Return whether a process has inherited the unique marker of one of the root processes.
+
+        The marker is looked for in its environment and in the names of its open files.
+        """
         if not self._marks:
             return False
         environ = _read_proc_file(f"/proc/{pid}/environ")
@@ -257,6 +263,7 @@ def _send_signal(signum: int, pids: Iterable[int]) -> None:
 
 
 def _wait_or_time_out(deadline: float) -> None:
+    """Sleep for one poll interval, or raise TimeoutError if the monotonic `deadline` has passed."""
     if time.monotonic() > deadline:
         raise TimeoutError
     time.sleep(POLL_INTERVAL_S)

@@ -57,7 +57,10 @@ class PendingCleanup:
         self.mapped: set[str] = set()
 
     def apply(self, line: bytes) -> None:
-        """Apply one line of input."""
+        """Add or cancel a process, command or shared memory segment to clean up.
+
+        `line` is one instruction from the controller, in the format that the module describes.
+        """
         kind, argument = line[:1], line[1:]
         if kind == b"+":
             pid, mark = argument.decode().split(" ")
@@ -75,7 +78,7 @@ class PendingCleanup:
 
 
 def read_until_controller_exits(controller_pid: int) -> PendingCleanup:
-    """Read standard input until the controller is gone."""
+    """Read cleanup instructions from stdin until the controller exits, and return them."""
     cleanup = PendingCleanup()
     partial_line = b""
     while True:

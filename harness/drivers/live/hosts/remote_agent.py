@@ -87,6 +87,7 @@ class HostAgent:
         self._reaper.close()
 
     def _on_request(self, request: Any) -> None:
+        """Handle a message from the controller. Requests that need a response run in a new task."""
         self._last_received_at = time.monotonic()
         if isinstance(
             request,
@@ -107,6 +108,7 @@ class HostAgent:
             self._spawn_task(self._respond(request))
 
     def _spawn_task(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        """Run a coroutine in a background task, and keep a reference until it finishes."""
         task = asyncio.get_running_loop().create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -134,6 +136,7 @@ class HostAgent:
         self.channel.send(response)
 
     async def _execute(self, request: Any) -> Any:
+        """Perform a request from the controller, and return the value to send in the response."""
         match request:
             case agent_protocol.StartProcess():
                 return await self._start_process(request)
@@ -155,6 +158,7 @@ class HostAgent:
         return None
 
     async def _start_process(self, request: agent_protocol.StartProcess) -> int:
+        """Start the process that the controller requested, and return its pid on this host."""
         if self._closed:
             raise InfrastructureError("the run has already ended", code=ErrorCode.RUN_CLOSED)
         process_id = request.process_id
@@ -167,6 +171,7 @@ class HostAgent:
         return process.pid
 
     async def _report_exit(self, process_id: int, process: LocalProcess) -> None:
+        """Wait until a process exits, and then notify the controller."""
         await process.exited.wait()
         self.channel.send(agent_protocol.AgentProcessExited(process_id))
 
@@ -179,21 +184,25 @@ class _StdinProtocol(asyncio.Protocol):
         self._channel = channel
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Tell the control channel that standard input has closed."""
         self._channel.connection_lost(exc)
 
 
 def _make_hello() -> agent_protocol.AgentHello:
+    """Build the agent's first message: the controller's IP address and the SSH server's port."""
     fields = os.environ.get("SSH_CONNECTION", "").split()
     controller, port = (fields[0], int(fields[3])) if len(fields) == 4 else ("", 0)
     return agent_protocol.AgentHello(controller, port)
 
 
 def _log(text: str) -> None:
+    """Write a line to standard error, which is redirected to the agent's log."""
     sys.stderr.write(f"{text}\n")
     sys.stderr.flush()
 
 
 async def _main(name: str, directory: Path, output_fd: int) -> None:
+    """Serve the controller's requests from stdin, responding on `output_fd`, until it is gone."""
     agent = HostAgent(name, directory)
     loop = asyncio.get_running_loop()
     for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):

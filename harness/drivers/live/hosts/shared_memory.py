@@ -19,12 +19,12 @@ IPC_RMID = 0
 
 
 def list_segments() -> set[str]:
-    """Return all segments that exist now."""
+    """Return the IDs ("posix:INODE" or "sysv:ID") of all existing shared memory segments."""
     return {*_posix_segments(), *_sysv_segments()}
 
 
 def mapped_segments(pids: Iterable[int]) -> set[str]:
-    """Return the segments that these processes have mapped."""
+    """Return the IDs of the shared memory segments that these processes have mapped."""
     found = set()
     for pid in pids:
         with suppress(OSError), open(f"/proc/{pid}/maps", errors="replace") as maps:
@@ -37,7 +37,7 @@ def mapped_segments(pids: Iterable[int]) -> set[str]:
 
 
 def remove_segments(segments: Collection[str]) -> None:
-    """Remove those of the segments that still exist."""
+    """Delete the shared memory segments with these IDs, skipping any that no longer exist."""
     from weaklink.harness.drivers.live.hosts import libc
 
     for segment, path in _posix_segments().items():
@@ -51,6 +51,7 @@ def remove_segments(segments: Collection[str]) -> None:
 
 
 def _posix_segments() -> dict[str, str]:
+    """Return the path of each file in /dev/shm, keyed by "posix:INODE"."""
     try:
         with os.scandir(SHM_DIRECTORY) as entries:
             return {f"posix:{entry.inode()}": entry.path for entry in entries}
@@ -59,6 +60,7 @@ def _posix_segments() -> dict[str, str]:
 
 
 def _sysv_segments() -> dict[str, int]:
+    """Return the shmid of each System V shared memory segment, keyed by "sysv:SHMID"."""
     try:
         with open("/proc/sysvipc/shm") as table:
             identifiers = [int(row.split()[1]) for row in table.readlines()[1:]]

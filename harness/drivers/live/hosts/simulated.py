@@ -73,6 +73,7 @@ class SimulatedHost(LocalCallMixin):
     async def start(
         self, spec: ProcessSpec, pipe: ControlPipe | None = None
     ) -> SimulatedProcessHandle:
+        """Ask the simulator to start a program on this host. `pipe` must be None."""
         assert pipe is None and spec.argv, "only external programs can run on a simulated host"
         await self.call(host_files.make_directory, spec.directory)
         log_command(f"simulated {self.name}", spec.argv)
@@ -191,12 +192,16 @@ class SimulatedProcessHandle:
         raise AssertionError("programs have no control pipe")
 
     def signal(self, signum: int) -> None:
+        """Ask the simulator to send a signal to the process."""
         call_simulator("signal", self.pid, int(signum))
 
     async def set_state(self, state: str) -> str:
-        """Pause or resume the process's host, or kill the process; see `ProcessHandle.set_state`.
+        """Pause (STOPPED) or resume (RUNNING) the process's host, or kill (KILLED) the process.
 
         A kill is often delayed briefly, so that it lands between two requests or two file changes.
+
+        Returns:
+            A description of what the process was doing when it was killed, or "".
         """
         if state == KILLED and call_simulator("doom", self.pid):
             with suppress(TimeoutError):
@@ -206,6 +211,7 @@ class SimulatedProcessHandle:
         return kill_point
 
     async def reap(self) -> int:
+        """Have the simulator kill what remains of the process, and return its exit code."""
         exit_code: int = call_simulator("reap", self.pid)
         return exit_code
 
@@ -221,6 +227,7 @@ class _ExitNotifier:
         self.callbacks: dict[int, Callable[[], object]] = {}
 
     def __call__(self, pid: int) -> None:
+        """Run and remove the callback for the process `pid`, which has just exited."""
         if callback := self.callbacks.pop(pid, None):
             callback()
 
@@ -231,11 +238,14 @@ class SimulatedFabric(NetworkFabric):
     kind = "simulated"
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
+        """Ask the simulator to drop or disturb the traffic on the action's links."""
         call_simulator("disturb", msgspec.msgpack.encode(action))
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
+        """Heal the link fault with this tag, and return how much traffic it affected, by effect."""
         counts: dict[str, int] = call_simulator("mend", tag)
         return counts
 
     async def collect_traffic(self) -> dict[str, int]:
+        """Return `{"passed": count}`, the number of messages on the simulated network."""
         return {"passed": call_simulator("passed")}

@@ -73,9 +73,11 @@ class RemoteProcess:
         return self._channel
 
     def signal(self, signum: int) -> None:
+        """Ask the remote agent to signal the process group, without waiting for confirmation."""
         self._agent.send(agent_protocol.SignalProcess(self._process_id, signum))
 
     async def set_state(self, state: str) -> None:
+        """Pause (STOPPED), resume (RUNNING) or kill (KILLED) the process and its descendants."""
         await self._agent.request(
             lambda n: agent_protocol.SetProcessState(n, self._process_id, state)
         )
@@ -99,7 +101,7 @@ class RemoteProcess:
         return await self._agent.call(read_peak_memory_mb, self.pid)
 
     def on_pipe_data(self, value: msgspec.Raw) -> None:
-        """Deliver a message that the process sent through its control pipe."""
+        """Pass a control message from the remote process to the controller's handler."""
         if self._channel is not None:
             body = bytes(value)
             self._channel.data_received(len(body).to_bytes(4, "big") + body)
@@ -120,7 +122,7 @@ class _AgentPipeTransport(asyncio.Transport):
         self._agent = agent
 
     def write(self, data: Any) -> None:
-        """Forward one frame to the agent, without its length prefix."""
+        """Send one control message to the remote process, without its 4-byte length prefix."""
         self._agent.send(agent_protocol.PipeData(self._process_id, msgspec.Raw(data[4:])))
 
     def close(self) -> None:
@@ -154,7 +156,11 @@ class SshHost:
         self._closing = False
 
     async def connect(self, archives: Sequence[ssh_upload.CodeArchive]) -> None:
-        """Log in, upload missing archives and start the agent, or raise InfrastructureError."""
+        """Log in over SSH, upload the code that the host lacks, and start the remote agent.
+
+        Raises:
+            InfrastructureError: If any of these steps fails.
+        """
         channel = await asyncio.to_thread(self._open_channel, archives)
         agent = self._agent
         self._agent_transport = SshChannelTransport(
@@ -178,6 +184,7 @@ class SshHost:
         return f"{self._remote_directory}/{node}"
 
     async def start(self, spec: ProcessSpec, pipe: ControlPipe | None = None) -> RemoteProcess:
+        """Start a process on the remote host, with a control channel to it if `pipe` is given."""
         self._last_process_id += 1
         process_id = self._last_process_id
         process = self._processes[process_id] = RemoteProcess(process_id, self._agent, pipe)
@@ -205,9 +212,11 @@ class SshHost:
         )
 
     async def call(self, function: Callable[..., T], *args: Any) -> T:
+        """Call a module-level function on the remote host, and return its result."""
         return await self._agent.call(function, *args)
 
     def register_cleanup(self, command: Sequence[str]) -> None:
+        """Register a command to run on the remote host when the run ends or SSH disconnects."""
         self._agent.send(agent_protocol.RegisterCleanup(tuple(command)))
 
     async def fetch_logs(self, *, incremental: bool = False) -> None:
@@ -256,7 +265,7 @@ class SshHost:
             process.mark_exited()
 
     def _open_channel(self, archives: Sequence[ssh_upload.CodeArchive]) -> paramiko.Channel:
-        """Log in, upload the archives, and return a channel that runs the agent. This blocks."""
+        """Log in, upload the code, start the remote agent, and return its SSH channel. Blocks."""
         transport = log_in(resolve_host_config(self._target, self._ssh_options), self._ssh_options)
         self._transport = transport
         self.address = str(transport.getpeername()[0])
@@ -306,6 +315,10 @@ class SshHost:
         return int(min(samples)[1])
 
     async def _download(self, path: str, size: int, destination: Path, *, overwrite: bool) -> None:
+        """Copy a remote file up to byte `size`, resuming an earlier download unless `overwrite`.
+
+        `path` is relative to the run's directory on the remote host.
+        """
         destination.parent.mkdir(parents=True, exist_ok=True)
         with destination.open("ab") as file:
             offset = file.truncate(0) if overwrite or size < file.tell() else file.tell()
@@ -319,6 +332,7 @@ class SshHost:
                 offset += len(chunk)
 
     def _on_agent_event(self, message: Any) -> None:
+        """Forward a control message or an exit notification to the handle of its remote process."""
         process = self._processes.get(message.process_id)
         if process is None:
             return
@@ -328,7 +342,10 @@ class SshHost:
             process.mark_exited()
 
     def _on_channel_closed(self, stderr: str) -> None:
-        """Mark the agent as lost. If it failed to start, report its last line of standard error."""
+        """Handle the closing of the SSH channel by marking the remote agent as lost.
+
+        If the agent never started, the reason given is the last line of its `stderr`.
+        """
         if self._closing:
             self._agent.mark_lost("closed")
             return
@@ -400,7 +417,7 @@ class SshHosts:
         self._log_fetch_task: asyncio.Task[None] | None = None
 
     async def open(self) -> None:
-        """Connect to all hosts and start their agents. Raise the error of the first that fails."""
+        """Connect to all hosts and start their agents. If any host fails, raise the first error."""
         archives = await asyncio.to_thread(ssh_upload.build_agent_archives, self._system)
         results = await asyncio.gather(
             *(host.connect(archives) for host in self._hosts), return_exceptions=True
@@ -432,6 +449,7 @@ class SshHosts:
         await self.controller_host.close()
 
     def _on_host_lost(self, reason: str) -> None:
+        """Fail the run, because the connection to a host was lost."""
         if not self._failed.done():
             self._failed.set_exception(InfrastructureError(reason, code=ErrorCode.AGENT_LOST))
             self._failed.exception()  # Prevents asyncio's "never retrieved" warning.

@@ -119,11 +119,13 @@ def _read_ssh_config(target: SshTarget) -> dict[str, Any]:
 
 
 def _known_hosts_files(config: dict[str, Any]) -> Sequence[str]:
+    """Return the paths of the user's known_hosts files per `config`, and of the system's."""
     user_files = config.get("userknownhostsfile", "~/.ssh/known_hosts ~/.ssh/known_hosts2").split()
     return [*user_files, "/etc/ssh/ssh_known_hosts"]
 
 
 def _connect(host: SshHostConfig) -> socket.socket:
+    """Open a TCP connection to the host's SSH port, or raise InfrastructureError with a remedy."""
     endpoint = f"{host.host}:{host.port}"
     try:
         addresses = socket.getaddrinfo(host.host, host.port, socket.AF_INET, socket.SOCK_STREAM)

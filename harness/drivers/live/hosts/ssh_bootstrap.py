@@ -19,7 +19,10 @@ MAX_UNUSED_AGE_S = 30 * 24 * 3600  # Archives that are unused for this long are 
 
 
 def main(names: "list[str]", token: str) -> None:
-    """Unpack the archives that were uploaded with this token, and print a JSON report."""
+    """Unpack the code archives that were uploaded with `token`, and print a JSON report.
+
+    The report describes this Python, and lists which of the archives in `names` are now installed.
+    """
     directory = failure = ""
     try:
         directory = cache_directory()
@@ -89,7 +92,7 @@ def is_private(path: str) -> bool:
 
 
 def unpack_archive(directory: str, token: str) -> None:
-    """Atomically unpack the archive that was uploaded for `directory`, if there is one.
+    """Atomically unpack `DIRECTORY.TOKEN.zip` into `directory`, if that file was uploaded.
 
     Afterwards, delete cached archives that have not been used for MAX_UNUSED_AGE_S.
     """

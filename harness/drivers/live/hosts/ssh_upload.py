@@ -61,7 +61,7 @@ class CodeArchive(Struct, frozen=True):
 
 
 def build_agent_archives(system: str) -> tuple[CodeArchive, CodeArchive]:
-    """Return the archive of compiled packages and the archive of project code.
+    """Return the two archives to upload to a remote host: compiled packages, and Weaklink.
 
     If `system` has the form "module:Factory", the second archive also includes that module and the
     user modules that it imports.
@@ -96,6 +96,7 @@ def extension_suffix() -> str:
 
 
 def _make_archive(prefix: str, files: Iterable[tuple[str, Path]]) -> CodeArchive:
+    """Return an archive of `(archive name, path)` pairs, named by `prefix` and a content hash."""
     ordered = tuple(sorted(dict(files).items()))
     digest = hashlib.sha256()
     for arcname, path in ordered:
@@ -105,7 +106,7 @@ def _make_archive(prefix: str, files: Iterable[tuple[str, Path]]) -> CodeArchive
 
 
 def _project_files() -> list[tuple[str, Path]]:
-    """Return the archive name and path of Weaklink's files, including a checkout's seeded bugs."""
+    """Return `(archive name, path)` for each of Weaklink's files, including its seeded bugs."""
     seeded_bugs = [
         (f"{PROJECT_PACKAGE}/bench/bugs/{path.name}", path) for path in SEEDED_BUGS_DIR.glob("*.py")
     ]
@@ -127,6 +128,7 @@ def _module_files(name: str) -> list[tuple[str, Path]]:
 
 
 def _walk_files(directory: Path) -> Iterator[Path]:
+    """Yield the files under a directory in sorted order, except caches, stubs and Cython files."""
     for path in sorted(directory.iterdir()):
         if path.is_dir():
             if path.name != "__pycache__":
@@ -254,7 +256,12 @@ def run_ssh_command(
 def _find_python(
     host: str, transport: paramiko.Transport, archives: Sequence[CodeArchive], python: str
 ) -> tuple[str, dict[str, Any]]:
-    """Return the command of a compatible remote Python, and its report from ssh_bootstrap."""
+    """Find a compatible Python on a remote host, trying only `python` if that is not empty.
+
+    Returns:
+        The command that runs it, and a report of its version, its ABI and which `archives` are
+            already installed.
+    """
     local_python = f"python{sys.version_info[0]}.{sys.version_info[1]}"
     unsuitable = []
     for command in [python] if python else [local_python, "python3"]:
@@ -275,7 +282,8 @@ def _find_python(
             host=host,
         )
     requirement = (
-        f"{extension_suffix()} is needed, or 3.11 and newer with msgspec and uvloop installed"
+        f"Weaklink needs a Python with the ABI {extension_suffix()}, or 3.11 or newer with "
+        "msgspec and uvloop installed"
     )
     raise InfrastructureError(
         f"{host}: no compatible Python: {', '.join(unsuitable)}, but {requirement}: {hint}",
@@ -291,10 +299,13 @@ def _run_bootstrap(
     archives: Sequence[CodeArchive],
     token: str,
 ) -> dict[str, Any] | None:
-    """Run ssh_bootstrap with the remote Python `command`, and return its report.
+    """Run ssh_bootstrap.py on a remote host, to unpack the archives uploaded with `token`.
 
-    The script first unpacks any archives that were uploaded with `token`. The result is None if the
-    command is missing or not executable.
+    `command` is the remote Python interpreter.
+
+    Returns:
+        A report of that Python's version and ABI and of the installed archives, or None if
+            `command` is missing or not executable.
     """
     names = [archive.name for archive in archives]
     script = f"{Path(ssh_bootstrap.__file__).read_text()}\nmain({names!r}, {token!r})\n"

@@ -36,7 +36,10 @@ def has_admin_capability() -> bool:
 
 
 def can_gain_capabilities() -> bool:
-    """Return whether this process lacks CAP_SYS_ADMIN and the kernel has namespaces."""
+    """Return whether entering a user namespace could give this process CAP_SYS_ADMIN.
+
+    It is False if the process already has that capability, or the kernel has no namespaces.
+    """
     return os.path.exists(CURRENT_NETNS_PATH) and not has_admin_capability()
 
 
@@ -60,6 +63,7 @@ def enter_user_namespace() -> None:
 
 
 def _unshare_user_namespace() -> None:
+    """Move this process into new user and mount namespaces, keeping its user and group IDs."""
     user, group = os.geteuid(), os.getegid()
     call_libc("unshare", CLONE_NEWUSER | CLONE_NEWNS)
     Path("/proc/self/setgroups").write_text("deny")

@@ -72,7 +72,10 @@ class FramedConnection(asyncio.Protocol):
         self.dropped = 0
 
     def send(self, name: NodeId, message: Message) -> None:
-        """Send a message at the end of this event loop iteration, with `name` in its frame."""
+        """Queue a message to be sent at the end of this event loop iteration.
+
+        `name` is the sender in a message to a node, and the recipient in a message to a client.
+        """
         if self._is_write_paused or self._transport is None:
             self.dropped += 1
             return
@@ -86,6 +89,7 @@ class FramedConnection(asyncio.Protocol):
             self._transport.abort()
 
     def _flush(self) -> None:
+        """Send all queued messages with a single write."""
         frames, self._outbox = self._outbox, []
         if self._transport is not None:
             self._transport.write(frames[0] if len(frames) == 1 else b"".join(frames))
@@ -97,6 +101,7 @@ class FramedConnection(asyncio.Protocol):
             transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, TCP_RTO_MAX_MS, 1000)
 
     def data_received(self, data: bytes) -> None:
+        """Pass each complete message to `on_message`. Disconnect if one cannot be decoded."""
         try:
             messages, self._buffer = self._codec.decode(
                 self._buffer + data if self._buffer else data
@@ -110,9 +115,11 @@ class FramedConnection(asyncio.Protocol):
             on_message(name, message)
 
     def pause_writing(self) -> None:
+        """Start dropping outgoing messages, because the write buffer is full."""
         self._is_write_paused = True
 
     def resume_writing(self) -> None:
+        """Stop dropping outgoing messages, because the write buffer has drained."""
         self._is_write_paused = False
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -123,7 +130,10 @@ class FramedConnection(asyncio.Protocol):
 
 
 def scan_frames(data: bytes) -> tuple[int, int]:
-    """Return the end offset of the last complete frame in `data`, and the number of such frames.
+    """Find the complete length-prefixed frames at the start of `data`.
+
+    Returns:
+        The offset at which the last of them ends, and their number.
 
     Raises:
         InfrastructureError: If a frame has an invalid length.
@@ -173,7 +183,7 @@ class FrameCodec:
         self._names: dict[bytes, str] = {}
 
     def encode(self, name: NodeId, message: Message) -> bytes:
-        """Return the frame for a name and a message."""
+        """Serialize a message and its sender's or recipient's name as a length-prefixed frame."""
         header = self._headers.get(name)
         if header is None:
             encoded = name.encode()
@@ -206,6 +216,7 @@ class FrameCodec:
         return messages, data[start:] if start else data
 
     def _decode_name(self, raw: bytes) -> str:
+        """Decode a node's or client's name from UTF-8, with caching."""
         name = self._names.get(raw)
         if name is None:
             name = self._names[raw] = raw.decode()
@@ -253,6 +264,7 @@ class ReconnectingStream:
             self._connection.close()
 
     async def _connect(self) -> None:
+        """Try to connect and authenticate, and retry until that succeeds."""
         while True:
             try:
                 connection = await connect_authenticated(
@@ -267,6 +279,7 @@ class ReconnectingStream:
             return
 
     def _on_connection_lost(self) -> None:
+        """Start reconnecting, unless the stream was closed deliberately."""
         self._connection = None
         if not self._closed:
             self._task = self._loop.create_task(self._connect())
@@ -275,7 +288,10 @@ class ReconnectingStream:
 async def connect_authenticated(
     secret: bytes, protocol_factory: Callable[[], P], address: SocketAddress
 ) -> P:
-    """Connect to an `AuthenticatingListener`, and return the protocol created after the handshake.
+    """Connect to `address`, and authenticate both ends with the shared `secret`.
+
+    Returns:
+        The protocol from `protocol_factory`, which now handles the connection.
 
     Raises:
         OSError: If the connection or the handshake fails or times out.
@@ -365,10 +381,12 @@ class _ClientHandshake(asyncio.Protocol):
         self.proof: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
     def connection_made(self, transport: Any) -> None:
+        """Begin the handshake by sending a nonce and its MAC to the server."""
         self._transport = transport
         transport.write(self._nonce + _compute_mac(self._secret, HELLO_LABEL, self._nonce))
 
     def data_received(self, data: bytes) -> None:
+        """Verify the server's nonce and MAC, and compute the client's final MAC or disconnect."""
         self._buffer += data
         if len(self._buffer) < NONCE_BYTES + MAC_BYTES or self.proof.done():
             return
@@ -381,6 +399,7 @@ class _ClientHandshake(asyncio.Protocol):
             self._transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Fail the handshake if it has not finished yet."""
         if not self.proof.done():
             self.proof.set_exception(ConnectionResetError("connection closed during the handshake"))
             self.proof.exception()  # Avoid the "never retrieved" warning.
@@ -399,6 +418,7 @@ class _ServerHandshake(asyncio.Protocol):
         self._is_unauthenticated = True
 
     def connection_made(self, transport: Any) -> None:
+        """Start the handshake's timeout, and close the oldest handshake if too many are pending."""
         self._transport = transport
         loop = asyncio.get_running_loop()
         self._timeout_handle = loop.call_later(HANDSHAKE_TIMEOUT_S, transport.abort)
@@ -408,6 +428,7 @@ class _ServerHandshake(asyncio.Protocol):
             unauthenticated.pop(next(iter(unauthenticated))).abort()
 
     def data_received(self, data: bytes) -> None:
+        """Buffer the client's handshake messages, and verify each one when it is complete."""
         self._buffer += data
         if not self._nonces and len(self._buffer) >= NONCE_BYTES + MAC_BYTES:
             self._respond_to_hello()
@@ -415,6 +436,7 @@ class _ServerHandshake(asyncio.Protocol):
             self._verify_proof()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Cancel the timeout, and report a rejected connection if the client was not authentic."""
         self._timeout_handle.cancel()
         self._listener.unauthenticated.pop(self, None)
         if self._is_unauthenticated:
@@ -435,7 +457,7 @@ class _ServerHandshake(asyncio.Protocol):
         self._transport.write(server_nonce + _compute_mac(secret, ANSWER_LABEL, self._nonces))
 
     def _verify_proof(self) -> None:
-        """Verify the client's final MAC, and switch to the real protocol if it is valid."""
+        """Verify the client's final MAC. Hand the connection to the application, or disconnect."""
         proof, rest = self._buffer[:MAC_BYTES], self._buffer[MAC_BYTES:]
         if not hmac.compare_digest(
             proof, _compute_mac(self._listener.secret, PROOF_LABEL, self._nonces)
@@ -450,6 +472,7 @@ class _ServerHandshake(asyncio.Protocol):
 
 
 def _compute_mac(secret: bytes, label: bytes, nonces: bytes) -> bytes:
+    """Return the HMAC-SHA256 of `nonces`, prefixed with the `label` of a handshake step."""
     return hmac.digest(secret, label + nonces, "sha256")
 
 

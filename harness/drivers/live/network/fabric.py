@@ -42,21 +42,26 @@ class NetworkFabric:
         return {}
 
     async def attach(self, node: NodeId, ports: tuple[int, int]) -> None:
-        """Connect a node that listens on these peer and client ports, and wait until reachable."""
+        """Connect a node to the network, and wait until it is reachable.
+
+        `ports` are the ports on which it listens for peers and for clients.
+        """
 
     async def detach(self, node: NodeId) -> None:
         """Disconnect a node that is down."""
 
     def unsupported_reason(self, action: DropLinks | ShapeLinks) -> str:
-        """Return why the fabric cannot apply this link fault, or "" if it can."""
+        """Return why this kind of network cannot apply a link fault, or "" if it can."""
         return ""
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
-        """Apply a fault to all its links, or raise InfrastructureError."""
+        """Drop or disturb the traffic on the action's links, or raise InfrastructureError."""
         raise NotImplementedError
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
-        """Heal the fault with this tag, and return counts of the traffic that it affected.
+        """Heal the link fault with this tag, and return how much traffic it affected.
+
+        The counts are keyed by effect, such as "dropped" or "delayed".
 
         Raises:
             InfrastructureError: If the fault cannot be healed.
@@ -64,8 +69,8 @@ class NetworkFabric:
         raise NotImplementedError
 
     async def close(self) -> None:
-        """Release the fabric's resources. The hosts stop any processes that it started."""
+        """Release this network's resources. Its helper processes are stopped by their hosts."""
 
     async def collect_traffic(self) -> dict[str, int]:
-        """Return the traffic counts so far, for the run's metrics."""
+        """Return named counters of the traffic carried so far, for the run's metrics."""
         return {}

@@ -29,10 +29,11 @@ LIST_ATTEMPTS_COMMAND = ["nft", "--json", "list", "set", "ip", TABLE_NAME, "aske
 
 
 def build_install_command(own_address: str) -> list[str]:
-    """Return the command that sets up a namespace and reads `format_nat_table` from stdin.
+    """Return the command that enables NAT of 127.0.0.1 in a node's network namespace.
 
-    It makes every address outside the nodes' network local, so a connection to it is refused
-    immediately and recorded. A program that looks up its machine's address gets `own_address`.
+    The command reads the nft script from `format_nat_table` on stdin. It also makes every address
+    outside the nodes' network local, so a connection to one is refused immediately and recorded. A
+    program that looks up its machine's address gets `own_address`.
     """
     disable_ipv6 = "/proc/sys/net/ipv6/conf/all/disable_ipv6"
     script = f"""
@@ -47,10 +48,10 @@ exec nft --file -
 def format_nat_table(
     own_addresses: Sequence[str], port_map: PortMap, *, hide_source: bool = True
 ) -> str:
-    """Return the nft script that creates the NAT table of a namespace with `own_addresses`.
+    """Return the nft script that redirects ports on 127.0.0.1 to the nodes in `port_map`.
 
-    With `hide_source`, incoming connections appear to come from 127.0.0.1. Relays need the real
-    source address instead.
+    The script is for the network namespace that has `own_addresses`. With `hide_source`, incoming
+    connections appear to come from 127.0.0.1. TCP relays need the real source address instead.
     """
     own_set = f"{{ {', '.join(own_addresses)} }}"
     syn_match = "tcp flags & (syn | ack) == syn"
@@ -82,7 +83,7 @@ map ways { type inet_service : ipv4_addr . inet_service; }
 
 
 def format_port_map(port_map: PortMap) -> str:
-    """Return the nft script that replaces the port map in an existing NAT table."""
+    """Return the nft script that replaces a namespace's port redirections with `port_map`."""
     elements = ", ".join(
         f"{port} : {host} . {target_port}" for port, (host, target_port) in port_map.items()
     )

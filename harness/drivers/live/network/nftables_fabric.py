@@ -117,14 +117,17 @@ class NftablesFabric(NetworkFabric):
         self._last_fault_id = 0
 
     def listen_ports(self, node: NodeId) -> tuple[int, int]:
+        """Return the fixed ports on which a node must listen for peers and for clients."""
         return self._ports[node]
 
     def peer_addresses(self, node: NodeId) -> Mapping[NodeId, SocketAddress]:
+        """Return the real address and peer port of every other node."""
         return {
             n: (self._get_address(n), ports[0]) for n, ports in self._ports.items() if n != node
         }
 
     def client_addresses(self) -> Mapping[NodeId, SocketAddress]:
+        """Return the real address and client port of every node."""
         return {n: (self._get_address(n), ports[1]) for n, ports in self._ports.items()}
 
     async def attach(self, node: NodeId, ports: tuple[int, int]) -> None:
@@ -134,6 +137,7 @@ class NftablesFabric(NetworkFabric):
         self._attached_nodes.add(node)
 
     def unsupported_reason(self, action: DropLinks | ShapeLinks) -> str:
+        """Return why nftables and netem cannot apply this link fault, or "" if they can."""
         if isinstance(action, ShapeLinks) and action.late:
             return "`duplicate_delay` requires `driver_options: {network_backend: proxy}`"
         if (
@@ -167,7 +171,7 @@ class NftablesFabric(NetworkFabric):
         self._active_faults[action.tag] = fault_id, action
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
-        """Remove a fault's rules, and return counts of the packets that they affected."""
+        """Remove a link fault, and return the number of affected packets, keyed by effect."""
         if tag in self._shaper:
             return await self._shaper.heal_fault(tag)
         fault_id, action = self._active_faults.pop(tag)
@@ -178,19 +182,24 @@ class NftablesFabric(NetworkFabric):
         return {name: sum(packet_counts)} if sum(packet_counts) else {}
 
     def _get_address(self, node: NodeId) -> str:
+        """Return the IP address of a node's host."""
         return self._hosts.by_node[node].address
 
     def _get_link_host(self, link: DirectedLink) -> Host:
-        """Return the host that applies a link's faults: the target's, unless that is CLIENTS."""
+        """Return the host that filters a link's packets: the receiver's, unless that is a client.
+
+        For a link to the clients, it is the sending node's host.
+        """
         source, target = link
         return self._hosts.by_node[source if target == CLIENTS else target]
 
     def _get_affected_hosts(self, action: DropLinks | ShapeLinks) -> list[Host]:
+        """Return the hosts that must filter packets for this fault, without duplicates."""
         hosts = [self._get_link_host(link) for link in action.links]
         return list({id(host): host for host in hosts}.values())
 
     def _match_link(self, link: DirectedLink) -> tuple[Host, tc_nft_commands.PacketMatch]:
-        """Return the host that applies a link's faults, and the match for its packets there."""
+        """Return the host that filters a link's packets, and a rule that selects them there."""
         source, target = link
         host = self._get_link_host(link)
         direction = tc_nft_commands.OUTBOUND if target == CLIENTS else tc_nft_commands.INBOUND
@@ -205,6 +214,7 @@ class NftablesFabric(NetworkFabric):
     async def _add_rules(
         self, host: Host, rules: Sequence[tc_nft_commands.PacketMatch], fault_id: int
     ) -> None:
+        """Install a fault's nftables rules on a host, creating the run's table on first use."""
         if id(host) not in self._hosts_with_table:
             self._hosts_with_table.add(id(host))
             if self._hosts.kind != "namespaces":  # A namespace's tables disappear with it.
@@ -213,6 +223,7 @@ class NftablesFabric(NetworkFabric):
         await self._run_nft(host, tc_nft_commands.format_add_rules(self._table, fault_id, rules))
 
     async def _remove_rules(self, host: Host, fault_id: int) -> int:
+        """Delete a fault's nftables rules from a host, and return how many packets they dropped."""
         result = await host.run(tc_nft_commands.build_list_command(self._table))
         if result.exit_code:
             raise InfrastructureError(
@@ -226,6 +237,7 @@ class NftablesFabric(NetworkFabric):
         return sum(rule.packets for rule in rules)
 
     async def _run_nft(self, host: Host, script: str) -> None:
+        """Run an nft script on a host, or raise InfrastructureError."""
         result = await host.run(["nft", "--file", "-"], input=script.encode())
         if result.exit_code:
             raise InfrastructureError(
@@ -266,6 +278,7 @@ class NetemShaper:
         self._lock = asyncio.Lock()
 
     def __contains__(self, tag: str) -> bool:
+        """Return whether the fault with this tag is currently applied with netem."""
         return tag in self._active_faults
 
     async def apply_fault(self, action: ShapeLinks) -> None:
@@ -297,7 +310,7 @@ class NetemShaper:
             return dict(sum(await asyncio.gather(*removals), Counter()))
 
     def _group_links_by_host(self, action: ShapeLinks) -> list[tuple[Host, list[DirectedLink]]]:
-        """Group a fault's links by the host of their ifb device."""
+        """Group a fault's links by the host whose kernel shapes their traffic."""
         by_host: dict[int, tuple[Host, list[DirectedLink]]] = {}
         for link in dict.fromkeys(action.links):
             host, _ = self._match_link(link)
@@ -307,6 +320,7 @@ class NetemShaper:
     async def _apply_on_host(
         self, host: Host, links: Sequence[DirectedLink], action: ShapeLinks
     ) -> None:
+        """Add a fault to these links' netem devices on one host, creating them if necessary."""
         new_links = [link for link in links if link not in self._devices]
         script = await self._create_devices(host, new_links) if new_links else ""
         devices = [self._devices[link] for link in links]
@@ -321,6 +335,7 @@ class NetemShaper:
     async def _heal_on_host(
         self, host: Host, links: Sequence[DirectedLink], action: ShapeLinks
     ) -> Counter[str]:
+        """Remove a fault from these links on one host, and count the affected packets by effect."""
         devices = [self._devices[link] for link in links if link in self._devices]
         for device in devices:
             device.shapes.pop(action.tag, None)
@@ -359,6 +374,7 @@ class NetemShaper:
         )
 
     def _register_cleanup(self, host: Host, commands: Sequence[Sequence[str]]) -> None:
+        """Have a host run these commands when the run ends, unless it is a network namespace."""
         if not self._uses_namespaces:  # A namespace's devices disappear with it.
             for command in commands:
                 host.register_cleanup(command)

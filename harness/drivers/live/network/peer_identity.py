@@ -52,17 +52,20 @@ class SynPattern(Struct, frozen=True):
     value: int
 
     def matches(self, packet: bytes) -> bool:
+        """Return whether an IP packet has this pattern's value in the selected header bits."""
         return int.from_bytes(packet[self.offset : self.offset + 4]) & self.mask == self.value
 
 
 def _make_mark_pattern(mark: int) -> SynPattern:
+    """Return a pattern that matches IP packets whose type-of-service byte holds `mark`."""
     return SynPattern(0, 0xFC0000, mark << 16)
 
 
 def assign_syn_patterns(addresses: NodeAddresses) -> dict[NodeId, SynPattern]:
-    """Return each node's SYN pattern: its IP address if all are distinct, or else a mark.
+    """Return, for each node, a pattern that recognizes the TCP SYN packets that it sends.
 
-    If there are more nodes than marks, the remaining nodes are omitted.
+    The patterns match the source IP address if all nodes have distinct ones, and otherwise a
+    per-node type-of-service value. There are 62 such values, and further nodes are omitted.
     """
     packed_ips = {node: socket.inet_aton(address.address) for node, address in addresses.items()}
     if len(set(packed_ips.values())) == len(addresses) > 1:
@@ -76,7 +79,11 @@ def assign_syn_patterns(addresses: NodeAddresses) -> dict[NodeId, SynPattern]:
 
 
 def build_mark_environment(node: NodeId, addresses: NodeAddresses) -> dict[str, str]:
-    """Return the environment variable that tells the preloaded library a node's mark."""
+    """Return the environment variable that makes a node's packets identifiable.
+
+    The preloaded library native/reuseport.c reads it, and sets that type-of-service value on the
+    node's sockets.
+    """
     return {MARK_ENV_VAR: str(dict(zip(addresses, NODE_MARKS, strict=False)).get(node, 0))}
 
 
@@ -118,7 +125,11 @@ class SynBlackhole:
             select.select([sink], [], [], 1.0)  # Wait until the one-entry queue is full.
 
     def _attach_filter(self, patterns: Collection[SynPattern] | None) -> bool:
-        """Steer matching SYNs to the port's second socket, and return whether that is supported."""
+        """Attach a BPF filter that diverts matching SYNs (None: all) to a socket that drops them.
+
+        Returns:
+            Whether the kernel supports the filter.
+        """
         # (opcode, jump if true, jump if false, operand)
         instructions: list[tuple[int, int, int, int]] = []
         for pattern in (_make_mark_pattern(HARNESS_MARK), *(patterns or ())):
@@ -154,7 +165,7 @@ class SynBlackhole:
 
 
 def identify_by_syn(connection: socket.socket, patterns: Mapping[NodeId, SynPattern]) -> NodeId:
-    """Return the node whose pattern matches the connection's SYN, or "" if none does."""
+    """Return the node that opened a connection, based on its SYN packet, or "" if unknown."""
     packet = b""
     if sys.platform == "linux":
         with contextlib.suppress(OSError):

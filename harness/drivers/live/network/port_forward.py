@@ -36,7 +36,11 @@ class HostServiceForwarder:
             self._host_executor.submit(int).result()
 
     async def open(self, networks: Iterable[int | None]) -> None:
-        """Listen for all services in each namespace, given as an fd or None for the current one."""
+        """Start forwarding connections from each network namespace to the machine's services.
+
+        Each element of `networks` is a namespace's file descriptor, or None for the current
+        namespace.
+        """
         for network in networks:
             for service in self._services:
                 with unshare.in_netns(network):
@@ -85,6 +89,7 @@ class HostServiceForwarder:
 
 
 async def _copy_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Copy all data from `reader` to `writer`, and then send EOF."""
     while data := await reader.read(CHUNK_BYTES):
         writer.write(data)
         await writer.drain()
@@ -93,6 +98,7 @@ async def _copy_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWrite
 
 
 def _resolve_service(service: str) -> Address:
+    """Resolve "host:port" to an IPv4 address and a port, or raise InfrastructureError."""
     host, _, port = service.rpartition(":")
     try:
         candidates = socket.getaddrinfo(host, int(port), socket.AF_INET, socket.SOCK_STREAM)

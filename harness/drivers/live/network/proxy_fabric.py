@@ -65,7 +65,11 @@ class ProxyHandle:
     async def open_links(
         self, link_ports: list[tuple[NodeId, NodeId, int]], seed: str, secret: bytes
     ) -> dict[DirectedLink, SocketAddress]:
-        """Make the proxy listen for each `(source, target, port)`, and return the addresses."""
+        """Make the proxy listen on a port for each `(source, target, port)` link.
+
+        Returns:
+            For each link, the proxy address to which its source must connect.
+        """
         self.links = [(source, target) for source, target, _ in link_ports]
         response = await self._request(
             control_channel.OpenLinks(link_ports, seed, self.host.address, secret)
@@ -75,7 +79,7 @@ class ProxyHandle:
         return dict(zip(self.links, addresses, strict=True))
 
     async def execute(self, request: Any) -> dict[str, int]:
-        """Send a request to the proxy, and return the counts in its acknowledgment."""
+        """Send a request to the proxy process, and return any traffic counters in its reply."""
         response = await self._request(request)
         assert isinstance(response, control_channel.ProxyAck)
         return response.counts
@@ -83,6 +87,7 @@ class ProxyHandle:
     async def _request(
         self, request: Any
     ) -> control_channel.LinksOpened | control_channel.ProxyAck:
+        """Send a request to the proxy and return its reply, or raise InfrastructureError."""
         assert self._process is not None
         async with self._lock:
             self._process.channel.send(request)
@@ -109,6 +114,7 @@ class ProxyHandle:
                 await self.host.call(host_files.remove_if_empty, self._log_path)
 
     async def _monitor_exit(self, process: ProcessHandle) -> None:
+        """Wait for the proxy process to exit, and then fail the run with the end of its log."""
         await process.exited.wait()
         host_suffix = "" if self.host.name == "local" else f" on {self.host.name}"
         try:
@@ -166,6 +172,7 @@ class ProxyFabric(NetworkFabric):
         await asyncio.gather(*map(self._open_proxy, self._proxies.values()))
 
     async def _open_proxy(self, proxy: ProxyHandle) -> None:
+        """Start one proxy process, make it listen for its links, and record their addresses."""
         await proxy.start()
         base = self._base_port
         ports = {link: base + i if base else 0 for i, link in enumerate(self._links)}
@@ -185,24 +192,30 @@ class ProxyFabric(NetworkFabric):
         return (first, first + 1) if base else (0, 0)
 
     def peer_addresses(self, node: NodeId) -> Mapping[NodeId, SocketAddress]:
+        """Return the proxy address through which a node reaches each of its peers."""
         return {b: address for (a, b), address in self._addresses.items() if a == node}
 
     def client_addresses(self) -> Mapping[NodeId, SocketAddress]:
+        """Return the proxy address through which clients reach each node."""
         return {name: self._addresses[CLIENTS, name] for name in self._names}
 
     async def attach(self, node: NodeId, ports: tuple[int, int]) -> None:
+        """Make the proxies connect to a node that listens on these peer and client ports."""
         request = control_channel.AttachNode(node, self._hosts.by_node[node].address, *ports)
         await asyncio.gather(*(proxy.execute(request) for proxy in self._get_proxies_to(node)))
 
     async def detach(self, node: NodeId) -> None:
+        """Tell the proxies that a node is down, so that they drop messages to it."""
         request = control_channel.DetachNode(node)
         await asyncio.gather(*(proxy.execute(request) for proxy in self._get_proxies_to(node)))
 
     def _get_proxies_to(self, node: NodeId) -> list[ProxyHandle]:
+        """Return the proxy processes that forward messages to this node."""
         proxies = self._proxies.values()
         return [p for p in proxies if any(target == node for _, target in p.links)]
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
+        """Send a link fault to each proxy process that carries one of its links."""
         assignments = []
         for proxy in self._proxies.values():
             carried = {*proxy.links, *((b, a) for a, b in proxy.links if a == CLIENTS)}
@@ -215,10 +228,12 @@ class ProxyFabric(NetworkFabric):
         )
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
+        """Heal a link fault, and return the number of affected messages, keyed by effect."""
         proxies = self._proxies_by_tag.pop(tag)
         return await _sum_counts(proxies, control_channel.UpdateLinkFault(HealLinks(tag)))
 
     async def close(self) -> None:
+        """Stop monitoring the proxy processes. Their hosts kill them."""
         await asyncio.gather(*(proxy.close() for proxy in self._proxies.values()))
 
     async def collect_traffic(self) -> dict[str, int]:
@@ -227,6 +242,7 @@ class ProxyFabric(NetworkFabric):
 
 
 async def _sum_counts(proxies: Iterable[ProxyHandle], request: Any) -> dict[str, int]:
+    """Send a request to each proxy, and return the sums of the counters in their replies."""
     totals: Counter[str] = Counter()
     for counts in await asyncio.gather(*(proxy.execute(request) for proxy in proxies)):
         totals.update(counts)

@@ -51,6 +51,7 @@ class ProxyConnection(asyncio.Protocol):
         self.closed = asyncio.Event()
 
     def connection_made(self, transport: Any) -> None:
+        """Make this connection the output of the link that it writes for, if any."""
         transport.set_write_buffer_limits(MAX_BUFFER_BYTES)
         self.transport = transport
         if self._write_link is not None:
@@ -58,6 +59,7 @@ class ProxyConnection(asyncio.Protocol):
             self._write_link.is_write_paused = False
 
     def data_received(self, data: bytes) -> None:
+        """Pass all complete frames on for forwarding. Disconnect if a frame is invalid."""
         if self._buffer:
             data = self._buffer + data
         try:
@@ -71,14 +73,17 @@ class ProxyConnection(asyncio.Protocol):
             self._read_link.receive_frames(data[:end] if self._buffer else data, count)
 
     def pause_writing(self) -> None:
+        """Make the outgoing link drop messages, because this connection's write buffer is full."""
         if self._write_link is not None and self._write_link.sink is self.transport:
             self._write_link.is_write_paused = True
 
     def resume_writing(self) -> None:
+        """Let the outgoing link forward messages again, because the write buffer has drained."""
         if self._write_link is not None and self._write_link.sink is self.transport:
             self._write_link.is_write_paused = False
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Detach this connection from its outgoing link, and set the `closed` event."""
         if self._write_link is not None and self._write_link.sink is self.transport:
             self._write_link.sink = None
             self._write_link.is_write_paused = False
@@ -96,9 +101,10 @@ class ProxyUpstream:
         self._connections: list[ProxyConnection] = []
 
     async def connect(self, links: list[tuple[ProxyLink, ProxyLink | None]]) -> None:
-        """Open a connection for each `(link, reverse_link)`, and wait until all are established.
+        """Open a connection to the node for each `(link, reverse_link)`, and wait for all of them.
 
-        Only the clients' link has a reverse link. Lost connections are reopened until `close`.
+        `reverse_link` carries the node's responses to clients, and is None for links between nodes.
+        Lost connections are reopened until `close`.
         """
         ready = [asyncio.Event() for _ in links]
         self._tasks = [
@@ -117,6 +123,7 @@ class ProxyUpstream:
     async def _keep_connected(
         self, link: ProxyLink, reverse_link: ProxyLink | None, ready: asyncio.Event
     ) -> None:
+        """Keep a link connected to its target node until cancelled. Set `ready` once connected."""
         port = self._ports[1 if link.source == CLIENTS else 0]
         while True:
             with contextlib.suppress(OSError):
@@ -153,6 +160,7 @@ class ProxyServer:
                 self.channel.send(control_channel.ProxyAck(await self._handle_request(request)))
 
     async def _handle_request(self, request: Any) -> dict[str, int]:
+        """Execute a request from the controller, and return the counters for the reply, or {}."""
         if isinstance(request, control_channel.AttachNode):
             await self._attach(request)
         elif isinstance(request, control_channel.DetachNode):
@@ -166,7 +174,7 @@ class ProxyServer:
     async def _open_links(
         self, request: control_channel.OpenLinks
     ) -> control_channel.LinksOpened | control_channel.ProcessFailed:
-        """Listen for each link, and return the response to send to the controller."""
+        """Open a listening port for each requested link, and return the ports or the error."""
         loop = asyncio.get_running_loop()
         rng = random_stream(request.seed, "network")
         self._listener = AuthenticatingListener(request.secret, self._on_rejected)
@@ -189,6 +197,7 @@ class ProxyServer:
         return control_channel.LinksOpened(ports)
 
     async def _listen(self, source: NodeId, target: NodeId, address: SocketAddress) -> int:
+        """Listen on `address` for connections from `source` to `target`, and return the port."""
         read_link = self._links[source, target]
         write_link = self._links[target, source] if source == CLIENTS else None
         purpose = f"the proxy needs it for the link {source} -> {target}"
@@ -197,6 +206,7 @@ class ProxyServer:
         )
 
     async def _attach(self, request: control_channel.AttachNode) -> None:
+        """Connect all links that lead to a newly started node, waiting up to 5 s."""
         self._detach(request.node)
         links = [
             (link, self._links[target, source] if source == CLIENTS else None)
@@ -211,23 +221,27 @@ class ProxyServer:
             await asyncio.wait_for(target.connect(links), 5)
 
     def _detach(self, node: NodeId) -> None:
+        """Close the proxy's connections to a node that is down."""
         upstream = self._upstreams.pop(node, None)
         if upstream is not None:
             upstream.close()
 
     def _update_fault(self, request: control_channel.UpdateLinkFault) -> dict[str, int]:
+        """Apply a link fault and return {}, or heal one and return its message counts by effect."""
         if isinstance(request.action, HealLinks):
             return self._link_faults.heal(request.action.tag)
         self._link_faults.add(request.action)
         return {}
 
     def _count_traffic(self) -> dict[str, int]:
+        """Return the numbers of forwarded and undeliverable frames, and of rejected connections."""
         links = self._links.values()
         names = ("forwarded", "unreachable", "overflowed")
         frames = {f"frames_{name}": sum(getattr(link, name) for link in links) for name in names}
         return {**frames, "connections_refused": self._rejected_connections}
 
     def _on_rejected(self) -> None:
+        """Count a connection that failed to authenticate."""
         self._rejected_connections += 1
 
 
@@ -277,6 +291,7 @@ class ProxyLink:
             self._forward(data, count)
 
     def _forward(self, data: bytes, count: int) -> None:
+        """Write `count` frames to the link's target, or drop them if it is down or congested."""
         if self.sink is None:
             self.unreachable += count
         elif self.is_write_paused:

@@ -32,7 +32,10 @@ LOSS_RESOLUTION = 10_000  # A loss probability is rounded to a multiple of 1 / L
 
 
 def list_netem_effects(shape: ShapeLinks) -> list[str]:
-    """Return the effects of a fault that need netem. Loss does not, since nftables supports it."""
+    """Return which of "delay", "jitter", "duplicate" and "reorder" a link fault uses.
+
+    These effects need netem. Loss does not, because nftables can drop packets.
+    """
     return [
         effect for effect in ("delay", "jitter", "duplicate", "reorder") if getattr(shape, effect)
     ]
@@ -44,7 +47,7 @@ def format_route_queries(addresses: Sequence[str]) -> str:
 
 
 def parse_route_devices(output: bytes) -> list[str]:
-    """Return the interface of each route in the output of `format_route_queries`."""
+    """Return the network interface of each route in the JSON output of `ip route get`."""
     return [json.loads(line)[0]["dev"] for line in output.splitlines()]
 
 
@@ -133,7 +136,10 @@ class NetemCounters(Struct, frozen=True):
     reordered: int = 0
 
     def compute_evidence(self, shape: ShapeLinks, baseline: NetemCounters) -> dict[str, int]:
-        """Return the nonzero packet counts of a fault's effects since `baseline`."""
+        """Return how many packets a fault delayed, lost, duplicated or reordered since `baseline`.
+
+        The result is keyed by effect, and omits counts of zero.
+        """
         lost, reordered = self.lost - baseline.lost, self.reordered - baseline.reordered
         forwarded = self.forwarded - baseline.forwarded
         counts = {
@@ -152,7 +158,7 @@ TC_SHOW_STATS = "qdisc show\nactions list action mirred\n"
 
 
 def parse_netem_counters(output: bytes) -> dict[str, NetemCounters]:
-    """Return the counters of each link's ifb device, by device name."""
+    """Parse `tc` JSON statistics into the packet counters of each netem device, by name."""
     qdiscs, filters = map(json.loads, output.splitlines())
     actions = [action for entry in filters for action in entry.get("actions", ())]
     packets = {action.get("to_dev"): action["stats"]["packets"] for action in actions}
@@ -251,7 +257,7 @@ def build_list_command(table: str) -> list[str]:
 
 
 def parse_installed_rules(output: bytes, fault_id: int) -> list[InstalledNftRule]:
-    """Return the rules of one fault from the output of `build_list_command`."""
+    """Parse nft's JSON listing of a table, and return the rules that belong to one fault."""
     rules = [item["rule"] for item in json.loads(output)["nftables"] if "rule" in item]
     return [
         InstalledNftRule(rule["chain"], rule["handle"], _count_packets(rule["expr"]))
@@ -261,6 +267,7 @@ def parse_installed_rules(output: bytes, fault_id: int) -> list[InstalledNftRule
 
 
 def _count_packets(expressions: Sequence[Any]) -> int:
+    """Return the total of the packet counters among an nft rule's JSON expressions."""
     return sum(
         expression["counter"]["packets"] for expression in expressions if "counter" in expression
     )

@@ -88,6 +88,7 @@ class TcpRelay:
         self._listener.close()
 
     def _accept(self) -> None:
+        """Accept one pending connection, and pass it to `on_accept`."""
         with contextlib.suppress(OSError):  # The peer has already disconnected.
             sock, _ = self._listener.accept()
             sock.setblocking(False)
@@ -123,14 +124,18 @@ class TcpRelayFabric(NetworkFabric):
         *,
         by_name: bool,
     ) -> dict[NodeId, NodeAddresses]:
-        """Create the relays, and return the addresses that each node and CLIENTS must use.
+        """Create a TCP relay in front of each port of each node.
 
         Args:
             addresses: Where the nodes really listen.
-            identify_caller: Returns the node that opened a connection whose SYN matches no pattern,
-                or "" if it is unknown.
+            identify_caller: Returns the node that opened a connection, or "" if it is unknown. It
+                is used if the SYN packet does not identify the node.
             by_name: Whether nodes identify their peers by name, so that each can be given different
                 addresses for them.
+
+        Returns:
+            For each node and for CLIENTS, the relay addresses through which it must reach the
+                nodes.
         """
         self._syn_patterns = peer_identity.assign_syn_patterns(addresses)
 
@@ -174,6 +179,10 @@ class TcpRelayFabric(NetworkFabric):
     def _identify_source(
         self, sock: socket.socket, identify_caller: Callable[[socket.socket], NodeId]
     ) -> NodeId:
+        """Return the node that opened a connection, or "" if that is unknown.
+
+        The SYN packet is examined first, and `identify_caller` is the fallback.
+        """
         return peer_identity.identify_by_syn(sock, self._syn_patterns) or identify_caller(sock)
 
     def admit_connections(self, node: NodeId, *, for_clients: bool) -> None:
@@ -212,6 +221,7 @@ class TcpRelayFabric(NetworkFabric):
                 relay.refuse_connections()
 
     def _start_forwarding(self, link: DirectedLink, target: Address, sock: socket.socket) -> None:
+        """Forward an accepted connection to `target` in a background task."""
         task = asyncio.create_task(self._forward_connection(link, target, sock))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -260,7 +270,10 @@ class TcpRelayFabric(NetworkFabric):
             writer.write_eof()
 
     async def _wait_until_healed(self, link: DirectedLink) -> None:
-        """Wait until the partitions that now cut `link` are healed, and count this as a drop."""
+        """Wait until all partitions that currently cut `link` are healed.
+
+        Each of those partitions counts the held-back data as dropped.
+        """
         cut_tags = [
             tag
             for tag, fault in self._active_faults.items()
@@ -276,7 +289,10 @@ class TcpRelayFabric(NetworkFabric):
             )
 
     def _sample_delay_s(self, link: DirectedLink) -> float:
-        """Return the delay for the next chunk in seconds, and count it for each delaying fault."""
+        """Return a random delay in seconds for the next data on a link, from its active faults.
+
+        Each fault that contributes increments its "delayed" counter.
+        """
         delay = 0
         for tag, fault in self._active_faults.items():
             if (
@@ -289,7 +305,7 @@ class TcpRelayFabric(NetworkFabric):
         return delay / SECOND
 
     def _should_reset(self, link: DirectedLink) -> bool:
-        """Decide whether the next chunk is lost, which resets its connection."""
+        """Decide at random whether a packet loss fault on `link` resets the connection now."""
         for tag, fault in self._active_faults.items():
             if (
                 isinstance(fault, ShapeLinks)
@@ -306,17 +322,19 @@ class TcpRelayFabric(NetworkFabric):
         self._update_relays()
 
     def unsupported_reason(self, action: DropLinks | ShapeLinks) -> str:
+        """Return why TCP relays cannot apply this link fault, or "" if they can."""
         if isinstance(action, ShapeLinks) and (action.duplicate or action.reorder):
             return f"TCP relays cannot duplicate or reorder packets; that requires {NETEM_HINT}"
         return ""
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
+        """Start blocking, delaying or resetting the relayed connections on the action's links."""
         self._active_faults[action.tag], self._counts[action.tag] = action, Counter()
         self._update_relays()
         self._drop_baselines[action.tag] = {relay: relay.dropped for relay in self._relays}
 
     async def heal_fault(self, tag: str) -> dict[str, int]:
-        """Heal a fault, and return counts of the chunks and connections that it affected."""
+        """Heal a link fault, and return how often it "dropped", "delayed" or "lost" traffic."""
         baselines, action = self._drop_baselines.pop(tag), self._active_faults[tag]
         if isinstance(action, DropLinks):
             for relay, count in baselines.items():
@@ -339,7 +357,7 @@ class TcpRelayFabric(NetworkFabric):
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def collect_traffic(self) -> dict[str, int]:
-        """Return the number of forwarded chunks."""
+        """Return `{"passed": count}`, the number of chunks of data that the relays forwarded."""
         return {"passed": self._forwarded_chunks}
 
 
