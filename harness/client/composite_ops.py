@@ -139,17 +139,21 @@ class RecipeClient:
         self._paused_inputs: deque[tuple[NodeId | None, Any]] | None = None
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Perform one operation as a generator that yields steps and returns the completion."""
+        """Perform one composite operation. Subclasses implement this as a generator.
+
+        It yields steps, such as `SubOp` or `AwaitEvent`, receives the result of each, and returns
+        the completion of `op`.
+        """
         raise NotImplementedError
 
     def clear_mailbox(self) -> None:
-        """Discard the observations that no `AwaitEvent` has consumed."""
+        """Discard the received events, such as watch events, that no `AwaitEvent` has consumed."""
         self.mailbox.clear()
 
     # --- ClientStateMachine
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
-        """Start the recipe for an operation."""
+        """Start a composite operation, and execute its `run` generator until it first waits."""
         assert self._op is None, f"{op.f} invoked while {self._op} is open"
         self._op, self._coroutine = op, self.run(op, now)
         self._deadline = now + self.timeout
@@ -158,7 +162,7 @@ class RecipeClient:
         return self._resume(None, now)
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
-        """Forward a message to the inner client, or buffer it during a pause."""
+        """Forward a message to the wrapped client, or buffer it during a `PauseClient` step."""
         self.now = now
         if self._crashed:
             return ()
@@ -168,7 +172,7 @@ class RecipeClient:
         return self._intercept_effects(self.inner.receive(source, message, now), now)
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Handle the recipe's timer, or forward a timer to the inner client."""
+        """End the current waiting step, or forward another timer to the wrapped client."""
         self.now = now
         if self._crashed:
             return ()
@@ -182,7 +186,10 @@ class RecipeClient:
     # --- steps
 
     def _on_wake(self, now: Nanos) -> Iterator[Effect]:
-        """End the current sleep, wait or pause, and resume the recipe or time it out."""
+        """End the current sleep, wait or pause step when its timer fires.
+
+        The `run` generator resumes, unless the operation has reached its time limit.
+        """
         step = self._pending_step
         if step is None or isinstance(step, (SubOp, PipelinedOps)):
             return
@@ -196,7 +203,7 @@ class RecipeClient:
             yield from self._resume(None, now)
 
     def _deliver_paused_inputs(self, now: Nanos) -> Iterator[Effect]:
-        """Deliver the messages and timers that were buffered during a pause."""
+        """Pass the wrapped client the messages and timers buffered during a `PauseClient` step."""
         inputs, self._paused_inputs = self._paused_inputs, None
         for source, item in inputs or ():
             if source is None:
@@ -205,7 +212,7 @@ class RecipeClient:
                 yield from self._intercept_effects(self.inner.receive(source, item, now), now)
 
     def _resume(self, result: Any, now: Nanos) -> Iterable[Effect]:
-        """Send `result` to the recipe, and run it until it blocks or returns."""
+        """Send `result` to the `run` generator, and execute it until it waits or returns."""
         assert self._coroutine is not None
         effects: list[Effect] = []
         self._pending_step = None
@@ -221,6 +228,7 @@ class RecipeClient:
         return [*effects, *self._start_step(step, now)]
 
     def _start_step(self, step: RecipeStep, now: Nanos) -> Iterable[Effect]:
+        """Begin a step that the `run` generator has yielded, and return the resulting effects."""
         assert self._op is not None
         if isinstance(step, SubOp):
             return self._invoke_inner(step, -1, now)
@@ -241,7 +249,10 @@ class RecipeClient:
         return self._set_wake_timer(duration, now, self._deadline)
 
     def _invoke_inner(self, step: SubOp, index: int, now: Nanos) -> Iterable[Effect]:
-        """Start a sub-operation. `index` is its position in a pipeline, or -1."""
+        """Invoke a sub-operation on the wrapped client.
+
+        `index` is its position in a `PipelinedOps` step, or -1 if it runs alone.
+        """
         assert self._op is not None
         self.request_count += 1
         node = self._op.node if step.node is None else step.node
@@ -249,11 +260,12 @@ class RecipeClient:
         return self._intercept_effects(self.inner.invoke(op, now), now)
 
     def _set_wake_timer(self, duration: Nanos, now: Nanos, deadline: Nanos) -> Iterable[Effect]:
+        """Set the timer that ends a waiting step after `duration`, or at `deadline` if earlier."""
         self._wake_at = min(now + duration, deadline)
         return (SetTimer(RECIPE_TIMER, max(0, self._wake_at - now)),)
 
     def _take_event(self, step: AwaitEvent) -> Op | None:
-        """Remove and return the oldest matching event in the mailbox, or None."""
+        """Remove and return the oldest received event that `step` waits for, or None if absent."""
         for index, event in enumerate(self.mailbox):
             if step.predicate(event):
                 del self.mailbox[index]
@@ -261,11 +273,13 @@ class RecipeClient:
         return None
 
     def _time_out(self) -> Iterable[Effect]:
+        """Abandon the current operation, and complete it as info with the error "timeout"."""
         assert self._op is not None and self._coroutine is not None
         self._coroutine.close()
         return self._complete(info(self._op, "timeout"))
 
     def _complete(self, op: Op) -> Iterable[Effect]:
+        """End the current operation, and return the effects that report `op` as its completion."""
         assert self._op is not None
         op = replace(op, process=self._op.process)
         self._op = self._coroutine = self._pending_step = None
@@ -274,9 +288,10 @@ class RecipeClient:
     # --- the inner client
 
     def _intercept_effects(self, effects: Iterable[Effect], now: Nanos) -> Iterable[Effect]:
-        """Return the inner client's effects, diverting its completions to the recipe.
+        """Return the effects of the wrapped client that the driver should execute.
 
-        Observations are both forwarded and copied to the mailbox.
+        Completions of sub-operations are not passed on: they resume the `run` generator.
+        Observations are passed on, and also kept for `AwaitEvent` steps.
         """
         forwarded: list[Effect] = []
         for effect in effects:
@@ -289,6 +304,7 @@ class RecipeClient:
         return forwarded
 
     def _on_inner_complete(self, op: Op, now: Nanos) -> Iterable[Effect]:
+        """Handle a completed sub-operation, and resume `run` once its whole step is complete."""
         step = self._pending_step
         assert isinstance(step, (SubOp, PipelinedOps)), f"unexpected completion: {op}"
         if isinstance(step, SubOp):
@@ -300,6 +316,7 @@ class RecipeClient:
         return self._resume([self._completions[i] for i in range(len(step.ops))], now)
 
     def _on_inner_observe(self, op: Op, now: Nanos) -> Iterable[Effect]:
+        """Store an event that the wrapped client observed, and resume `run` if it waits for it."""
         if op.f == WATCH:
             self.event_count += 1
         self.mailbox.append(op)

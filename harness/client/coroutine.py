@@ -171,7 +171,7 @@ class CoroutineClient:
         return self._complete(complete(self._op, "timeout"), [])
 
     def _resume(self, reply: ReceivedReply | None, now: Nanos) -> Iterable[Effect]:
-        """Send `reply` to the coroutine, and run it until it waits or returns."""
+        """Send `reply` to the operation's generator, and run it until it waits or returns."""
         assert self._coroutine is not None
         effects: list[Effect] = []
         try:
@@ -195,10 +195,12 @@ class CoroutineClient:
         return effects
 
     def _usage_error(self, problem: str, expected: str) -> TypeError:
+        """Build the error for a client generator that yielded or returned an invalid value."""
         name = getattr(self._run, "__qualname__", "a client")
         return TypeError(f"{name} {problem}: expected {expected}")
 
     def _complete(self, op: Op, effects: list[Effect]) -> Iterable[Effect]:
+        """End the current operation, and return `effects` plus one that reports completion `op`."""
         if not isinstance(op, Op):
             raise self._usage_error(
                 f"returned {op!r}", "ok(op, ...), fail(op, ...) or info(op, ...)"

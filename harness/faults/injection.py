@@ -87,7 +87,7 @@ class RoleTracker:
         self.on_observation: Callable[[Op], object] = id
 
     def on_role_report(self, node: NodeId, data: Mapping[str, Any]) -> None:
-        """Handle the data of a "role" report from the node's current incarnation."""
+        """Record the role, epoch and optional group that a node has reported in `data`."""
         self.set_role(node, Role(str(data["role"]), int(data["epoch"]), int(data.get("group", 0))))
 
     def set_role(
@@ -109,7 +109,10 @@ class RoleTracker:
             self.on_observation(op)
 
     def report_trigger(self, node: NodeId, trigger: str, description: str = "") -> None:
-        """Report that a trigger occurred at `node`, with an optional description of the event."""
+        """Tell the generator that `node` did something that a fault may be waiting for.
+
+        `trigger` names the event, such as "sends installsnapshot". `description` adds details.
+        """
         self.on_observation(observation("state", trigger, node=node, observed=description or UNSET))
 
     def start_reporting(self, on_observation: Callable[[Op], object]) -> None:
@@ -128,6 +131,10 @@ class RoleTracker:
 
 
 def _make_role_op(node: NodeId, role: Role, is_term: bool) -> Op:
+    """Build the history entry that records a node's new role.
+
+    `is_term` says whether a leader's epoch is an election term. If not, it is marked NO_TERM.
+    """
     if role.name == "leader" and role.epoch and not is_term:
         return observation("role", [role.name, role.epoch, role.group, NO_TERM], node=node)
     return observation(
@@ -167,7 +174,7 @@ class MembershipTracker:
         self._triggers = triggers
 
     def on_membership_report(self, data: Mapping[str, Any]) -> None:
-        """Handle the data of a "members" report from a node."""
+        """Adopt the "members" list that a node has reported, unless its "epoch" is outdated."""
         if int(data["epoch"]) >= self._epoch and self._nodes.issuperset(data["members"]):
             self._epoch = int(data["epoch"])
             before = {*self.current} or self._nodes
@@ -241,6 +248,7 @@ def _node_fault_skip_reason(action: Any, view: ClusterView) -> str:
 def _link_fault_skip_reason(
     action: DropLinks | ShapeLinks, all_nodes: set[NodeId], active_tags: Collection[str]
 ) -> str:
+    """Return why a network fault cannot be applied now, or "" if it can."""
     if action.tag in active_tags:
         return f"a link fault with the tag {action.tag!r} is already active"
     if not action.links:
@@ -255,18 +263,53 @@ class FaultTarget(Protocol[T_co]):
     Each method returns an ActionResult, or an awaitable of one.
     """
 
-    def start(self, node: NodeId, /, *, wait_until_ready: bool) -> T_co: ...
-    def kill(self, node: NodeId, /) -> T_co: ...
-    def terminate(self, node: NodeId, grace: Nanos, /) -> T_co: ...
-    def crash(self, node: NodeId, /, *, torn: bool) -> T_co: ...
-    def pause(self, node: NodeId, /) -> T_co: ...
-    def resume(self, node: NodeId, /) -> T_co: ...
-    def wipe(self, node: NodeId, /) -> T_co: ...
-    def apply_link_fault(self, action: DropLinks | ShapeLinks, /) -> T_co: ...
-    def heal_link_fault(self, tag: str, /) -> T_co: ...
-    def set_clock(self, action: ClockAction, /) -> T_co: ...
-    def apply_disk_fault(self, action: DiskAction, /) -> T_co: ...
-    def run_admin_action(self, action: ExternalSystemAction, /) -> T_co: ...
+    def start(self, node: NodeId, /, *, wait_until_ready: bool) -> T_co:
+        """Start a node that is down, and optionally wait until it serves requests."""
+        ...
+
+    def kill(self, node: NodeId, /) -> T_co:
+        """Kill a node immediately, as SIGKILL does."""
+        ...
+
+    def terminate(self, node: NodeId, grace: Nanos, /) -> T_co:
+        """Ask a node to shut down, and kill it if it still runs after `grace`."""
+        ...
+
+    def crash(self, node: NodeId, /, *, torn: bool) -> T_co:
+        """Simulate a power failure: kill a node and lose its unsynced writes (some, if `torn`)."""
+        ...
+
+    def pause(self, node: NodeId, /) -> T_co:
+        """Suspend a node, which keeps its state."""
+        ...
+
+    def resume(self, node: NodeId, /) -> T_co:
+        """Resume a paused node."""
+        ...
+
+    def wipe(self, node: NodeId, /) -> T_co:
+        """Erase the stored data of a node that is down."""
+        ...
+
+    def apply_link_fault(self, action: DropLinks | ShapeLinks, /) -> T_co:
+        """Start dropping or degrading the traffic on the network links that `action` names."""
+        ...
+
+    def heal_link_fault(self, tag: str, /) -> T_co:
+        """Remove the network fault that was applied with this tag."""
+        ...
+
+    def set_clock(self, action: ClockAction, /) -> T_co:
+        """Shift, strobe or reset a node's clock."""
+        ...
+
+    def apply_disk_fault(self, action: DiskAction, /) -> T_co:
+        """Slow down, fill, corrupt or heal a node's disk."""
+        ...
+
+    def run_admin_action(self, action: ExternalSystemAction, /) -> T_co:
+        """Run an action that only external systems support, such as a backup or a command."""
+        ...
 
 
 def apply_action(action: Action, cluster: FaultTarget[T_co]) -> T_co:

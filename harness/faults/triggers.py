@@ -82,6 +82,7 @@ class TriggerEvent(Options):
     writes: EventPattern | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error unless exactly one event is given, and for each invalid pattern."""
         if len(events := self.specified_events()) != 1:
             message = (
                 "expected exactly one event, such as {sends: InstallSnapshot}; "
@@ -92,13 +93,14 @@ class TriggerEvent(Options):
             yield from _check_pattern(verb, pattern, (verb,))
 
     def specified_events(self) -> list[tuple[str, str]]:
-        """Return the keys that are set, with their values."""
+        """Return `(verb, pattern)` for each event that is set, such as `("logs", "elected")`."""
         return [
             (verb, pattern) for verb in self.__struct_fields__ if (pattern := getattr(self, verb))
         ]
 
 
 def _check_pattern(verb: str, pattern: str, path: OptionPath) -> Iterator[OptionError]:
+    """Yield an error at `path` if a trigger's regular expression or file glob is invalid."""
     if verb == LOGS:
         try:
             re.compile(pattern)
@@ -138,6 +140,7 @@ class ScheduleOptions(Options):
     not_before: Duration | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
+        """Yield errors for conflicting or missing schedule keys, and for invalid triggers."""
         given = {key for key in SCHEDULE_KEYS if getattr(self, key) is not UNSET}
         conflicting = set()
         for key, other in _EXCLUSIVE_KEYS:
@@ -154,14 +157,14 @@ class ScheduleOptions(Options):
             yield from _check_pattern(verb, name.removeprefix(f"{verb} "), path)
 
     def trigger_names(self) -> list[str]:
-        """Return the triggers in the form in which drivers report them."""
+        """Return the events that start this fault, as normalized strings like "sends vote"."""
         names = [name for _, name in self.written_triggers()]
         return [
             name.lower() if trigger_verb(name) in STATE_MACHINE_VERBS else name for name in names
         ]
 
     def written_triggers(self) -> Iterator[tuple[OptionPath, str]]:
-        """Yield the path of each trigger, and its text as the user spelled it."""
+        """Yield each trigger's location in the options, and its text as the user spelled it."""
         triggers = self.trigger if isinstance(self.trigger, list) else [self.trigger]
         for index, one in enumerate(triggers):
             path: OptionPath = ("trigger", index) if triggers is self.trigger else ("trigger",)
@@ -187,7 +190,7 @@ _REQUIRED_KEYS = {
 
 
 def parse_triggers(options: Mapping[str, Any]) -> list[str]:
-    """Return the trigger names of a fault whose options are valid.
+    """Return the events that start a fault, as normalized strings, from its valid options.
 
     >>> parse_triggers({"trigger": ["leader", {"sends": "InstallSnapshot"}, {"creates": "*.snap"}]})
     ['leader', 'sends installsnapshot', 'creates *.snap']
@@ -198,7 +201,10 @@ def parse_triggers(options: Mapping[str, Any]) -> list[str]:
 
 
 def trigger_verb(trigger: str) -> str:
-    """Return the trigger's verb, or "" if it names a role, a state or a membership change."""
+    """Return a fault trigger's leading verb, such as "sends" or "logs".
+
+    The result is "" if the trigger names a role, a state or a membership change.
+    """
     verb, _, subject = trigger.partition(" ")
     return verb if subject and verb in (*STATE_MACHINE_VERBS, *PROGRAM_VERBS) else ""
 
@@ -276,13 +282,16 @@ def candidate_triggers(system: System) -> list[Any]:
 
 
 def rare_triggers(system: System) -> list[Any]:
-    """Return the `trigger` values that match rare message and record types in `system`."""
+    """Return the values of a fault's `trigger` option that fire on rare messages or records."""
     names = _type_names_by_verb(system)
     return [{verb: RARE} for verb, types in names.items() if types]
 
 
 def _type_names_by_verb(system: System) -> dict[str, list[str]]:
-    """Return the message and record types that each verb accepts; empty for programs."""
+    """Return the type names that "sends", "receives" and "persists" triggers can name.
+
+    The result is keyed by verb, and is empty unless `system` consists of state machines.
+    """
     if not isinstance(system, StateMachineSystem):
         return {}
     messages, records = (
@@ -319,16 +328,16 @@ class TriggerSet:
         self._patterns: dict[str, LogPattern] = {}
 
     def has_verb(self, *verbs: str) -> bool:
-        """Return whether any trigger uses one of `verbs`."""
+        """Return whether any fault waits for an event with one of `verbs`, such as "logs"."""
         return any(trigger_verb(trigger) in verbs for trigger in self._triggers)
 
     def on_membership_change(self, node: NodeId, change: str) -> None:
-        """Handle a membership change; `change` is MEMBER_ADDED or MEMBER_REMOVED."""
+        """Fire the trigger for `change` (MEMBER_ADDED or MEMBER_REMOVED), if a fault awaits it."""
         if change in self._triggers:
             self._on_trigger(node, change, f"is {change.removeprefix('member-')} as a member")
 
     def on_typed_event(self, node: NodeId, verb: str, type_name: str) -> None:
-        """Handle a node sending, receiving or persisting a value of type `type_name`.
+        """Fire the triggers that match a node sending, receiving or persisting a `type_name`.
 
         For `rare` triggers, records are counted separately for each type of preceding message. A
         snapshot received from another node is therefore rare even if local snapshots are common.
@@ -385,6 +394,10 @@ class TriggerSet:
                 )
 
     def _triggers_with_verbs(self, verbs: Sequence[str]) -> Iterator[tuple[str, str, str]]:
+        """Yield `(trigger, verb, subject)` for each awaited trigger that uses one of `verbs`.
+
+        For example, "creates *.snap" has the verb "creates" and the subject "*.snap".
+        """
         for trigger in self._triggers:
             verb, _, subject = trigger.partition(" ")
             if verb in verbs and subject:

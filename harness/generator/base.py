@@ -49,7 +49,10 @@ class Context(Struct, frozen=True, gc=False):
         return Context(self.time, free, all_, self.processes, self.index, self.client_op_count)
 
     def thread_bit(self, process: ProcessId) -> int:
-        """Return the bit index of the thread that runs or ran `process`; 0 is the nemesis."""
+        """Return the position in thread bit masks of the thread that runs or ran `process`.
+
+        It is 0 for the nemesis, and t + 1 for client thread t.
+        """
         if isinstance(process, str):
             return 0
         return process % (len(self.processes) - 1) + 1
@@ -84,7 +87,11 @@ class Generator(Protocol):
         ...
 
     def op(self, ctx: Context) -> GeneratorStep:
-        """Return `(op or Pending, next generator)`, or None if this generator is exhausted."""
+        """Poll for the next operation, and return it with the generator's next state.
+
+        The operation is a `Pending` if none is ready yet. The result is None if the generator is
+        exhausted.
+        """
         ...
 
     def update(self, ctx: Context, event: Op) -> Generator:
@@ -136,7 +143,7 @@ class LazyList:
 
     @classmethod
     def from_iterable(cls, items: Iterable[Any]) -> LazyList | None:
-        """Return the first node, or None if `items` is empty."""
+        """Build a lazy linked list of `items`, and return its head, or None if it is empty."""
         source = iter(items)
         for item in source:
             return cls(item, source)
@@ -198,6 +205,7 @@ class IgnoresEvents(Struct, frozen=True):
     wants_events = False
 
     def update(self, ctx: Context, event: Op) -> Generator:
+        """Return this generator unchanged, because history events do not affect it."""
         return cast(Generator, self)
 
 
@@ -208,9 +216,11 @@ class WrapperGenerator(Struct, frozen=True):
 
     @property
     def wants_events(self) -> bool:
+        """Whether the wrapped generator needs `update` calls for history events."""
         return self.inner.wants_events
 
     def update(self, ctx: Context, event: Op) -> Generator:
+        """Pass a history event to the wrapped generator, and return the updated wrapper."""
         inner = self.inner.update(ctx, event)
         return cast(Generator, self if inner is self.inner else replace(self, inner=inner))
 
@@ -222,12 +232,14 @@ class CompositeGenerator(Struct, frozen=True):
 
     @property
     def wants_events(self) -> bool:
+        """Whether any child generator needs `update` calls for history events."""
         for g in self.inner:  # Hot path: a loop is faster than `any`.
             if g.wants_events:
                 return True
         return False
 
     def update(self, ctx: Context, event: Op) -> Generator:
+        """Pass a history event to each child generator, and return the updated composite."""
         inner = tuple(g.update(ctx, event) if g.wants_events else g for g in self.inner)
         return cast(Generator, replace(self, inner=inner))
 
@@ -236,6 +248,7 @@ class EmptyGenerator(IgnoresEvents, frozen=True):
     """The generator that has no ops."""
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Return None, which means that the generator is exhausted."""
         return None
 
 
@@ -248,6 +261,7 @@ class SingleOpGenerator(IgnoresEvents, frozen=True):
     invocation: Op
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the single operation once its time has come and a thread is free."""
         if self.invocation.time > ctx.time:
             return Pending(self.invocation.time, True), self
         filled = fill_in_op(self.invocation, ctx)
@@ -260,6 +274,7 @@ class FunctionGenerator(IgnoresEvents, frozen=True):
     function: Callable[[Context], GeneratorLike]
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Call the function to get the next operation, if a thread is free to run it."""
         if not ctx.free:
             return PENDING, self  # Do not call the function for an op that cannot be used.
         result = self.function(ctx)
@@ -280,9 +295,11 @@ class SequenceGenerator(Struct, frozen=True):
 
     @property
     def wants_events(self) -> bool:
+        """Whether the currently running child generator needs `update` calls."""
         return self.current.wants_events
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Poll the current child generator for an op, moving on when it is exhausted."""
         current, rest = self.current, self.rest
         while (step := current.op(ctx)) is None:
             if rest is None:
@@ -296,6 +313,7 @@ class SequenceGenerator(Struct, frozen=True):
         return result, SequenceGenerator(next_gen, rest)
 
     def update(self, ctx: Context, event: Op) -> Generator:
+        """Pass a history event to the current child generator, and return the new sequence."""
         current = self.current.update(ctx, event)
         return self if current is self.current else SequenceGenerator(current, self.rest)
 

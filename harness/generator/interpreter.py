@@ -106,6 +106,7 @@ class Interpreter:
         return self._next_commands(now) if self._started and self._generator is not previous else ()
 
     def _validate_completion(self, op: Op, bit: int) -> None:
+        """Assert that `op` completes the pending invocation of the thread at index `bit`."""
         invocation = self._pending_ops[bit]
         assert invocation is not None and invocation.process == op.process, (
             f"no pending invocation matches {op}"
@@ -118,7 +119,10 @@ class Interpreter:
         )
 
     def _retire_process(self, bit: int) -> None:
-        """Give a thread a new process, because the old one's operation is indeterminate."""
+        """Give the client thread at index `bit` a new process ID, after an info completion.
+
+        The old process cannot be reused, because its operation may still take effect.
+        """
         processes = list(self._processes)
         old = processes[bit]
         assert isinstance(old, int)
@@ -126,6 +130,7 @@ class Interpreter:
         self._processes = tuple(processes)
 
     def _context(self, now: Nanos) -> Context:
+        """Return the current time and thread states, in the form that generators receive."""
         return Context(
             now, self._free, self._all, self._processes, self._index, self._client_op_count
         )
@@ -151,6 +156,7 @@ class Interpreter:
         return commands
 
     def _schedule_wake(self, at: Nanos, commands: list[DriverCommand]) -> None:
+        """Append a WakeCommand for the time `at` to `commands`, unless one is already set."""
         if at != self._wake_at and at < FOREVER:
             self._wake_at = at
             commands.append(WakeCommand(at))
@@ -159,6 +165,10 @@ class Interpreter:
         )
 
     def _invoke(self, op: Op, now: Nanos, commands: list[DriverCommand]) -> None:
+        """Record the invocation `op`, and append the command that executes it to `commands`.
+
+        A log op is only written to the log.
+        """
         if op.type == LOG:
             self._log(str(op.value))
             return

@@ -50,6 +50,10 @@ class PinnedClientsGenerator(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op, and direct it to a faulty node if it is pinned.
+
+        An op is pinned if it runs on one of the threads reserved for readers and writers.
+        """
         pinned = self.readers | self.writers
         busy, writers = (self.writers & ~ctx.free).bit_count(), self.writers.bit_count()
         due = self.last_write_at + (busy and 2 * WRITER_RAMP_TIME * busy // writers**2)
@@ -80,6 +84,7 @@ class PinnedClientsGenerator(Struct, frozen=True):
         return replace(result, process=ctx.processes[bit], node=node), next_gen
 
     def update(self, ctx: Context, event: Op) -> Generator:
+        """Pass on a history event, and retarget the pinned threads if a fault starts or heals."""
         inner = self.inner.update(ctx, event) if self.inner.wants_events else self.inner
         next_gen = self if inner is self.inner else replace(self, inner=inner)
         report = event.value

@@ -38,7 +38,7 @@ class ServiceCoverage(Struct, frozen=True):
     ok_count: int = 0
 
     def covers(self, other: ServiceCoverage) -> bool:
-        """Return whether this coverage is at least as good as `other`.
+        """Return whether the system served clients at least as well in this phase as in `other`.
 
         The same types of operations must succeed, either on as many nodes or for every active
         client. Nodes are compared by count because the leader may have changed, and serving every
@@ -71,6 +71,7 @@ class UntilRecovered(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the next fault or client op, or end once the system has recovered or timed out."""
         wake_at, faults = self.deadline, self.nemesis
         if wake_at < 0:
             step = faults.op(ctx)
@@ -91,6 +92,7 @@ class UntilRecovered(Struct, frozen=True):
         return result, replace(self, clients=next_gen, nemesis=faults)
 
     def update(self, ctx: Context, event: Op) -> Generator:
+        """Pass on a history event, and track which operations, nodes and clients succeed."""
         parts = (self.clients, self.nemesis)
         ops, faults = (part.update(ctx, event) if part.wants_events else part for part in parts)
         updated = replace(self, clients=ops, nemesis=faults)

@@ -48,9 +48,11 @@ class OnThreads(Struct, frozen=True):
 
     @property
     def wants_events(self) -> bool:
+        """Whether the wrapped generator needs `update` calls for history events."""
         return self.inner.wants_events
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Poll the wrapped generator for an op, offering it only the selected threads."""
         mask = self.mask
         free = ctx.free & mask
         if not free:
@@ -65,6 +67,7 @@ class OnThreads(Struct, frozen=True):
         return result, (self if next_gen is self.inner else OnThreads(mask, next_gen))
 
     def update(self, ctx: Context, event: Op) -> Generator:
+        """Pass a history event to the wrapped generator, unless it is from another thread."""
         if event.process != WATCH and not self.mask >> ctx.thread_bit(event.process) & 1:
             return self
         inner = self.inner.update(ctx.restrict(self.mask), event)
@@ -95,6 +98,7 @@ class AnyGenerator(CompositeGenerator, frozen=True):
     idle_until: tuple[Nanos, ...] = ()  # That time, for each generator.
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit an op from the first child generator that has one ready, in a rotating order."""
         inner = self.inner
         n = len(inner)
         idle = old_idle = self.idle_until or (0,) * n
@@ -129,6 +133,7 @@ class AnyGenerator(CompositeGenerator, frozen=True):
         return Pending(wake_at, is_firm), (self if is_unchanged else AnyGenerator(inner, idle))
 
     def update(self, ctx: Context, event: Op) -> Generator:
+        """Pass a history event to each child generator, and poll again those that it changes."""
         inner, idle = self.inner, self.idle_until
         for i, g in enumerate(self.inner):
             if g.wants_events and (changed := g.update(ctx, event)) is not g:
@@ -152,9 +157,11 @@ class EachThread(Struct, frozen=True):
 
     @property
     def wants_events(self) -> bool:
+        """Whether any thread's copy of the generator needs `update` calls."""
         return self.template.wants_events or any(g.wants_events for g in self.copies.values() if g)
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the next op of some free thread, from that thread's own copy of the generator."""
         copies = dict(self.copies)
         wake_at = PENDING.at
         for bit in _rotate(bit_indices(ctx.free), ctx):
@@ -174,9 +181,11 @@ class EachThread(Struct, frozen=True):
         return Pending(wake_at), EachThread(self.template, self.by_process, copies)
 
     def _copy_key(self, bit: int, ctx: Context) -> Any:
+        """Return the key in `copies` of the thread at index `bit`: its process, or `bit`."""
         return ctx.processes[bit] if self.by_process else bit
 
     def update(self, ctx: Context, event: Op) -> Generator:
+        """Pass a history event only to the generator copy of the thread that caused it."""
         bit = ctx.thread_bit(event.process)
         key = event.process if self.by_process else bit
         copy = self.copies.get(key, self.template)
@@ -187,6 +196,7 @@ class EachThread(Struct, frozen=True):
 
 
 def _rotate(bits: list[int], ctx: Context) -> list[int]:
+    """Rotate a list of thread indexes by a deterministic amount, so that none is favored."""
     if not bits:
         return bits
     start = ctx.pick_index(len(bits))
@@ -230,6 +240,7 @@ class MixGenerator(CompositeGenerator, frozen=True):
     draws: LazyList
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit an op from a child generator that is chosen at random by weight."""
         inner, weights, draws = self.inner, self.weights, self.draws
         while True:
             i, draw = 0, draws.item
@@ -268,6 +279,7 @@ def mix(
 
 
 def _cumulative_weights(weights: list[float]) -> tuple[float, ...]:
+    """Return the running sums of `weights`, normalized so that the last one is 1."""
     total, partial_sum, bounds = sum(weights), 0.0, []
     for weight in weights:
         partial_sum += weight
@@ -277,6 +289,7 @@ def _cumulative_weights(weights: list[float]) -> tuple[float, ...]:
 
 
 def _remove_weight(weights: tuple[float, ...], i: int) -> tuple[float, ...]:
+    """Remove entry `i` from cumulative `weights`, and normalize the rest to end at 1."""
     individual = [b - a for a, b in zip((0.0, *weights), weights, strict=False)]
     return _cumulative_weights(individual[:i] + individual[i + 1 :])
 
@@ -292,6 +305,7 @@ class FlipFlop(CompositeGenerator, frozen=True):
     turn: int = 0
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit an op from the next child generator in round-robin order."""
         i = self.turn
         step = self.inner[i].op(ctx)
         if step is None:
@@ -323,6 +337,7 @@ class ConcurrentKeys(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit an op from one of the thread groups, each of which works on its own key."""
         members = bit_indices(ctx.all & ~1)
         masks = [
             _bits_to_mask(members[i : i + self.group_size])
@@ -352,9 +367,9 @@ class ConcurrentKeys(Struct, frozen=True):
     def _next_group_op(
         self, groups: list[Generator | None], i: int, keys: LazyList | None, ctx: Context
     ) -> tuple[GeneratorStep, LazyList | None]:
-        """Return the next step of group `i`, and the remaining keys.
+        """Poll the generator of thread group `i`, and return its result and the unused keys.
 
-        An exhausted group moves on to the next key. Updates `groups[i]` in place.
+        A group whose generator is exhausted moves on to the next key. Updates `groups[i]` in place.
         """
         while (group := groups[i]) is not None:
             step = group.op(ctx) if ctx.free else (PENDING, group)
@@ -371,6 +386,7 @@ class ConcurrentKeys(Struct, frozen=True):
         return with_key(keys.item, self.source_for_key(keys.item)), keys.next
 
     def update(self, ctx: Context, event: Op) -> Generator:
+        """Pass a history event to the generator of the thread group that caused it."""
         if self.groups is None or isinstance(event.process, str):
             return self
         members = bit_indices(ctx.all & ~1)

@@ -37,6 +37,7 @@ class TimeLimit(WrapperGenerator, frozen=True):
     deadline: Nanos = -1
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op, or end once the time limit has passed."""
         deadline = self.deadline if self.deadline >= 0 else ctx.time + self.limit
         if ctx.time >= deadline:
             return None
@@ -62,6 +63,7 @@ class Stoppable(WrapperGenerator, frozen=True):
     should_stop: Callable[[], bool]
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op, or end once `should_stop()` is true."""
         step = None if self.should_stop() else self.inner.op(ctx)
         if step is None:
             return None
@@ -87,6 +89,7 @@ class PacedGenerator(WrapperGenerator, frozen=True):
     due: Nanos = -1
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op once the gap after the previous one has passed."""
         if self.due > ctx.time:
             return Pending(self.due, True), self
         step = self.inner.op(ctx)
@@ -141,6 +144,7 @@ class BurstGenerator(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the next rate-limited op, and shorten the wait after it during a burst."""
         step = self.paced.op(ctx)
         if step is None:
             return None
@@ -152,6 +156,7 @@ class BurstGenerator(Struct, frozen=True):
         return result, BurstGenerator(_speed_up(paced, ctx.time), self.size, self.remaining - 1)
 
     def update(self, ctx: Context, event: Op) -> Generator:
+        """Pass on a history event, and start a burst of faster ops if a node changed its role."""
         paced = (
             cast(PacedGenerator, self.paced.update(ctx, event))
             if self.paced.wants_events
@@ -163,6 +168,7 @@ class BurstGenerator(Struct, frozen=True):
 
 
 def _speed_up(paced: PacedGenerator, now: Nanos) -> PacedGenerator:
+    """Return `paced` with the wait for its next op divided by BURST_SPEEDUP."""
     return replace(paced, due=now + max(0, paced.due - now) // BURST_SPEEDUP)
 
 
@@ -182,6 +188,7 @@ class AtTimes(WrapperGenerator, frozen=True):
     times: LazyList | None
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op once the next scheduled time has come."""
         if self.times is None:
             return None
         if self.times.item > ctx.time:
@@ -204,6 +211,7 @@ class Timetable(IgnoresEvents, frozen=True):
     ops: tuple[tuple[int, Op], ...]
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the first scheduled op that is due and whose thread is free."""
         for i, (thread, op) in enumerate(self.ops):
             if op.time > ctx.time:
                 return Pending(op.time), self
@@ -227,6 +235,7 @@ class SleepGenerator(IgnoresEvents, frozen=True):
     end: Nanos = -1
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit no op: stay pending until `duration` after the first poll, and then end."""
         if self.end < 0:
             return SleepGenerator(self.duration, ctx.time + self.duration).op(ctx)
         return None if ctx.time >= self.end else (Pending(self.end, True), self)
@@ -243,6 +252,7 @@ class SleepUntil(IgnoresEvents, frozen=True):
     at: Nanos
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit no op: stay pending until the time `at`, and then end."""
         return None if ctx.time >= self.at else (Pending(self.at, True), self)
 
 
@@ -261,9 +271,11 @@ class WaitForEvent(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit no op, but start watching for the awaited node report."""
         return PENDING, WaitForEvent(self.predicate, self.then, True)
 
     def update(self, ctx: Context, event: Op) -> Generator:
+        """Return the generator `then(event)` if `event` is the awaited report, and else self."""
         matches = self.is_armed and event.f in NODE_REPORT_FS and self.predicate(event)
         return to_generator(self.then(event)) if matches else self
 
@@ -285,6 +297,7 @@ class CycleTimes(CompositeGenerator, frozen=True):
     start: Nanos = -1
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the next op of the child generator whose time slot is current."""
         start = self.start if self.start >= 0 else ctx.time
         i, end = self._current_turn(ctx.time - start)
         step = self.inner[i].op(ctx)
@@ -297,7 +310,10 @@ class CycleTimes(CompositeGenerator, frozen=True):
         return result, CycleTimes(inner, self.durations, start)
 
     def _current_turn(self, elapsed: Nanos) -> tuple[int, Nanos]:
-        """Return the index of the active generator, and the elapsed time when its turn ends."""
+        """Return which child generator's time slot contains `elapsed`, and when that slot ends.
+
+        Both times count from the start of the first slot.
+        """
         cycle = sum(self.durations)
         end = elapsed - elapsed % cycle
         for i, duration in enumerate(self.durations):
@@ -324,6 +340,7 @@ class Synchronize(IgnoresEvents, frozen=True):
     inner: Generator
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Switch to the wrapped generator once no operation is in progress on any thread."""
         return self.inner.op(ctx) if ctx.free == ctx.all else (PENDING, self)
 
 

@@ -30,6 +30,7 @@ class MapGenerator(WrapperGenerator, frozen=True):
     function: Callable[[Op], Op]
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op, transformed by `function`."""
         step = self.inner.op(ctx)
         if step is None:
             return None
@@ -54,6 +55,7 @@ class FilterGenerator(WrapperGenerator, frozen=True):
     predicate: Callable[[Op], bool]
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op that satisfies `predicate`, skipping others."""
         inner = self.inner
         while (step := inner.op(ctx)) is not None:
             result, inner = step
@@ -73,6 +75,7 @@ class LimitGenerator(WrapperGenerator, frozen=True):
     remaining: int
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op, or end if the op limit has been reached."""
         step = self.inner.op(ctx) if self.remaining > 0 else None
         if step is None:
             return None
@@ -101,6 +104,7 @@ class RepeatGenerator(WrapperGenerator, frozen=True):
     remaining: int  # Negative means unlimited.
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's first op again, until no repetitions remain."""
         step = self.inner.op(ctx) if self.remaining else None
         if step is None:
             return None
@@ -122,6 +126,7 @@ class CycleGenerator(WrapperGenerator, frozen=True):
     initial: Generator
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op, restarting it if exhausted and rounds remain."""
         step = self.inner.op(ctx)
         if step is not None:
             result, inner = step
@@ -151,6 +156,7 @@ class ProcessLimit(WrapperGenerator, frozen=True):
     seen: frozenset[ProcessId] = frozenset()
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op, or end if it would exceed `max_processes`."""
         step = self.inner.op(ctx)
         if step is None:
             return None
@@ -181,6 +187,7 @@ class UntilOk(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the wrapped generator's next op, or end if an earlier one has completed ok."""
         step = None if self.done else self.inner.op(ctx)
         if step is None:
             return None
@@ -189,6 +196,7 @@ class UntilOk(Struct, frozen=True):
         return result, UntilOk(inner, pending)
 
     def update(self, ctx: Context, event: Op) -> Generator:
+        """Pass on a history event, and finish if it is the ok completion of an emitted op."""
         inner = self.inner.update(ctx, event) if self.inner.wants_events else self.inner
         if event.process not in self.pending or event.type == "invoke":
             return UntilOk(inner, self.pending, self.done)
@@ -219,6 +227,7 @@ class RetryGenerator(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Emit the earliest queued attempt once it is due. End when all ops are finished."""
         if not self.queue:
             return (PENDING, self) if self.pending else None
         first = self.queue[0]
@@ -233,6 +242,7 @@ class RetryGenerator(Struct, frozen=True):
         )
 
     def update(self, ctx: Context, event: Op) -> Generator:
+        """Queue a retry if `event` completes an attempt unsuccessfully and attempts remain."""
         attempt = self.pending.get(event.process)
         if attempt is None or event.type == "invoke":
             return self
@@ -266,11 +276,13 @@ class TraceGenerator(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Poll the wrapped generator for an op, and log the result."""
         step = self.inner.op(ctx)
         self.log(f"{self.name} at {ctx.time}: {'ends' if step is None else step[0]}")
         return None if step is None else (step[0], TraceGenerator(self.name, self.log, step[1]))
 
     def update(self, ctx: Context, event: Op) -> Generator:
+        """Log a history event, and pass it to the wrapped generator."""
         self.log(f"{self.name} at {ctx.time}: receives {event}")
         inner = self.inner.update(ctx, event) if self.inner.wants_events else self.inner
         return TraceGenerator(self.name, self.log, inner)
@@ -285,6 +297,7 @@ class ValidatingGenerator(WrapperGenerator, frozen=True):
     """Asserts that every result of its inner generator is legal in the context."""
 
     def op(self, ctx: Context) -> GeneratorStep:
+        """Poll the wrapped generator for an op, and assert that the result is legal in `ctx`."""
         step = self.inner.op(ctx)
         if step is None:
             return None

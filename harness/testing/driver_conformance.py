@@ -176,7 +176,10 @@ def send_numbers(
 
 
 def check_admin_op_blocks_next_action() -> ScenarioCoroutine:
-    """Check that an admin operation completes before the next action, and is not recorded."""
+    """Check that an admin operation finishes before the next nemesis action begins.
+
+    It must not appear in the history as a client operation.
+    """
     evidence = yield from inject(RunAdminOp(invoke("put", 5, node="n2")), KillNode("n2"))
     assert evidence == {"signal": 9}, evidence
     assert (yield from inject(RunAdminOp(invoke("echo", 7)))) == {"type": "ok", "value": 7}
@@ -210,7 +213,7 @@ def check_unanswered_admin_op_times_out() -> ScenarioCoroutine:
 
 
 def check_view_has_latest_membership() -> ScenarioCoroutine:
-    """Check that the view has the latest membership, even if the node that reported it is down."""
+    """Check that the nemesis sees the latest membership, even if the reporting node is down."""
     assert (yield GetView()).members == ()
     yield from expect_ok("members", (["n1", "n2"], 2), node="n1")
     yield from expect_ok("members", (["n3"], 1), node="n3")
@@ -237,7 +240,7 @@ def assert_clock_offset(offset: Nanos, tolerance: Nanos) -> ScenarioCoroutine:
 
 
 def check_clock_bump_and_reset(tolerance: Nanos = 0) -> ScenarioCoroutine:
-    """Check that a bump shifts one node's clock in either direction, and survives a restart."""
+    """Check that a clock jump in either direction affects one node, and survives a restart."""
     yield from assert_clock_offset(0, tolerance)
     for delta in (-100 * SECOND, 100 * SECOND):
         evidence = yield from inject(BumpClock("n1", delta))
@@ -718,7 +721,7 @@ def invoke_after_info() -> ScenarioCoroutine:
 
 
 def check_info_retires_process() -> ScenarioCoroutine:
-    """Check that a thread keeps its client until an indeterminate result, then gets a new one."""
+    """Check that a thread gets a new client after an indeterminate result, and not before."""
     first, second = (yield RunOp("echo")), (yield RunOp("echo"))
     home, _, number = first.session.partition("/")
     assert second.session == f"{home}/{int(number) + 1}", (first, second)

@@ -122,12 +122,14 @@ class EchoNode:
         self.broken = False
 
     def start(self, records: Sequence[EchoRecord | EchoSnapshot], now: Nanos) -> Iterable[Effect]:
+        """Restore the node's values from the records on its disk."""
         self.values = []
         for record in records:
             self.values += record.values if isinstance(record, EchoSnapshot) else [record.value]
         return ()
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
+        """Handle a client's request or a peer's message, and return the resulting effects."""
         if isinstance(message, EchoNumber):
             self.received.append(message.number)
             return ()
@@ -147,7 +149,10 @@ class EchoNode:
     def _handle_request(
         self, source: NodeId, request: EchoRequest, now: Nanos
     ) -> tuple[list[Effect], Any]:
-        """Return a request's effects and reply value. Ellipsis suppresses the automatic reply."""
+        """Execute a client's request, and return its effects and the value to reply with.
+
+        The value is Ellipsis if the caller must not send a reply.
+        """
         value = request.value
         match request.f:
             case "echo":
@@ -189,14 +194,17 @@ class EchoNode:
         return [], self._query(request.f)
 
     def _query(self, f: str) -> Any:
+        """Answer a read-only request: "list", "heard", "alarms", or else the request count."""
         lists = {"list": self.values, "heard": self.received, "alarms": self.alarms}
         return list(lists[f]) if f in lists else self.request_count
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+        """Record that an alarm timer has fired, with its requested and actual delay."""
         self.alarms.append((int(name), now - self.set_at[name]))
         return ()
 
     def dump(self) -> NodeState:
+        """Return the node's stored values, as both its state and its log."""
         return make_node_state(list(self.values), list(self.values))
 
 
@@ -214,6 +222,7 @@ class EchoClient:
         self.last_id = 0
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
+        """Send `op` to its node as a request, and start its timeout."""
         self.last_id += 1
         timer_name = f"limit {op.process}"
         self.pending[timer_name] = (self.last_id, op)
@@ -224,6 +233,7 @@ class EchoClient:
         )
 
     def receive(self, source: NodeId, message: EchoReply, now: Nanos) -> Iterable[Effect]:
+        """Complete the operation that a reply belongs to as ok. Ignore a late reply."""
         timer_name = next(
             (name for name, (id, _) in self.pending.items() if id == message.id), None
         )
@@ -238,6 +248,7 @@ class EchoClient:
         return effects
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+        """Complete the operation whose timeout has expired as info."""
         if name not in self.pending:
             return ()
         _, op = self.pending.pop(name)
@@ -248,6 +259,7 @@ class EchoInvariants:
     """An invariant that is violated once a node has received a "break" request."""
 
     def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
+        """Raise InvariantViolationError if any node has received a "break" request."""
         for name, machine in state_machines.items():
             if isinstance(machine, EchoNode) and machine.broken:
                 raise InvariantViolationError(
@@ -276,9 +288,11 @@ class EchoSystem(StateMachineSystem):
         self.timeout = parse_duration(timeout)
 
     def node(self, node_id: NodeId, rng: Random) -> EchoNode:
+        """Create the state machine of a node."""
         return EchoNode()
 
     def client(self, client_id: NodeId, home: NodeId, rng: Random) -> EchoClient:
+        """Create a client that sends to the node `home` unless an operation names another."""
         return EchoClient(home, self.timeout)
 
     def invariants(self) -> EchoInvariants:

@@ -105,11 +105,13 @@ class _ScriptedNemesis:
         self._view: ClusterView | None = None
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
+        """Return the actions that are pickled in `op.value`, and remember `view` for the result."""
         self._view = view
         actions: Sequence[Action] = pickle.loads(op.value)
         return actions
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
+        """Return `op` with the pickled cluster view and action results as its value."""
         return structs.replace(op, value=pickle.dumps((self._view, list(results))))
 
 
@@ -127,9 +129,11 @@ class _ScenarioInterpreter:
         self.reported_count = 0  # Operations already returned by GetNewOps.
 
     def start(self, now: Nanos) -> Sequence[DriverCommand]:
+        """Start the scenario, and return the driver commands for its first step."""
         return self._resume(None, now)
 
     def on_wake(self, now: Nanos) -> Sequence[DriverCommand]:
+        """Continue the scenario after a wait, or inject the actions whose delay has passed."""
         if isinstance(self.step, WaitFor):
             return self._resume(None, now)
         delayed = self.step[-1] if isinstance(self.step, Sequence) else self.step
@@ -137,10 +141,12 @@ class _ScenarioInterpreter:
         return (self._make_command(0, InjectActions(delayed.actions), now),)
 
     def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
+        """Record an observed event, which causes no commands."""
         self._record(structs.replace(op, time=now))
         return ()
 
     def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
+        """Record a completion, and resume the scenario once its whole current step is done."""
         view, value = pickle.loads(op.value) if op.process == NEMESIS else (None, op.value)
         op = structs.replace(op, time=now, index=len(self.ops), value=value)
         self.ops.append(op)
@@ -158,6 +164,7 @@ class _ScenarioInterpreter:
         return self._resume(self.results, now) if not self.pending_count else ()
 
     def _resume(self, result: Any, now: Nanos) -> Sequence[DriverCommand]:
+        """Send `result` to the scenario, and return the driver commands for its next step."""
         try:
             step = self.step = self.coroutine.send(result)
             while isinstance(step, GetNewOps):
@@ -178,6 +185,7 @@ class _ScenarioInterpreter:
     def _make_command(
         self, thread: int, step: RunOp | InjectActions | GetView, now: Nanos
     ) -> DriverCommand:
+        """Build the driver command that executes a scenario step, and record its invocation."""
         if isinstance(step, RunOp):
             node = step.node if step.node is not None else UNSET
             op = invoke(
@@ -198,6 +206,7 @@ class _ScenarioInterpreter:
         return InjectCommand(structs.replace(op, value=pickle.dumps(actions)))
 
     def _record(self, op: Op) -> None:
+        """Append `op` to the scenario's history, with the next index."""
         self.ops.append(structs.replace(op, index=len(self.ops)))
 
 

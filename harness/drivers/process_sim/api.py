@@ -58,7 +58,7 @@ class SimulatedProgram:
         self._simulator.kill(self._process)
 
     def save_output(self) -> None:
-        """Copy the log into memory, so that `output` works after the simulation is closed."""
+        """Copy the program's log into memory, so that `output` outlives the simulation."""
         self._saved_output = self.output
 
 
@@ -265,10 +265,15 @@ class Simulation:
         self.close()
 
     def _on_process_exit(self, process: GuestProcess) -> None:
+        """Stop the current `run` call if the program that it waits for has exited."""
         if self._awaited_program is not None and self._awaited_program.exit_code is not None:
             self._simulator.should_stop = True
 
     def _poll_condition(self, run_id: int, condition: Callable[[], object]) -> None:
+        """Stop the simulator if `condition()` is true, and schedule the next check.
+
+        Polling ends when the `run` call with the number `run_id` is no longer the latest.
+        """
         if run_id == self._run_count and not self._simulator.should_stop:
             self._simulator.should_stop = bool(condition())
             self._simulator.call_at(
@@ -276,6 +281,7 @@ class Simulation:
             )
 
     def _on_timeout(self, run_id: int) -> None:
+        """Stop the simulator because `run` call number `run_id` has timed out, if it is active."""
         if run_id == self._run_count:
             self._simulator.should_stop = self._timed_out = True
 

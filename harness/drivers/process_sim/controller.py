@@ -37,18 +37,23 @@ class RemoteInterpreter:
     """An `InterpreterPort` that forwards each call to the interpreter in Weaklink's process."""
 
     def start(self, now: Nanos) -> Sequence[DriverCommand]:
+        """Tell the interpreter that the run has started, and return its first commands."""
         return self._request(InterpreterCall("start", now))
 
     def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
+        """Report a completed operation to the interpreter, and return its next commands."""
         return self._request(InterpreterCall("completed", now, op))
 
     def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
+        """Report an unsolicited event to the interpreter, and return its next commands."""
         return self._request(InterpreterCall("observed", now, op))
 
     def on_wake(self, now: Nanos) -> Sequence[DriverCommand]:
+        """Tell the interpreter that its wake-up time has come, and return its next commands."""
         return self._request(InterpreterCall("woken", now))
 
     def _request(self, step: InterpreterCall) -> Sequence[DriverCommand]:
+        """Execute an interpreter call in Weaklink's main process, and return its commands."""
         return decode_commands(call_simulator("step", encode(step)))
 
 

@@ -50,6 +50,7 @@ def encode_commands(commands: Sequence[DriverCommand]) -> bytes:
 
 
 def _to_wire(command: DriverCommand) -> WireCommand:
+    """Convert a driver command to the compact form in which it is sent between processes."""
     if isinstance(command, InvokeCommand):
         return WireCommand(command.thread, command.op)
     if isinstance(command, InjectCommand):
@@ -62,6 +63,7 @@ def decode_commands(data: bytes) -> list[DriverCommand]:
 
 
 def _from_wire(wire: WireCommand) -> DriverCommand:
+    """Convert a command from the compact form in which it was sent between processes."""
     if wire.op is None:
         return StopCommand() if wire.thread_or_time < 0 else WakeCommand(wire.thread_or_time)
     return (

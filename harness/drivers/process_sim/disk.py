@@ -32,7 +32,10 @@ class DurabilityTracker:
         self._pinned_fds: dict[int, int] = {}
 
     def sync(self, path: str = "") -> None:
-        """Record that a file or directory was synced. An empty `path` means all files."""
+        """Make the contents of `path`, and all directory entries, survive a simulated power loss.
+
+        An empty `path` means all files. A path outside the tracked directory is ignored.
+        """
         if path and not f"{path}/".startswith(f"{self._root}/"):
             return
         self._snapshot_entries()
@@ -46,7 +49,7 @@ class DurabilityTracker:
             os.close(self._pinned_fds.pop(inode))
 
     def _snapshot_entries(self) -> None:
-        """Record the current directory entries as durable."""
+        """Record all current file and directory names as those that survive a power loss."""
         self._directories, self._entries = [], {}
         # os.walk lists links to directories among the subdirectories.
         for directory, subdirectories, names in os.walk(self._root):
@@ -59,9 +62,12 @@ class DurabilityTracker:
                     self._entries[name] = os.readlink(name)
 
     def apply_power_loss(self, torn: bool, tear_fraction: float) -> dict[str, int]:
-        """Revert the files to their durable state, and return counts of what was lost.
+        """Simulate a power loss by reverting the tracked files to their last synced state.
 
         If `torn`, part of the unsynced data survives. See `power_loss.apply_power_loss`.
+
+        Returns:
+            Counts of the lost data, keyed by what was counted.
         """
         root, durable = Path(self._root), Path(f"{self._root}.left")
         for directory in (self._root, *self._directories):
@@ -83,7 +89,7 @@ class DurabilityTracker:
         return lost
 
     def close(self) -> None:
-        """Close the files that were kept open."""
+        """Close the synced files, which are kept open so that their inodes are not reused."""
         for fd in self._pinned_fds.values():
             os.close(fd)
         self._pinned_fds.clear()

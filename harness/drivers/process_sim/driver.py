@@ -147,6 +147,7 @@ def _client_modules(system: System) -> list[str]:
 
 
 def _log_for_controller(message: str) -> None:
+    """Write a message from the controller process to the debug log, with secrets redacted."""
     COMMAND_LOGGER.debug("%s", redact(message))
 
 
@@ -227,7 +228,9 @@ class _ControllerSession:
         }
 
     def drive(self, client_modules: Sequence[str]) -> DriverResult:
-        """Run the controller to completion, with `client_modules` preloaded.
+        """Start the simulated process that drives the test, and return the test's result.
+
+        `client_modules` names the client libraries that the process imports in advance.
 
         Raises:
             WeaklinkError: If the controller reports an error or crashes.
@@ -263,7 +266,10 @@ class _ControllerSession:
         return self._result
 
     def files_outside_data(self) -> Iterator[str]:
-        """Yield the files that programs left in their node or home directories, outside {data}."""
+        """Yield the names of files that node programs wrote outside their data directory.
+
+        Only each node's own directory and its home directory are searched.
+        """
         for directory, initial in self._initial_files.items():
             expected = initial | {
                 path.name for path in directory.glob(antithesis_assertions.ASSERTION_FILE_GLOB)
@@ -278,6 +284,7 @@ class _ControllerSession:
             yield from (f"~/{file} of {directory.name}" for file in leftovers)
 
     def _on_process_exit(self, process: GuestProcess) -> None:
+        """Stop the simulation if the controller exited, or notify it if its child exited."""
         if process.name == CONTROLLER_NAME and not process.parent_pid:
             self._simulator.should_stop = True
         elif process.sim_pid in self._started:
@@ -291,6 +298,7 @@ class _ControllerSession:
     # The run
 
     def _call_interpreter(self, data: bytes) -> bytes:
+        """Execute an encoded `InterpreterCall`, and return the encoded commands that result."""
         call, interpreter = decode_call(data), self._interpreter
         if call.method == "start":
             origin, plan = self._simulator.now - call.now, self._run_spec[0]
@@ -309,6 +317,7 @@ class _ControllerSession:
         )
 
     def _open_debugger(self) -> None:
+        """Open the debugger in the node that `--debug` names, if that node is running."""
         assert self.pending_breakpoint
         on_node = (p for p in self._started.values() if p.host.name == self.pending_breakpoint[0])
         if process := next((p for p in on_node if p.sim_pid in self._simulator.processes), None):
@@ -316,9 +325,14 @@ class _ControllerSession:
             self._simulator.open_debugger(process)
 
     def _report_status(self, status: bytes) -> None:
+        """Pass a pickled `DriverStatus` from the controller process to the progress callback."""
         self._on_status(pickle.loads(status))
 
     def _finish(self, result: bytes, hook_effect: str) -> None:
+        """Store the run's pickled result or error, and stop the simulation.
+
+        `hook_effect` is copied to the `effect` attribute of this process's `DriverConfigHook`.
+        """
         self._result = pickle.loads(result)
         if hook := self._run_spec[2]:
             hook.effect = hook_effect
@@ -367,10 +381,11 @@ class _ControllerSession:
         )
 
     def _set_process_state(self, host: str, sim_pid: int, state: str) -> str:
-        """Kill ("gone"), pause ("stopped") or resume a node.
+        """Kill, pause or resume a node, for a `state` of "gone", "stopped" or any other value.
 
         Returns:
-            A description of the kill point at which the process was killed, or "".
+            Where the process was when it was killed, such as "after sending". It is "" unless
+                `_arm_kill_point` delayed the kill.
         """
         if state == "gone":
             self._simulator.kill(self._started[sim_pid])
@@ -383,7 +398,11 @@ class _ControllerSession:
         return self._started[sim_pid].kill_point
 
     def _arm_kill_point(self, sim_pid: int) -> bool:
-        """Choose a kill point for a node, and arm it. Return False to kill the node immediately."""
+        """Try to delay a node's kill until one of its next sends or file writes.
+
+        Returns:
+            Whether the kill was delayed. If False, the caller must kill the node immediately.
+        """
         process = self._started[sim_pid]
         is_up = process.sim_pid in self._simulator.processes and not process.host.is_paused
         if not is_up or self._simulator.now < self._paused_until.get(process.host.name, 0):
@@ -402,7 +421,9 @@ class _ControllerSession:
         return True
 
     def _track_durability(self, node: str, node_dir: str) -> Any:
-        """Begin tracking what a node syncs. Called before the node starts.
+        """Start recording which data a node syncs to disk, so that a power loss can be simulated.
+
+        This is called before the node starts.
 
         Returns:
             None, or `("error", pickled_exception)` if disk faults are unavailable.
@@ -421,6 +442,7 @@ class _ControllerSession:
         return None
 
     def _apply_power_loss(self, node: str, torn: bool, tear_fraction: float) -> dict[str, int]:
+        """Discard a node's unsynced data (only part if `torn`), and return counts of the loss."""
         disk = self._simulator.hosts[node].disk
         assert disk is not None
         return disk.apply_power_loss(torn, tear_fraction)
@@ -435,10 +457,10 @@ class _ControllerSession:
     # Triggers
 
     def _watch_node(self, node: str) -> bool:
-        """Start matching a node's log output and file changes against the triggers.
+        """Start checking a node's log output and file changes for events that trigger faults.
 
         Returns:
-            False if the node cannot report these itself, because it runs without the libc shim.
+            Whether the node can report these events. It cannot if it runs without the libc shim.
         """
         started = [process for process in self._started.values() if process.host.name == node]
         if not self._simulator.shim_path or any(
@@ -450,10 +472,10 @@ class _ControllerSession:
         return True
 
     def _on_file_changed(self, node: str, path: str, is_new: bool) -> Nanos:
-        """Check the triggers after a node changed a data file, or its log if `path` is empty.
+        """Check whether a node's write to a data file, or its log ("" path), triggers a fault.
 
         Returns:
-            How long the node must pause so that a fault can hit at this point. 0 if no trigger
+            How long the node must pause so that the fault hits it at this point, or 0 if no trigger
                 fired.
         """
         if node not in self._log_offsets:
@@ -472,6 +494,7 @@ class _ControllerSession:
         return TRIGGER_PAUSE * has_triggered
 
     def _on_trigger(self, node: str, trigger: str, description: str) -> None:
+        """Tell the controller process that a fault trigger fired, and briefly pause `node`."""
         simulator = self._simulator
         self._paused_until[node] = simulator.now + TRIGGER_PAUSE
         simulator.call_at(
@@ -484,6 +507,7 @@ class _ControllerSession:
     # Links
 
     def _apply_link_fault(self, action: bytes) -> None:
+        """Add a msgpack-encoded `DropLinks` or `ShapeLinks` fault to the simulated network."""
         self._simulator.network.add(msgspec.msgpack.decode(action, type=DropLinks | ShapeLinks))
 
     def _route_port(self, port: int, host: str) -> None:

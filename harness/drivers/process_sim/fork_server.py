@@ -109,7 +109,10 @@ class ForkServer:
             self.modules = {name.partition(".")[0] for name in (*names, "sitecustomize")}
 
     def fork(self, *launch_args: object) -> int:
-        """Fork a process in a new session, and return its real PID.
+        """Have the server fork and start a program, and return the child's operating system PID.
+
+        `launch_args` are the mode, target and argv of a `PythonCommand`, then the environment,
+        working directory and log path.
 
         Raises:
             OSError: If the server has died or does not respond.
@@ -144,6 +147,7 @@ class ForkServer:
             self._popen.wait()
 
     def _request(self, request: bytes) -> int:
+        """Send an encoded request to the fork server, and return its integer response."""
         try:
             self._socket.sendall(request)
             return int(INT32.unpack(self._recv_exactly(INT32.size))[0])
@@ -161,6 +165,7 @@ class ForkServer:
 
 
 def _encode_frame(*values: Any) -> bytes:
+    """Serialize `values` with marshal, prefixed with their length, for the fork server."""
     data = marshal.dumps(values, 2)  # In later versions, the bytes depend on reference counts.
     return INT32.pack(len(data)) + data
 
@@ -173,7 +178,10 @@ class ForkedProcess:
         self._returncode: int | None = None
 
     def poll(self) -> int | None:
-        """Return the exit code, or None before `wait`. The PID cannot be reused until then."""
+        """Return the exit code if `wait` has been called, and otherwise None.
+
+        The process is not reaped here, so its PID cannot be reused before `wait`.
+        """
         return self._returncode
 
     def wait(self) -> int:
@@ -199,10 +207,10 @@ def close_all() -> None:
 def fork_program(
     command: Sequence[str], environment: Mapping[str, str], cwd: str, log: str, start_time: Nanos
 ) -> ForkedProcess | None:
-    """Start a program from its fork server, creating the server if necessary.
+    """Start a Python program by forking it from a server that has preloaded its imports.
 
-    The environment must preload the libc shim. `start_time` is the wall-clock time at the start of
-    the simulation.
+    The server is created if necessary. `environment` must preload the libc shim. `start_time` is
+    the wall-clock time at the start of the simulation.
 
     Returns:
         The process, or None if the program must be started normally, such as a shell script.
@@ -256,6 +264,7 @@ def fork_program(
 
 
 def _get_server(key: ForkServerKey) -> ForkServer:
+    """Return the cached fork server for `key`, or start one. Stop the oldest unused servers."""
     server = _servers.pop(key, None)
     if server is not None and server.has_died:
         server.close()
@@ -357,7 +366,11 @@ def _find_local_module_files(name: str, search_path: Sequence[str]) -> list[Path
 def _imports_in_files(
     files: Sequence[Path], search_path: Sequence[str], seen: set[Path]
 ) -> Generator[str, None, bool]:
-    """Yield the leading imports of `files`, and return whether they contain nothing else."""
+    """Yield the import statements at the top of `files`, skipping the files in `seen`.
+
+    Imports of modules in `search_path` are followed recursively. The generator stops at the first
+    statement that is not an import, and returns whether there was none.
+    """
     for file in files:
         if file not in seen:
             seen.add(file)
@@ -371,7 +384,11 @@ def _imports_in_files(
 def _imports_in_source(
     source: bytes, search_path: Sequence[str], seen: set[Path]
 ) -> Generator[str, None, bool]:
-    """Yield the leading imports of `source`, and return whether it contains nothing else."""
+    """Yield the import statements at the top of `source`.
+
+    Imports of modules in `search_path` are followed recursively. The generator stops at the first
+    statement that is not an import, and returns whether there was none.
+    """
     imports, has_only_imports = _leading_imports(source)
     for name, statement in imports:
         local_files = _find_local_module_files(name, search_path)
@@ -384,7 +401,10 @@ def _imports_in_source(
 
 @functools.lru_cache(64)
 def _leading_imports(source: bytes) -> tuple[list[tuple[str, str]], bool]:
-    """Return the leading imports as (module, statement), and whether nothing else follows.
+    """Parse the import statements at the top of a Python source file.
+
+    Returns:
+        The `(module, statement)` pairs, and whether the file consists only of imports.
 
     >>> _leading_imports(b"'Doc.'; import a, b.c as d; from e import f; f(); import g")
     ([('a', 'import a'), ('b.c', 'import b.c'), ('e', 'from e import f')], False)

@@ -65,12 +65,12 @@ class FsOverlay:
                 self.limitation = f"files written to other mounts remain after the run: {reason}"
 
     def close(self) -> None:
-        """Stop the helper process. The namespace disappears when its last process exits."""
+        """Stop the process that keeps the overlay's mount namespace alive."""
         with self._helper:
             self._helper.kill()
 
     def collect_writes(self, destination: Path) -> list[str]:
-        """Move the files that programs wrote to `destination`.
+        """Move the files that simulated programs wrote to the overlay into `destination`.
 
         Compiled modules go to their real `__pycache__` directory instead.
 
@@ -90,7 +90,7 @@ class FsOverlay:
         return sorted(names)
 
     def _changed_files(self) -> Iterator[tuple[Path, Path]]:
-        """Yield `(path as programs see it, file in the upper layer)` for each changed file."""
+        """Yield `(path seen by programs, real location)` for each file changed in the overlay."""
         for i, overlaid in enumerate(self._overlaid):
             upper = self._layers_dir / str(i)
             for directory, _, names in os.walk(upper):

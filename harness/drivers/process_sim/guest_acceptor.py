@@ -39,7 +39,7 @@ class GuestAcceptor:
         self.pending: list[GuestProcess] = []
 
     def accept_all(self) -> None:
-        """Wait until all new processes have connected, and schedule their first turns."""
+        """Wait until all newly started processes have connected, and schedule each to run."""
         simulator = self._simulator
         deadline = time.monotonic() + TURN_TIMEOUT_S
         while waiting := [process for process in self.pending if not process.is_connected]:
@@ -60,6 +60,7 @@ class GuestAcceptor:
         self.pending.clear()
 
     def _send_settings(self, process: GuestProcess) -> None:
+        """Send a newly connected process its settings, such as its host name, clock and seed."""
         simulator, host = self._simulator, process.host
         settings = {
             "host": host.name,
@@ -79,6 +80,7 @@ class GuestAcceptor:
 
 
 def _not_python_error(process: GuestProcess, *, timed_out: bool) -> InfrastructureError:
+    """Build the error for a process that exited or timed out before it started Python."""
     if timed_out:
         event = f"did not start a Python interpreter within {TURN_TIMEOUT_S:g} s"
     elif process.exit_code == seccomp.SIGSYS_EXIT_CODE:

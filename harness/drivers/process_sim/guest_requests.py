@@ -29,9 +29,17 @@ class ProcessControl(SimulatorCore, Protocol):
     scheduler: SeededScheduler
     notes: dict[RunNote, None]
 
-    def fork(self, parent: GuestProcess) -> GuestProcess: ...
-    def kill(self, process: GuestProcess) -> None: ...
-    def remove(self, process: GuestProcess) -> None: ...
+    def fork(self, parent: GuestProcess) -> GuestProcess:
+        """Register and return a child process that `parent` is about to start."""
+        ...
+
+    def kill(self, process: GuestProcess) -> None:
+        """Kill a process and its descendants."""
+        ...
+
+    def remove(self, process: GuestProcess) -> None:
+        """Kill a single process if it still runs, and remove it from the simulation."""
+        ...
 
 
 class GuestRequests:
@@ -68,7 +76,10 @@ class GuestRequests:
             termios.tcsetattr(0, termios.TCSADRAIN, self._terminal_modes)
 
     def reject_real_socket(self, process: GuestProcess, program: str = "") -> NoReturn:
-        """Raise an error because a child `program`, or else C code, has opened a real socket."""
+        """Raise the error for a simulated process that has opened a real socket.
+
+        `program` names the child process that opened it, or is "" if the process's own C code did.
+        """
         if program:
             message = f"{process.name} has started {program}, which opened a socket"
             raise InfrastructureError(
@@ -90,14 +101,19 @@ class GuestRequests:
         )
 
     def _choose(self, process: GuestProcess, label: str, bound: int) -> int:
+        """Return the scheduler's choice, normally in `range(bound)`, for the decision `label`."""
         return self._simulator.scheduler.choose_jitter(f"{label} {process.host.name}", bound)
 
     def _thread_delay(self, process: GuestProcess, thread: int, location: str) -> Nanos:
-        """Return how long a thread is suspended before it continues."""
+        """Return how long the scheduler delays a thread that is about to use a lock, or 0.
+
+        `location` describes the thread's position in the source code, for the report.
+        """
         description = f"a thread of {process.name}{f' in {location}' if location else ''}"
         return self._simulator.scheduler.step_delay((process.sim_pid, thread), lambda: description)
 
     def _add_note(self, process: GuestProcess, text: str) -> None:
+        """Add a warning from a simulated process to the notes of the run."""
         self._simulator.notes[
             RunNote(NoteCode.SIMULATED_PROCESS_WARNING, f"{process.name}: {text}")
         ] = None
@@ -105,15 +121,24 @@ class GuestRequests:
     def _register_native_library(
         self, process: GuestProcess, library: str, alternative: str
     ) -> None:
+        """Record that a process imported a library whose C code may open real sockets.
+
+        If it does so later, the error message names `library` and suggests `alternative`.
+        """
         self._native_libraries.setdefault(process.name, {})[library] = alternative
 
     def _register_pid(self, process: GuestProcess, child: int, pid: int) -> None:
+        """Record the operating system `pid` of the child process whose simulated PID is `child`."""
         self._simulator.processes[child].track_pid(pid)
 
     def _send_signal(
         self, process: GuestProcess, sim_pid: int, signal: int, to_descendants: bool = False
     ) -> bool:
-        """Signal a process of the same host, and return whether it exists."""
+        """Send a signal from `process` to the process `sim_pid`, and optionally its descendants.
+
+        Returns:
+            Whether the target exists on the sender's host.
+        """
         simulator = self._simulator
         target = simulator.processes.get(sim_pid)
         if target is None or target.host is not process.host:
@@ -130,7 +155,10 @@ class GuestRequests:
         return True
 
     def _reach_kill_point(self, process: GuestProcess, point: str) -> None:
-        """Kill the whole node of a process that has reached the point chosen for a kill."""
+        """Kill a node, because its `process` has reached the send or write chosen for a crash.
+
+        `point` describes that moment for the report, such as "after sending".
+        """
         simulator = self._simulator
         while process.parent_pid:
             process = simulator.processes[process.parent_pid]
@@ -138,11 +166,12 @@ class GuestRequests:
         simulator.call_at(simulator.now, simulator.kill, process)
 
     def _sync(self, process: GuestProcess, path: str) -> None:
+        """Record that a process synced `path`, so that its data survives a power loss."""
         if process.host.disk:
             process.host.disk.sync(path)
 
     def _wake_neighbors(self, process: GuestProcess) -> None:
-        """Make the other processes of the host poll the state that they share with this one."""
+        """Wake the other processes on the same host, so that they check their shared pipes."""
         simulator = self._simulator
         for other in simulator.processes_on(process.host):
             if other is not process:
@@ -159,4 +188,5 @@ class GuestRequests:
         return os.ttyname(0)
 
     def _quit_debugger(self, process: GuestProcess) -> NoReturn:
+        """Abort the whole run, because the user has quit the debugger."""
         raise KeyboardInterrupt

@@ -198,9 +198,9 @@ class GuestProcess:
         self.track_pid(self.popen.pid)
 
     def track_pid(self, pid: int) -> None:
-        """Record the real PID of the launched process.
+        """Record the operating system PID of the launched process, so that it can be killed.
 
-        It may be a shell that starts Python, possibly several times.
+        The process may be a shell that starts Python, possibly several times.
         """
         with suppress(ProcessLookupError):  # It has already exited.
             self._launcher_pidfd = pidfd_open(pid)
@@ -215,13 +215,16 @@ class GuestProcess:
         return host_files.read_tail(self._log_path, 3)
 
     def sigsys_location(self) -> str:
-        """Return the source location of the last SIGSYS stack dump in the log, or ""."""
+        """Return where the process was when SIGSYS killed it, as "function (file:line)".
+
+        The location comes from the last stack dump in its log, and is "" if there is none.
+        """
         stack = Path(self._log_path).read_text(errors="replace").rpartition("Stack (most recent")[2]
         match = re.search(r'File "(.+)", line (\d+) in (.+)', stack)
         return f"{match[3]} ({match[1]}:{match[2]})" if match else ""
 
     def attach(self, connection: socket.socket) -> None:
-        """Adopt the connection of an interpreter that has just connected."""
+        """Take over the socket of a Python interpreter that has connected as this process."""
         self._connection, self.has_connected, self._recv_buffer = connection, True, bytearray()
         # A Python-level timeout would cost an extra system call per read.
         connection.setsockopt(
@@ -231,18 +234,21 @@ class GuestProcess:
         self._guest_pidfd = pidfd_open(int.from_bytes(peer, sys.byteorder))
 
     def send(self, now: Nanos, events: Sequence[Any]) -> None:
-        """Start the process's turn with `events`, or respond to its request."""
+        """Resume the process at time `now`, with new input or the response to its request."""
         frame = marshal.dumps((now, list(events)), 4)
         assert self._connection is not None
         with suppress(BrokenPipeError):  # It has exited, which `receive` detects.
             self._connection.sendall(len(frame).to_bytes(4, "little") + frame)
 
     def receive(self) -> tuple[str, Nanos | None, list[GuestMessage]]:
-        """Return the process's next frame: `(kind, until, messages)`.
+        """Wait until the process blocks, and return `(kind, until, messages)`.
+
+        `kind` is "wait" (idle until the time `until`), "ask" (needs a response), "exec" or "end".
+        `messages` are its requests to the simulator.
 
         Raises:
             EOFError: If the process has exited.
-            InfrastructureError: If its turn exceeds `TURN_TIMEOUT_S`.
+            InfrastructureError: If it runs for more than `TURN_TIMEOUT_S` without blocking.
         """
         assert self._connection is not None
         buffer = self._recv_buffer

@@ -99,7 +99,7 @@ class _ServerConnection:
         self.unacked_bytes = 0
 
     def flush(self) -> int:
-        """Write as much buffered input as the server accepts, and return the number of bytes."""
+        """Send buffered client data to the server without blocking, and return the bytes sent."""
         size = 0
         with suppress(BlockingIOError, BrokenPipeError, ConnectionResetError):
             while self.send_buffer:
@@ -160,7 +160,7 @@ class NativeServer(GuestProcess):
         log_path: str,
         shim_path: str,
     ) -> None:
-        """Prepare the server, which starts in its first turn.
+        """Prepare to run a native server, which starts when the simulator first schedules it.
 
         `shim_path` is ignored, because the server shim replaces the libc shim.
 
@@ -191,7 +191,7 @@ class NativeServer(GuestProcess):
         }
 
     def send(self, now: Nanos, events: Sequence[Any]) -> None:
-        """Run the server's turn with `events`, or continue it with the response to its request."""
+        """Run the server until it blocks, given new input or the response to its request."""
         if self._current_turn is None:
             self._current_turn = self._run_turn(now, events)
             self._next_frame = next(self._current_turn)
@@ -199,7 +199,11 @@ class NativeServer(GuestProcess):
             self._next_frame = self._current_turn.send(events[0])
 
     def receive(self) -> GuestFrame:
-        """Return the frame that the last `send` produced, or raise EOFError if there is none."""
+        """Return the output of the last `send` call, in the form of `GuestProcess.receive`.
+
+        Raises:
+            EOFError: If there is none, because the server has exited.
+        """
         frame, self._next_frame = self._next_frame, None
         if frame is None:
             raise EOFError
@@ -208,6 +212,7 @@ class NativeServer(GuestProcess):
         return frame
 
     def kill_and_reap(self) -> None:
+        """Kill all of the server's processes, and close its client connections."""
         if self.popen is not None and self.popen.poll() is None:
             # Stop all processes first, so that none observes another's death.
             for _, pid in sorted(self._quiescence.pids.items()):
@@ -223,6 +228,11 @@ class NativeServer(GuestProcess):
     # A turn
 
     def _run_turn(self, now: Nanos, events: Sequence[Any]) -> Generator[GuestFrame, Any, None]:
+        """Deliver `events` to the server at time `now`, and run it until it is idle.
+
+        This yields `(kind, until, messages)` tuples for the simulator, as in
+        `GuestProcess.receive`. After an "ask", the simulator sends the response into the generator.
+        """
         assert self._page is not None
         struct.pack_into("2q", self._page, 0, now, self.host.start_time + self._clock_offset(now))
         struct.pack_into("q", self._page, TRACK_SYNCS_OFFSET, self.host.disk is not None)
@@ -255,6 +265,7 @@ class NativeServer(GuestProcess):
         yield "wait", min((when for when, *_ in self._pending_wakeups()), default=None), messages
 
     def _spawn(self, seed: str) -> None:
+        """Start the server's real process in new namespaces, with its randomness from `seed`."""
         rng = Random(seed)
         environment = {**self._environment, "WEAKLINK_RANDOM": str(rng.getrandbits(63))}
         self._max_steps = rng.choice(MAX_STEPS_CHOICES)
@@ -278,6 +289,7 @@ class NativeServer(GuestProcess):
                 ) from None
 
     def _handle_event(self, kind: str, *args: Any) -> None:
+        """Apply a simulator event, such as a signal or incoming data, to the server."""
         if kind == "signal" and self._guest_pidfd >= 0:
             pidfd_send_signal(self._guest_pidfd, args[0])
         elif kind == "doom sends":
@@ -309,7 +321,10 @@ class NativeServer(GuestProcess):
             )
 
     def _send_response(self, endpoint_id: int, data: bytes) -> None:
-        """Queue the server's output, or drop it and request a kill at an armed kill point."""
+        """Queue data from the server for the client of the connection `endpoint_id`.
+
+        If the server was chosen to crash before this response, request the kill instead.
+        """
         if self._responses_until_kill == 1:
             self._outbox.append(("doomed", "before answering"))
         else:
@@ -317,12 +332,13 @@ class NativeServer(GuestProcess):
             self._outbox.append(("data", endpoint_id, data))
 
     def _close_connection(self, endpoint_id: int) -> None:
+        """Close a client's real connection to the server, and its simulated counterpart."""
         self._selector.unregister(self._connections[endpoint_id].socket)
         self._connections.pop(endpoint_id).socket.close()
         self._outbox.append(("close", endpoint_id, False))
 
     def _exchange_data(self) -> None:
-        """Pass data in both directions until the server is idle and no more data flows."""
+        """Relay data between the server and its clients until the server is idle."""
         has_more = True
         while has_more:
             has_more = False
@@ -353,8 +369,8 @@ class NativeServer(GuestProcess):
     def _pending_wakeups(self) -> Iterator[tuple[Nanos, int, int, int]]:
         """Yield `(time, pid, signal, offset)` for each wakeup that a server process waits for.
 
-        `pid` is in the server's namespace, and `offset` locates the request in the shared page. The
-        time is -1 for a process that only waits for its turn.
+        `pid` is in the server's PID namespace. `offset` locates the request in the memory shared
+        with the server. The time is -1 for a process that is ready and only waits to be scheduled.
         """
         assert self._page is not None
         end_offset = PAGE_HEADER.size + PAGE_HEADER.unpack_from(self._page)[3] * PAGE_SLOT.size
@@ -371,7 +387,10 @@ class NativeServer(GuestProcess):
                 yield alarm_at, pid, signal.SIGALRM, offset + 16
 
     def _plan_suspension(self, now: Nanos) -> None:
-        """Choose after how many steps the shim suspends a process, and for how long."""
+        """Randomly schedule a brief suspension of a server process, to vary interleavings.
+
+        The preloaded shim suspends the process after the chosen number of steps.
+        """
         assert self._page is not None
         if self._next_suspend_at is None or now < self._next_suspend_at:
             return
@@ -384,6 +403,7 @@ class NativeServer(GuestProcess):
             self._next_suspend_at = None
 
     def _wake(self, pid: int, signum: int, offset: int) -> None:
+        """Signal a server process, and clear its wakeup request at `offset` in shared memory."""
         assert self._page is not None
         struct.pack_into("q", self._page, offset, 0)
         os.kill(self._quiescence.pids[pid], signum)
@@ -395,7 +415,7 @@ class NativeServer(GuestProcess):
             self._exchange_data()
 
     def _run_until_idle(self) -> None:
-        """Run the processes that wait for a turn, one at a time, in the scheduler's order."""
+        """Run the server's ready processes one at a time, until all of them are blocked."""
         assert self._page is not None
         self._wait_for_quiescence()
         while runnable := sorted(wakeup for wakeup in self._pending_wakeups() if wakeup[0] < 0):
@@ -433,7 +453,7 @@ class NativeServer(GuestProcess):
             self._guest_pidfd = pidfd_open(self._quiescence.pids[1])
 
     def _record_syncs(self, disk: DurabilityTracker) -> None:
-        """Make the files durable that the shim has listed as synced."""
+        """Tell `disk` which files the server has synced since the last call."""
         if os.path.exists(list_path := f"{self._shim_dir}/synced"):
             paths = dict.fromkeys(Path(list_path).read_text().splitlines())
             os.unlink(list_path)

@@ -91,7 +91,10 @@ class SocketNetwork(LinkFaults):
     # Links
 
     def _base_delay(self, source: VirtualHost, target: VirtualHost, actor: Hashable) -> Nanos:
-        """Choose the delay of one message in the absence of link faults."""
+        """Choose the delay of one message between two hosts, before link faults apply.
+
+        `actor` identifies the connection, which the scheduler may slow down to expose races.
+        """
         latency, jitter = LOOPBACK_LATENCY if source is target else (self._latency, self._jitter)
         delay = self._scheduler.step_delay(
             actor, lambda: f"a message from {source.name} to {target.name}"
@@ -127,7 +130,10 @@ class SocketNetwork(LinkFaults):
         return self.rules_for(source.name, target.name)
 
     def _is_unreachable(self, source: VirtualHost, target: VirtualHost) -> bool:
-        """Return whether the link drops everything or the target is down, and count the drop."""
+        """Return whether a packet from `source` to `target` is lost, and count it if so.
+
+        It is lost if a fault drops all traffic on that link, or if `target` is down.
+        """
         rules = self.rules_between(source, target)
         if rules.drop_faults:
             rules.count_dropped()
@@ -139,10 +145,10 @@ class SocketNetwork(LinkFaults):
     def _resolve_host(
         self, source: VirtualHost, kind: str, address: str, port: Any
     ) -> VirtualHost | None:
-        """Return the host that an address leads to, or None if there is none.
+        """Return the host that a packet to `address` and `port` reaches, or None if none does.
 
-        127.0.0.1 leads to `source` if it has bound the port, and otherwise to the host that owns
-        the port in the plan.
+        `kind` is STREAM or DATAGRAM. 127.0.0.1 leads to `source` if it has bound the port, and
+        otherwise to the host that owns the port in the plan.
         """
         if address == LOOPBACK:
             if (kind, port) in source.ports:
@@ -179,7 +185,11 @@ class SocketNetwork(LinkFaults):
     def _bind(
         self, process: GuestProcess, kind: str, port: Any, reuse_addr: bool, reuse_port: bool
     ) -> Any:
-        """Bind a port (0 for any), and return its number, or None if it is in use."""
+        """Bind a STREAM or DATAGRAM port (0 for any) for a process.
+
+        Returns:
+            The port's number, or None if it is in use.
+        """
         host, port = process.host, self._port_number(port) or self._allocate_port(process)
         bound = host.ports.get((kind, port))
         if bound is None:
@@ -210,11 +220,16 @@ class SocketNetwork(LinkFaults):
         process.host.ports[STREAM, port].backlog = backlog
 
     def _inherit_port(self, process: GuestProcess, child: int, kind: str, port: Any) -> None:
+        """Record that the child process with the simulated PID `child` inherits a bound port."""
         process.host.ports[kind, port].holders.append(child)
 
     # Connections
 
     def _connect(self, process: GuestProcess, endpoint_id: int, local: Any, target: Any) -> None:
+        """Begin a TCP connection from the address `local` to `target`, both `(IP, port)`.
+
+        `endpoint_id` identifies the client's end of the new connection.
+        """
         address, port = target[0], self._port_number(target[1])
         host = self._resolve_host(process.host, STREAM, address, port)
         target_host = host or VirtualHost(address, address)
@@ -259,7 +274,10 @@ class SocketNetwork(LinkFaults):
                 self._simulator.deliver(process, [("knock", port)])
 
     def _send_to(self, endpoint: TcpEndpoint, event: GuestMessage) -> None:
-        """Send an event to an endpoint. Events sent at the same time usually arrive together."""
+        """Send data or a TCP control event over the simulated network to one end of a connection.
+
+        Events that are sent at the same time usually arrive together.
+        """
         now = self._simulator.now
         is_same_batch = bool(endpoint.in_flight) and endpoint.last_sent == now
         if (
@@ -276,7 +294,10 @@ class SocketNetwork(LinkFaults):
             self._simulator.call_at(endpoint.last_arrival, self._deliver_stream, endpoint)
 
     def _deliver_stream(self, endpoint: TcpEndpoint) -> None:
-        """Deliver the events that have arrived at an endpoint, or back off if the link is down."""
+        """Pass the TCP events that have reached `endpoint` to the processes that hold it.
+
+        If the link is down, try again later with exponential backoff.
+        """
         now = self._simulator.now
         if not endpoint.in_flight or endpoint.awaits_accept:
             return
@@ -306,6 +327,7 @@ class SocketNetwork(LinkFaults):
                 self._simulator.deliver(process, events)
 
     def _accept(self, process: GuestProcess, port: Any) -> tuple[int, Any] | None:
+        """Accept a queued connection, and return its endpoint ID and peer address, or None."""
         bound = process.host.ports[STREAM, port]
         if not bound.accept_queue:
             return None
@@ -316,9 +338,11 @@ class SocketNetwork(LinkFaults):
         return endpoint.endpoint_id, endpoint.peer.address
 
     def _inherit_endpoint(self, process: GuestProcess, child: int, endpoint_id: int) -> None:
+        """Record that the child with the simulated PID `child` inherits an open connection."""
         self._endpoints[endpoint_id].holders.add(child)
 
     def _send_data(self, process: GuestProcess, endpoint_id: int, data: bytes) -> None:
+        """Send data from one end of a TCP connection to the other."""
         self._send_to(self._endpoints[endpoint_id].peer, ("data", endpoint_id ^ 1, data))
 
     def _acknowledge_read(self, process: GuestProcess, endpoint_id: int, size: int) -> None:
@@ -331,6 +355,10 @@ class SocketNetwork(LinkFaults):
             endpoint.unacked_bytes = 0
 
     def _shutdown(self, process: GuestProcess, endpoint_id: int, is_closed: bool = False) -> None:
+        """Shut down writing on a TCP connection, so that the peer receives EOF.
+
+        `is_closed` is true if the socket is being closed completely.
+        """
         endpoint = self._endpoints[endpoint_id]
         if not endpoint.is_write_closed:
             endpoint.is_write_closed = True
@@ -359,6 +387,7 @@ class SocketNetwork(LinkFaults):
             del self._endpoints[endpoint.endpoint_id], self._endpoints[endpoint.peer.endpoint_id]
 
     def _send_reset(self, endpoint: TcpEndpoint) -> None:
+        """Send a TCP reset from `endpoint` to its peer."""
         self._send_to(endpoint.peer, ("fail", endpoint.endpoint_id ^ 1, errno.ECONNRESET))
 
     def close_process_sockets(self, process: GuestProcess) -> None:
@@ -374,6 +403,7 @@ class SocketNetwork(LinkFaults):
     # Datagrams
 
     def _send_datagram(self, process: GuestProcess, port: int, target: Any, data: bytes) -> None:
+        """Send a UDP datagram from the local `port` to `target`, an `(IP, port)` pair."""
         address, target_port = target
         sender, hosts = process.host, [*self._simulator.hosts.values()]
         if address != "<broadcast>" and not address.endswith(".255"):
@@ -400,6 +430,7 @@ class SocketNetwork(LinkFaults):
     def _deliver_datagram(
         self, source: VirtualHost, host: VirtualHost, event: GuestMessage
     ) -> None:
+        """Deliver a UDP datagram that has reached `host`, or report its port as unreachable."""
         if self._is_unreachable(source, host):
             return
         bound = host.ports.get((DATAGRAM, event[1]))

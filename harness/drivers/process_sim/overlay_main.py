@@ -25,7 +25,7 @@ OTHER_MOUNTS = "*"  # Reported instead of a directory if another mount stays wri
 
 
 def main() -> None:
-    """Set up the view, report problems, and wait."""
+    """Mount the overlay file systems, print any problems, and wait until stdin is closed."""
     store, *args = sys.argv[1:]
     kept, needed, covered = (
         [*filter(None, part.split("\0"))] for part in "\0".join([*args, ""]).split("\0--")
@@ -74,6 +74,11 @@ def _unshare_namespaces() -> bool:
 def _mount_overlays(
     store: str, kept: list[str], needed: list[str], covered: list[str], extra_options: str
 ) -> None:
+    """Redirect writes below the `covered` directories to overlays whose data is in `store`.
+
+    Directories in `kept`, and those in `needed` that have no overlay, stay writable. All other
+    mounts become read-only.
+    """
     real_mounts = _open_all(writable_mounts())
     overlaid = []
     fd_paths = {
@@ -117,6 +122,7 @@ def _mount_overlays(
 
 
 def _open_all(paths: list[str]) -> dict[str, int]:
+    """Open each path with O_PATH, and return the descriptors by path. Skip those that fail."""
     opened = {}
     for path in paths:
         try:
@@ -127,10 +133,12 @@ def _open_all(paths: list[str]) -> dict[str, int]:
 
 
 def _report(directory: str, reason: str) -> None:
+    """Tell the parent process, on stdout, why writes to `directory` cannot be isolated."""
     os.write(1, os.fsencode(f"{directory}\0{reason}\n"))
 
 
 def _call_libc(name: str, *args: object) -> None:
+    """Call the libc function `name`, and raise OSError if it returns nonzero."""
     if getattr(ctypes.CDLL(None, use_errno=True), name)(*args):
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), name)
 

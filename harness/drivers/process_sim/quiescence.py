@@ -79,6 +79,10 @@ class QuiescenceDetector:
             os.close(self._fds.popitem()[1])
 
     def _read_switch_counts(self) -> dict[int, list[bytes]]:
+        """Return the context switch counters of each tracked process's threads, by PID.
+
+        They are raw /proc contents, which change whenever a thread has run.
+        """
         processes = self._processes.items()
         return {
             pid: [os.pread(fd, READ_SIZE, 0) for fd in entry.switch_count_fds]
@@ -86,6 +90,7 @@ class QuiescenceDetector:
         }
 
     def _track(self, pids: Iterable[int]) -> None:
+        """Start monitoring those of `pids` that are new, and look up their namespace PIDs."""
         for pid in pids:
             if pid not in self._processes:
                 status = Path(f"/proc/{pid}/status").read_bytes()
@@ -112,9 +117,11 @@ class QuiescenceDetector:
         return True
 
     def _open(self, path: str) -> int:
+        """Return a cached read-only descriptor for a /proc file."""
         if path not in self._fds:
             self._fds[path] = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         return self._fds[path]
 
     def _read(self, path: str) -> bytes:
+        """Return the current contents of a /proc file."""
         return os.pread(self._open(path), READ_SIZE, 0)

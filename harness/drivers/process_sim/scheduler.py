@@ -78,15 +78,18 @@ class SeededScheduler:
         self._delay_messages: list[str] = []
 
     def start_rounds(self, origin: Nanos, duration: float = float("inf")) -> None:
-        """Start round 1 at `origin`. All earlier choices belong to round 0.
+        """Set the time from which scheduling choices are grouped into fixed-length rounds.
 
-        Actors are delayed only for `duration` nanoseconds, so that the system can recover
-        afterwards.
+        Choices before `origin` belong to round 0. Threads and connections are delayed only for
+        `duration` nanoseconds after it, so that the system can recover afterwards.
         """
         self._origin, self._end = origin, origin + duration
 
     def choose(self, label: str, bound: int) -> int:
-        """Return a random integer in [0, bound), or the replayed choice, which may be larger."""
+        """Make and record the scheduling decision `label`, a random integer in [0, bound).
+
+        In a replay, return the recorded choice instead, which may be larger.
+        """
         self._update_round()
         self._choice_counts[label] += 1
         name = f"{self._round} {label} {self._choice_counts[label]}"
@@ -99,11 +102,17 @@ class SeededScheduler:
         return choice
 
     def choose_jitter(self, label: str, bound: int) -> int:
-        """Choose a minor timing variation, like `choose`. It is 0 during a PCT search."""
+        """Choose a minor timing variation in [0, bound), like `choose`.
+
+        It is 0 while the scheduler searches interleavings with deliberate delays (`depth` > 0).
+        """
         return self.choose(label, 0 if self._depth else bound)
 
     def choose_fraction(self, label: str) -> float:
-        """Return a value in [0, 1). Choice 0 gives the largest, which causes no fault."""
+        """Return a random value in [0, 1), for deciding whether a probabilistic fault occurs.
+
+        The default choice, 0, maps to the largest value, which causes no fault.
+        """
         return (
             1
             - (self.choose(label, FRACTION_RESOLUTION) % FRACTION_RESOLUTION + 1)
@@ -111,9 +120,10 @@ class SeededScheduler:
         )
 
     def step_delay(self, actor: Hashable, describe_actor: Callable[[], str]) -> Nanos:
-        """Count a step of `actor`, and return how long to delay it first.
+        """Return how long to delay the next action of `actor`, a thread or a connection.
 
-        `describe_actor` returns the actor's description for the notes of a replayed run.
+        These delays expose races. `describe_actor` returns the actor's description for the notes of
+        a replayed run.
         """
         if not self.delays_actors or self._origin is None or self._now() >= self._end:
             return 0
@@ -139,7 +149,7 @@ class SeededScheduler:
         return delay
 
     def notes(self) -> list[RunNote]:
-        """Return notes on the replayed delays, or on the coverage of the search."""
+        """Return notes for the report: the delays replayed, or how far races were searched."""
         if self._replayed is not None or not self._depth:
             return [RunNote(NoteCode.SCHEDULE_DELAY, message) for message in self._delay_messages]
         actors, steps = self._round_maxima
@@ -152,9 +162,11 @@ class SeededScheduler:
         return [RunNote(NoteCode.SCHEDULE_SEARCH, message)]
 
     def _choose_change_point(self, level: int) -> int:
-        """Choose the actor (level 0) or the step at which a priority is lowered in this round.
+        """Choose where a deliberate delay begins in the current round of the PCT search.
 
-        The choice counts from 1 up to the maximum of earlier rounds. 0 means none.
+        Returns:
+            For `level` 0, the number of the thread or connection to delay. Otherwise the number of
+                the step at which a delay begins. Both count from 1, and 0 means no delay.
         """
         name = f"{self._round} {HOLD_LABEL} {level}"
         if self._replayed is not None:
@@ -168,6 +180,7 @@ class SeededScheduler:
         return point
 
     def _update_round(self) -> None:
+        """Reset the per-round counters if simulated time has entered a new scheduling round."""
         current_round = (
             0 if self._origin is None else 1 + (self._now() - self._origin) // ROUND_DURATION
         )

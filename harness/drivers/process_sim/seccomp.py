@@ -35,14 +35,17 @@ _ALLOW, _TRAP, _DENY = 0x7FFF0000, 0x00030000, 0x00050000 | 13  # EACCES
 
 
 def popen(*args: Any, **kwargs: Any) -> subprocess.Popen[bytes]:
-    """Call `subprocess.Popen` with the seccomp filter installed and ASLR disabled."""
+    """Start a subprocess that cannot open real network sockets, and that has no ASLR.
+
+    The arguments are those of `subprocess.Popen`.
+    """
     with ThreadPoolExecutor(1, "confined", _install_filter) as executor:
         start: Callable[..., subprocess.Popen[bytes]] = subprocess.Popen
         return executor.submit(start, *args, **kwargs).result()
 
 
 def _install_filter() -> None:
-    """Install the filter and disable ASLR, for this thread and the processes that it starts.
+    """Forbid network sockets and disable ASLR, for this thread and the processes it starts.
 
     Addresses must be reproducible, because programs derive names from them and they determine the
     order of Python's sets.

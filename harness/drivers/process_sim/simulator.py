@@ -239,7 +239,7 @@ class ProcessSimulator:
         self.remove(process)
 
     def remove(self, process: GuestProcess) -> None:
-        """Reap a single process, close its connections, and notify its parent."""
+        """Kill one process if it still runs, close its sockets, and notify its parent."""
         if self.processes.pop(process.sim_pid, None) is None:
             return
         process.kill_and_reap()
@@ -259,6 +259,7 @@ class ProcessSimulator:
         name: str,
         process_class: type[GuestProcess] = GuestProcess,
     ) -> GuestProcess:
+        """Create and register the handle of a process with a new simulated PID. Start nothing."""
         self._process_count += 1
         process = process_class(self._process_count, host, parent_pid, name)
         process.scheduler = self.scheduler
@@ -283,7 +284,7 @@ class ProcessSimulator:
             self._acceptor.accept_all()
 
     def open_debugger(self, process: GuestProcess) -> None:
-        """Open a debugger in a process, on this terminal. That does not count as a turn."""
+        """Open a debugger in a process, on this terminal, without changing the run's trace."""
         process.send(process.host.to_local_time(self.now), [("debug",)])
         self._serve_requests(process)
 
@@ -318,6 +319,7 @@ class ProcessSimulator:
                 return
 
     def _wake(self, process: GuestProcess, generation: int) -> None:
+        """Resume a process whose timer is due, unless a later `generation` replaced the timer."""
         if process.timer_generation == generation:
             process.wake_at = None
             self.deliver(process, [])

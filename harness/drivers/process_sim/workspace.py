@@ -36,7 +36,10 @@ class SimulationWorkspace:
         self._listener.settimeout(ACCEPT_TIMEOUT_S)
 
     def accept(self) -> tuple[int, socket.socket] | None:
-        """Return the next guest's simulated PID and connection, or None after a short wait."""
+        """Accept a simulated process's connection, and return its simulated PID and socket.
+
+        Returns None if no process connects within a short wait.
+        """
         try:
             connection, _ = self._listener.accept()
         except TimeoutError:
@@ -54,14 +57,16 @@ class SimulationWorkspace:
 
 
 def _parent_directory() -> str:
+    """Return a temporary directory whose path is short enough to contain a Unix socket."""
     default = tempfile.gettempdir()
     return default if len(default) <= MAX_PARENT_LENGTH else "/tmp"
 
 
 def _remove_abandoned() -> None:
-    """Remove this user's workspaces that have a socket but are not locked.
+    """Remove the temporary directories that this user's crashed simulations left behind.
 
-    A running simulation takes its lock before it creates its socket.
+    These have a socket but are not locked. A running simulation takes its lock before it creates
+    its socket.
     """
     for directory in Path(_parent_directory()).glob(f"{WORKSPACE_PREFIX}*"):
         with suppress(OSError), ExitStack() as stack:

@@ -53,7 +53,7 @@ class SimClientPool:
         self._endpoint_count = len(nodes)
 
     def invoke(self, thread: int, op: Op) -> None:
-        """Start a workload operation."""
+        """Start a workload operation on the client of `op.process`, creating one if necessary."""
         client = self._by_process.get(op.process)
         if client is None:
             client = self._by_process[op.process] = self._assign_client(thread, op.process)
@@ -81,7 +81,7 @@ class SimClientPool:
         )
 
     def on_complete(self, client: SimClient, op: Op) -> None:
-        """Handle a client's CompleteOp effect."""
+        """Handle a client's report that `op` has completed, delaying it if it took no time."""
         assert op.process in client.pending_ops, (
             f"{client.name} completed an operation that is not pending: {op!r}"
         )
@@ -94,12 +94,15 @@ class SimClientPool:
             self._finish(client, op)
 
     def on_observe(self, client: SimClient, op: Op) -> None:
-        """Handle a client's RecordObservation effect."""
+        """Record an event that a client observed, such as a watch. Ignore the admin client."""
         if client is not self._admin_client:
             self._on_observed(op)
 
     def _assign_client(self, thread: int, process: Any) -> SimClient:
-        """Return the client for a new process: its thread group's shared client, or a new one."""
+        """Return the simulated client that a new logical process on `thread` will use.
+
+        With pipelining, a group of threads shares one client. Otherwise the client is new.
+        """
         pipeline, system = self._config.pipeline, self._config.system
         group = thread - thread % pipeline
         client = self._by_group.get(group)
@@ -115,6 +118,10 @@ class SimClientPool:
     def _create_client(
         self, name: NodeId, home: NodeId, stream_name: str, create: ClientFactory
     ) -> SimClient:
+        """Create a client that prefers the node `home`, and add it to the simulator.
+
+        `stream_name` selects its stream of random numbers.
+        """
         self._endpoint_count += 1
         client = SimClient(name, self._endpoint_count & 0x7FFF)
         client.state_machine = create(name, home, random_stream(self._config.seed, stream_name))
@@ -122,6 +129,7 @@ class SimClientPool:
         return client
 
     def _finish(self, client: SimClient, op: Op) -> None:
+        """Report a completed operation, and retire its process if the outcome is indeterminate."""
         assert op.process in client.pending_ops, (
             f"{client.name} completed an operation that is not pending: {op!r}"
         )
@@ -131,6 +139,7 @@ class SimClientPool:
         self._on_completed(op)
 
     def _finish_admin_op(self, client: SimClient, op: Op) -> None:
+        """Report a completed admin operation. Discard the client if the outcome is unknown."""
         del client.pending_ops[op.process]
         if op.type == INFO:
             self._admin_client = None
@@ -144,6 +153,7 @@ class SimClientPool:
             self._disconnect(client)
 
     def _disconnect(self, client: SimClient) -> None:
+        """Stop a client, and remove it from the simulated network."""
         client.state_machine = None
         client.cancel_timers()
         del self._sim.endpoints[client.name]

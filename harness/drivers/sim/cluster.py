@@ -121,7 +121,7 @@ class ServiceState:
         self.max_queue_length = 0
 
     def abort(self) -> None:
-        """Discard the work in progress."""
+        """Abandon the message that the node is processing, because the node has stopped."""
         self.ends_at = -1
 
 
@@ -333,6 +333,7 @@ class SimDisk:
         return {"lost": lost, **({"torn": 1} if is_torn else {})}
 
     def _apply(self, effect: DiskWrite) -> None:
+        """Make one write durable. A snapshot or compaction replaces all earlier records."""
         if type(effect) is not Persist:
             self.records.clear()
         self.records.append(effect.record)

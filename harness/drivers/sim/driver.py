@@ -93,7 +93,7 @@ class SimDriver:
 
 @contextmanager
 def _infrequent_gc() -> Iterator[None]:
-    """Raise the collector's thresholds. A run allocates many long-lived objects and few cycles."""
+    """Run garbage collection less often within this context, to speed up a simulation."""
     thresholds = gc.get_threshold()
     gc.set_threshold(100_000, 20, 100)
     try:
@@ -144,7 +144,11 @@ class SimRun:
         return self._sim.now - self._options.warmup
 
     def drive(self, on_status: Callable[[DriverStatus], None]) -> DriverResult:
-        """Run until the cooldown after StopCommand has passed, or an invariant is violated."""
+        """Simulate the whole test, and return the final node states, metrics and any violation.
+
+        The run ends after the cooldown that follows the workload, or at the first invariant
+        violation or node crash.
+        """
         cluster, violation = self.cluster, None
         try:
             for node in cluster.nodes:
@@ -203,6 +207,11 @@ class SimRun:
         return None
 
     def _loop(self, on_status: Callable[[DriverStatus], None]) -> None:
+        """Process events and commands until the run ends, checking invariants periodically.
+
+        Raises:
+            InvariantViolationError: If an invariant fails, or simulated time stops advancing.
+        """
         sim, commands, check_interval = self._sim, self._commands, self._options.check_every
         check_at, status_at = check_interval, 0
         last_advance = (sim.now, 0)  # When time last advanced, and the event count then.
@@ -227,7 +236,7 @@ class SimRun:
                 status_at = sim.event_count + _STATUS_INTERVAL
 
     def _execute_commands(self) -> bool:
-        """Execute all pending commands, and return whether the run is over."""
+        """Execute the interpreter's queued commands, and return whether the run is over."""
         commands, sim = self._commands, self._sim
         i = 0
         while i < len(commands):  # A command may append others.
@@ -254,21 +263,25 @@ class SimRun:
     # Simulator events, which always take two arguments
 
     def _start_workload(self, _a: None, _b: None) -> None:
+        """Start generating client operations and faults, at the end of the warm-up."""
         self.cluster.roles.start_reporting(self._report_observation)
         self._commands.extend(self._interpreter.start(0))
 
     def _wake(self, wake_id: int, _b: None) -> None:
+        """Wake the interpreter at its requested time, unless a later request replaced `wake_id`."""
         if wake_id == self._wake_id:
             self._commands.extend(self._interpreter.on_wake(self.time()))
 
     def _reseed(self, _a: None, _b: None) -> None:
+        """Reseed all random streams, and schedule the next reseeding (the `reseed` option)."""
         self._streams.reseed(self._sim.now)
         self._sim.schedule(self._sim.now + self._options.reseed, self._reseed)
 
     def _finish(self, retries: int, _b: None) -> None:
-        """End the run, or retry later if replicas differ.
+        """Collect the final node states and end the run, or try again later if replicas differ.
 
-        Some nodes may still be working: managers are, and so are the servers that they write to.
+        Replicas may differ briefly because managers keep writing to them. `retries` is the number
+        of further attempts.
         """
         self._final_dumps = self.cluster.node_states()
         if retries and find_diverged_nodes(self._final_dumps):
@@ -277,16 +290,19 @@ class SimRun:
             self._commands.append(None)
 
     def _report_completion(self, op: Op, _b: None = None) -> None:
+        """Pass a completed operation to the interpreter, and queue the commands that it returns."""
         self._commands.extend(
             self._interpreter.on_completion(op, self._sim.now - self._options.warmup)
         )
 
     def _report_observation(self, op: Op) -> None:
+        """Pass an observed event to the interpreter, and queue the commands that it returns."""
         self._commands.extend(self._interpreter.on_observation(op, self.time()))
 
     # Nemesis operations
 
     def _inject(self, op: Op) -> None:
+        """Start executing a nemesis operation, which injects or heals a fault."""
         assert self._injection is None, (
             f"{op} started before the previous nemesis operation completed"
         )
@@ -296,7 +312,10 @@ class SimRun:
         self._continue_injection(None)
 
     def _continue_injection(self, outcomes: list[ActionResult] | None) -> None:
-        """Apply the actions of the current nemesis operation, up to one that takes time."""
+        """Apply the next actions of the current nemesis operation, until one has to be awaited.
+
+        `outcomes` are the results of its previous actions, or None at the start.
+        """
         assert self._injection is not None
         try:
             while True:
@@ -311,7 +330,7 @@ class SimRun:
             self._sim.schedule(self._sim.now + _FAULT_DURATION, self._report_completion, stop.value)
 
     def _apply(self, action: Action) -> ActionResult | None:
-        """Apply an action and return its outcome, or None if the outcome arrives later."""
+        """Apply a nemesis action and return its result, or None if the result arrives later."""
         view = self.cluster.view()
         if reason := skip_reason(
             action, view, self._sim.network.active, self._config.system.supports

@@ -66,7 +66,7 @@ class SimCluster:
             name: SimNode(name, index) for index, name in enumerate(all_node_ids(config.system), 1)
         }
         sim.endpoints.update(self.nodes)
-        sim.on_report, sim.on_disk_full = self._on_note, self._on_disk_full
+        sim.on_report, sim.on_disk_full = self._on_state_report, self._on_disk_full
         sim.triggers = triggers if triggers.has_verb(*STATE_MACHINE_VERBS) else None
         self._true_clock = SimClock(HOUR if has_clock_faults(config.nemesis) else 0)
         clock_rng = random_stream(config.seed, "clocks")
@@ -105,7 +105,10 @@ class SimCluster:
         return {name: state for name, state in states.items() if state is not None}
 
     def start(self, name: NodeId, *, wait_until_ready: bool = False) -> ActionResult:
-        """Start a node from its disk. A state machine serves as soon as it has started."""
+        """Start a node from the records on its simulated disk, unless they are corrupt.
+
+        `wait_until_ready` is ignored, because a state machine is ready as soon as it has started.
+        """
         node = self.nodes[name]
         try:
             stored = node.disk.load()
@@ -130,7 +133,11 @@ class SimCluster:
         return self.kill(name, torn)
 
     def kill(self, name: NodeId, torn: bool | None = None, signal: int = 9) -> ActionResult:
-        """Kill a node. Unless `torn` is None, its unsynced writes are lost, as in `crash`."""
+        """Kill a node, losing a random part of its unsynced writes and of its latest messages.
+
+        If `torn` is not None, simulate a power failure instead, as `crash` does. `signal` is only
+        recorded in the result.
+        """
         node = self.nodes[name]
         unsent = self._sim.drop_last_sends(node, self._crash_rng)
         if torn is None:
@@ -204,19 +211,20 @@ class SimCluster:
         return ActionResult(True, "", {name: count for name, count in evidence.items() if count})
 
     def apply_link_fault(self, action: DropLinks | ShapeLinks) -> ActionResult:
-        """Apply a link fault."""
+        """Start dropping or degrading the messages on the network links that `action` names."""
         self._sim.network.add(action)
         return ActionResult(True)
 
     def heal_link_fault(self, tag: str) -> ActionResult:
-        """Heal a link fault. The evidence counts the messages that it affected."""
+        """Remove the link fault `tag`. The result counts the messages that it affected."""
         return ActionResult(True, "", self._sim.network.heal(tag))
 
     def run_admin_action(self, action: ExternalSystemAction) -> ActionResult:
         """Reject an administrative action. Only external programs support these."""
         raise AssertionError(f"{action!r} is for external programs")
 
-    def _on_note(self, source: SimEndpoint, report: ReportState) -> None:
+    def _on_state_report(self, source: SimEndpoint, report: ReportState) -> None:
+        """Handle a node's report of its role, state or membership, and write it to its log."""
         if not source.is_node:
             return
         if report.kind == "role":

@@ -13,7 +13,10 @@ from weaklink.harness.drivers.sim.simulator import StateMachineSimulator
 def collect_metrics(
     sim: StateMachineSimulator, nodes: Collection[SimNode], *, end: Nanos, invariant_checks: int
 ) -> dict[str, Any]:
-    """Return the run's totals, and the load of each node that has service times."""
+    """Return the message and event totals and the trace hash of a simulated run.
+
+    For nodes with simulated service times, also include busy time and maximum queue length.
+    """
     metrics: dict[str, Any] = {
         "messages": sim.message_count,
         "events": sim.event_count,

@@ -16,9 +16,10 @@ class RandomStreams:
         self._streams: dict[str, tuple[Random, int]] = {}  # Each with its first draw.
 
     def create(self, owner: str, name: str = "") -> Random:
-        """Return a new stream that replaces the owner's previous one.
+        """Return a new seeded random generator for `owner`, such as a node or the network.
 
-        The stream's seed is derived from `name`, which defaults to `owner`.
+        Its seed is derived from `name`, which defaults to `owner`. `reseed` affects only the latest
+        generator of each owner.
         """
         name = name or owner
         rng = random_stream(self._seed, name)
@@ -26,6 +27,9 @@ class RandomStreams:
         return rng
 
     def reseed(self, now: Nanos) -> None:
-        """Make all further draws independent of the number of earlier draws."""
+        """Reseed each random generator from its original seed and the time `now`.
+
+        Later random values then do not depend on how many were consumed earlier.
+        """
         for rng, first_draw in self._streams.values():
             rng.seed(first_draw << 64 | now)

@@ -154,6 +154,7 @@ class StateMachineSimulator:
         return self._hash.hexdigest()
 
     def _flush_trace(self) -> None:
+        """Add the buffered message and timer events to the run's hash, and clear the buffer."""
         self._hash.update(array("q", self.trace).tobytes())
         self.trace.clear()
 
@@ -183,7 +184,7 @@ class StateMachineSimulator:
             self.apply_effects(target, effects)
 
     def fire_timer(self, target: SimEndpoint, timer: SimTimer) -> None:
-        """Handle a timer's event. The timer may have been postponed or canceled since."""
+        """Run a timer whose queued event is due, unless it was postponed or canceled since."""
         if timer.queued_at != self.now:
             return  # Superseded by an earlier event.
         timer.queued_at = -1
@@ -201,6 +202,7 @@ class StateMachineSimulator:
             self._discard_idle_timer(target, timer)
 
     def _run_timer(self, target: SimEndpoint, timer: SimTimer) -> None:
+        """Call the `on_timer` method of a node or client, and apply the effects that it returns."""
         timer.deadline = -1
         now = self.now
         self.trace.append(now << 16 | target.index | 0x8000)
@@ -217,7 +219,10 @@ class StateMachineSimulator:
             del target.timers[timer.name]
 
     def unblock(self, node: SimNode) -> None:
-        """Apply a node's pending effects and process its inbox, unless it still has to wait."""
+        """Let a node that was waiting continue: apply its deferred effects, then its queued input.
+
+        Nothing happens if the node is still paused, syncing or processing a message, or is down.
+        """
         service = node.service
         if (
             node.paused
@@ -241,6 +246,7 @@ class StateMachineSimulator:
             node.blocked = node.idle = True
 
     def _receive(self, node: SimNode, source: NodeId, message: Message) -> None:
+        """Pass a queued message to a node's state machine, and apply or defer the effects."""
         assert node.state_machine is not None
         now = self.now
         self.trace.append(now << 16 | node.index)
@@ -260,7 +266,10 @@ class StateMachineSimulator:
     def _start_service(
         self, node: SimNode, service: ServiceState, message: Message, effects: list[Effect]
     ) -> None:
-        """Hold back a message's effects for the time needed to receive it and send the replies."""
+        """Simulate a node's processing time for `message` by deferring the resulting `effects`.
+
+        The delay is the time to receive the message plus the time to send the replies.
+        """
         sent = (effect.message for effect in effects if type(effect) is Send)
         duration = service.service_time.receive_time(message) + service.service_time.send_time(sent)
         service.max_queue_length = max(service.max_queue_length, len(node.inbox) + 1)
@@ -273,11 +282,16 @@ class StateMachineSimulator:
         self._schedule_service_end(node, service, self.now + duration)
 
     def _schedule_service_end(self, node: SimNode, service: ServiceState, ends_at: Nanos) -> None:
+        """Schedule the moment at which a node finishes processing its current message."""
         service.ends_at = ends_at
         service.generation += 1
         self.schedule(ends_at, self._on_service_end, node, service.generation)
 
     def _on_service_end(self, node: SimNode, generation: int) -> None:
+        """Release a node that has finished processing a message, unless this event is stale.
+
+        It is stale if the node was killed, or if a pause has changed `generation`.
+        """
         service = node.service
         if service is None or service.generation != generation or service.ends_at < 0:
             return  # The node was killed or paused in the meantime.
@@ -285,7 +299,7 @@ class StateMachineSimulator:
         self.unblock(node)
 
     def pause(self, node: SimNode) -> None:
-        """Suspend a node. Its inputs are queued, and its current service time is frozen."""
+        """Suspend a node. Its input is queued, and its work on the current message is frozen."""
         node.paused = node.blocked = True
         node.idle = False
         service = node.service
@@ -302,7 +316,7 @@ class StateMachineSimulator:
         self.unblock(node)
 
     def start_node(self, node: SimNode, effects: Iterable[Effect]) -> None:
-        """Apply the effects of a node's startup, which takes no service time."""
+        """Apply the effects that a node's state machine returned on startup, and let it run."""
         self.apply_effects(node, effects)
         self.unblock(node)
 
@@ -376,6 +390,7 @@ class StateMachineSimulator:
             self.schedule(arrival, self.bound_deliver, link, message)
 
     def _set_timer(self, endpoint: SimEndpoint, name: str, delay: Nanos) -> None:
+        """Set or reset the timer `name` of a node or client, measuring `delay` on its own clock."""
         timer = endpoint.timers.get(name)
         if timer is None:
             timer = endpoint.timers[name] = SimTimer(name)
@@ -386,6 +401,7 @@ class StateMachineSimulator:
             self._queue_timer(endpoint, timer, deadline)
 
     def _queue_timer(self, endpoint: SimEndpoint, timer: SimTimer, deadline: Nanos) -> None:
+        """Add an event to the queue that fires `timer` at the simulated time `deadline`."""
         timer.queued_at = deadline
         self.seq = seq = self.seq + 1
         heappush(self.queue, (deadline, seq, self.fire_timer, endpoint, timer))
@@ -393,7 +409,10 @@ class StateMachineSimulator:
     def _persist(
         self, endpoint: SimEndpoint, first: DiskWrite, remaining: Iterator[Effect]
     ) -> None:
-        """Write `first` and any directly following records, and block the node until they sync."""
+        """Write a record to a node's disk, and block the node until the disk has synced.
+
+        Disk writes at the start of `remaining` share the sync. The other effects are deferred.
+        """
         assert isinstance(endpoint, SimNode), (
             f"{endpoint.name} is a client, and has no disk: {first!r}"
         )
@@ -425,6 +444,7 @@ class StateMachineSimulator:
         return True
 
     def _on_synced(self, node: SimNode, incarnation: int) -> None:
+        """Make a node's writes durable and unblock it, unless it stopped during the sync."""
         if node.incarnation != incarnation or node.state_machine is None:
             return
         node.disk.sync()

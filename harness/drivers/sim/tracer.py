@@ -143,20 +143,23 @@ class _TracingSystem(DelegatingSystem):
         self.run = SimRun(traced_config, interpreter)
 
     def node(self, node_id: NodeId, rng: Random) -> _TracedMachine:
+        """Create a node's state machine, wrapped so that its steps are traced."""
         return _TracedMachine(self, node_id, self.inner.node(node_id, rng))
 
     def _trace_client(
         self, client: ClientStateMachine, name: NodeId, rng: Random
     ) -> _TracedMachine:
+        """Wrap a client's state machine so that its steps are traced."""
         return _TracedMachine(
             self, name, self._wrap_client(client, name, rng) if self._wrap_client else client
         )
 
     def invariants(self) -> InvariantChecker:
+        """Return this object, which checks the system's invariants and locates a violation."""
         return self
 
     def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
-        """Check the invariants, and set `suspect` to the step that may have violated them.
+        """Check the system's invariants, and record in `suspect` which traced step is to blame.
 
         Nodes that wait for their disks are omitted from `state_machines`, so several unchecked
         steps can be new together. Their nodes are added one at a time, starting with the latest
@@ -178,9 +181,9 @@ class _TracingSystem(DelegatingSystem):
     def run_step(
         self, wrapper: _TracedMachine, step: RecordedStep, now: Nanos, call: Callable[[], Any]
     ) -> Any:
-        """Run one step of a state machine, and return its effects.
+        """Run `call`, which handles one input of a state machine, and return its effects.
 
-        The step is recorded if it falls within a window or starts a node.
+        If it starts a node or falls within a traced time window, also fill in and record `step`.
         """
         node_id, step.time = wrapper.node_id, self.run.time()
         if step.time > self._end:
@@ -271,26 +274,35 @@ class _TracedMachine:
         self._tracer, self.node_id, self.machine = tracer, node_id, machine
 
     def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
+        """Start the wrapped node from its durable records, and trace the step."""
         return self._call(START, records, now, lambda: self.machine.start(records, now))
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
+        """Invoke an operation on the wrapped client, and trace the step."""
         return self._call(INVOKE, op, now, lambda: self.machine.invoke(op, now))
 
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
+        """Deliver a message to the wrapped state machine, and trace the step."""
         machine = self.machine
         return self._call(
             MESSAGE, message, now, lambda: machine.receive(source, message, now), source
         )
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+        """Fire a timer of the wrapped state machine, and trace the step."""
         return self._call(TIMER, name, now, lambda: self.machine.on_timer(name, now))
 
     def dump(self) -> NodeState | None:
+        """Return the wrapped node's state, or None if it reports none."""
         return cast(NodeStateMachine, self.machine).dump()
 
     def _call(
         self, kind: str, payload: Any, now: Nanos, call: Callable[[], Any], source: NodeId = ""
     ) -> Iterable[Effect]:
+        """Run `call` as one traced step, and return its effects.
+
+        `kind` is START, INVOKE, MESSAGE or TIMER, and `payload` is the input of that step.
+        """
         step = RecordedStep(0, self.node_id, kind, payload, source)
         return cast(Iterable[Effect], self._tracer.run_step(self, step, now, call))
 
@@ -340,6 +352,7 @@ def _snapshot_fields(machine: Any) -> FieldSnapshot:
 
 
 def _list_attributes(obj: Any) -> Iterable[tuple[Any, Any]]:
+    """Return the `(name, value)` pairs of an object's attributes, or the items of a dict."""
     if isinstance(obj, dict):
         return obj.items()
     if isinstance(obj, Random):

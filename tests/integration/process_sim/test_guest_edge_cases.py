@@ -157,7 +157,7 @@ def test_edge_case_behaves_as_outside_the_simulation(name: str, tmp_path: Path) 
 def test_c_randomness_is_seeded_and_unsimulated_children_are_noted(tmp_path: Path) -> None:
     output, notes = simulate_python(tmp_path / "a", RANDOMNESS_PROBE)
     assert output == simulate_python(tmp_path / "b", RANDOMNESS_PROBE)[0] and "ru_utime" in output
-    assert notes == ["n1: its child process true is not simulated"]
+    assert notes == ["n1: the child process true is not simulated"]
 
 
 def run_with_guest_path(*arguments: str) -> str:

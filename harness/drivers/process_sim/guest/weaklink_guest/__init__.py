@@ -50,6 +50,7 @@ class BuiltinFunction(functools.partial[object]):
     """A callable that, like a C function, does not become a bound method in a class."""
 
     def __get__(self, *_: object) -> "BuiltinFunction":
+        """Return this object unchanged, so that it is not bound as a method."""
         return self
 
 

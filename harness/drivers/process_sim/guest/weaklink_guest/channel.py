@@ -53,7 +53,10 @@ fd = -1
 
 
 def connect(new_pid: int) -> None:
-    """Connect with the given simulated PID. A forked child closes its parent's connection."""
+    """Connect this process to the simulator, identified by the simulated PID `new_pid`.
+
+    A forked child also closes the connection that it inherited from its parent.
+    """
     global fd, sim_pid
     sim_pid = new_pid
     sock = _Socket(_UNIX, _STREAM, ALLOWED_PROTOCOL)
@@ -66,7 +69,10 @@ def connect(new_pid: int) -> None:
 
 
 def read_frame(fd: int) -> "Any":
-    """Read and decode one frame. The peer never sends a second one before it gets a reply."""
+    """Read one length-prefixed, marshalled message from `fd`. Exit the process at EOF.
+
+    The peer never sends a second message before it gets a reply.
+    """
     data = b""
     while len(data) < 4 or len(data) < 4 + int.from_bytes(data[:4], "little"):
         chunk = _read(fd, READ_SIZE if data else FIRST_READ_SIZE)
@@ -77,7 +83,7 @@ def read_frame(fd: int) -> "Any":
 
 
 def write_frame(fd: int, message: "Any") -> None:
-    """Encode and write one frame. Exit the process if the peer is gone."""
+    """Write one length-prefixed, marshalled message to `fd`. Exit the process if that fails."""
     frame = marshal.dumps(message, 4)
     frame = len(frame).to_bytes(4, "little") + frame
     while frame:
@@ -88,14 +94,17 @@ def write_frame(fd: int, message: "Any") -> None:
 
 
 def send(kind: str, until: "int | None" = None) -> None:
-    """Send the contents of the outbox in a frame of the given kind."""
+    """Send all queued messages to the simulator, and say what this process does next.
+
+    `kind` is "wait" (idle until the time `until`), "ask" (needs a response), "exec" or "end".
+    """
     messages = outbox[:]
     del outbox[: len(messages)]  # Garbage collection may append "close" messages meanwhile.
     write_frame(fd, (kind, until, messages))
 
 
 def receive() -> "tuple[int, list[Any]]":
-    """Block until the next turn or response, and return `(now, events)`."""
+    """Block until the simulator resumes this process, and return `(simulated_time, events)`."""
     frame: tuple[int, list[Any]] = read_frame(fd)
     return frame
 
@@ -108,7 +117,10 @@ def request(*message: object) -> "Any":
 
 
 def choose(label: str, bound: int) -> int:
-    """Return a scheduling choice, normally below `bound`. 0 is the default behavior."""
+    """Ask the simulator's seeded scheduler for a number, normally in `range(bound)`.
+
+    `label` names the decision. The result 0 selects the default behavior.
+    """
     choice: int = request("choose", label, bound) if settings["is_scheduled"] else 0
     return choice
 
@@ -119,7 +131,10 @@ def add_note(text: str) -> None:
 
 
 def await_kill(kill_point: str) -> "NoReturn":
-    """Report that a kill point was reached, and block until the simulator kills the process."""
+    """Block until the simulator kills this process, at the point that it chose for a crash.
+
+    `kill_point` describes that point for the report, such as "after sending".
+    """
     outbox.append(("doomed", kill_point))  # Earlier messages are still delivered.
     while True:
         send("wait")
@@ -127,7 +142,7 @@ def await_kill(kill_point: str) -> "NoReturn":
 
 
 def initialize() -> int:
-    """Connect, receive the settings in the first turn, and return the simulated time."""
+    """Connect to the simulator, store this process's settings, and return the simulated time."""
     global socket_path, settings
     socket_path, _, pid_text = os.environ[SIMULATOR_ENV_VAR].rpartition(":")
     connect(int(pid_text))

@@ -57,11 +57,13 @@ def initialize(now_ns: int) -> None:
 
 
 def map_control_file(name: str, word_count: int) -> "ctypes.Array[ctypes.c_int64] | None":
-    """Map the first 64-bit words of a node's control file, and share them with the libc shim.
+    """Memory-map the file `name` in the node's directory, which controls clock or disk faults.
+
+    The mapping is also passed to the libc shim.
 
     Returns:
-        The words, which other processes also write. None if the process does not belong to a node,
-            or the file does not exist.
+        The file's first `word_count` 64-bit integers, which other processes also write. None if the
+            process does not belong to a node, or the file does not exist.
     """
     path = os.path.join(channel.settings["folder"], name)
     if not channel.settings["folder"] or not os.path.exists(path):
@@ -89,13 +91,16 @@ def now() -> int:
 
 
 def advance_to(now_ns: int) -> None:
-    """Start a turn at `now_ns`. A clock that has already leaped past it is not set back."""
+    """Move this process's clock forward to `now_ns` when the simulator resumes the process.
+
+    The clock is never set back, even if a busy wait has already moved it further.
+    """
     _turn.value += 1
     _now.value = max(_now.value, now_ns)
 
 
 def deadline_after(seconds: "float | None") -> "int | None":
-    """Return the time `seconds` from now, or None for None.
+    """Return the simulated time `seconds` from now, in nanoseconds, or None if it is None.
 
     The result is rounded up, so that a wait never ends early.
     """
@@ -156,6 +161,7 @@ def _seed_random(
 
 
 def _randbytes(size: int) -> bytes:
+    """Replace `os.urandom` with bytes from the simulation's seeded generator."""
     return system_rng.getrandbits(size * 8).to_bytes(size, "little")
 
 

@@ -35,16 +35,21 @@ _debugger: "GuestDebugger | None" = None
 
 
 def _is_guest_frame(frame: "FrameType") -> bool:
+    """Return whether a stack frame belongs to Weaklink's `weaklink_guest` package."""
     return os.path.dirname(frame.f_code.co_filename) == GUEST_PACKAGE_DIR
 
 
 def _is_program_frame(frame: "FrameType") -> bool:
+    """Return whether a stack frame is outside the standard library and installed packages."""
     file = frame.f_code.co_filename
     return not file.startswith(STDLIB_PREFIXES) and "-packages" + os.sep not in file
 
 
 def _thread_frames(frame: "FrameType | None") -> "list[FrameType]":
-    """Return a thread's frames, outermost first, without guest package and debugger frames."""
+    """Return the call stack that ends at `frame`, outermost first.
+
+    Frames of `weaklink_guest` and of the debugger are omitted.
+    """
     frames: list[FrameType] = []
     while frame is not None:
         if frame.f_globals.get("__name__") in ("bdb", __name__):
@@ -125,7 +130,8 @@ class GuestDebugger(pdb.Pdb):
     def do_threads(self, number: str) -> None:
         """Usage: threads [number].
 
-        List the threads and tasks that are in the program's own code, or select one of them.
+        Without a number, list the threads and asyncio tasks that run the program's own code. With a
+        number, switch the debugger to that thread or task.
         """
         stacks = _collect_stacks()
         if not number:
@@ -144,7 +150,11 @@ class GuestDebugger(pdb.Pdb):
     def get_stack(
         self, frame: "FrameType | None", traceback: "TracebackType | None"
     ) -> "tuple[list[tuple[FrameType, int]], int]":
-        """Return the selected stack, or else the current one without guest package frames."""
+        """Return the stack for pdb to show, and the index of its current frame.
+
+        This is the stack of the thread that the user selected, or else the current stack without
+        the frames of `weaklink_guest`.
+        """
         if self._selected_frames:
             return [
                 (entry, entry.f_lineno) for entry in self._selected_frames
@@ -157,7 +167,7 @@ class GuestDebugger(pdb.Pdb):
         return stack, len(stack) - 1
 
     def set_trace(self, frame: "FrameType | None" = None) -> None:
-        """Stop at the next line."""
+        """Stop at the next line of `frame`, and also trace other threads as they resume."""
         threads.on_resume = self._trace_current_thread
         self.message(CLEAR_LINE)
         super().set_trace(frame)
@@ -211,7 +221,7 @@ def _innermost_program_frame(frames: "list[FrameType]") -> int:
 
 
 def get_debugger() -> "GuestDebugger | None":
-    """Return the debugger, or warn and return None if the run has no terminal."""
+    """Return this process's pdb instance, or warn and return None if there is no terminal."""
     global _debugger
     terminal = channel.request("terminal")
     if not terminal:

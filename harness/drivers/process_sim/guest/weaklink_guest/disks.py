@@ -22,7 +22,7 @@ _control: "ctypes.Array[ctypes.c_int64] | list[int]" = [0] * CONTROL_WORDS
 
 
 def initialize() -> None:
-    """Map the node's disk control file, through which faults slow down syncs."""
+    """Memory-map the file through which disk faults set the delay of this node's fsync calls."""
     global _control
     _control = clock.map_control_file("disk", CONTROL_WORDS) or _control
 
@@ -50,6 +50,7 @@ def sync_file(path: str, wait: "Callable[[int], object]") -> None:
 
 
 def _fsync(fd: "FileDescriptorLike") -> None:
+    """Replace `os.fsync`, blocking this thread for a simulated duration. -1 syncs all files."""
     sync_file(
         fd_path(fd if isinstance(fd, int) else fd.fileno()), lambda until: threads.wait(None, until)
     )

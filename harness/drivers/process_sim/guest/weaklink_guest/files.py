@@ -63,7 +63,7 @@ def enter_namespaces() -> None:
     # Inherited from the parent.
     has_entered = has_entered or os.path.ismount(os.path.dirname(ns_dir))
     if not has_entered and os.path.islink(ns_dir):
-        channel.add_note("files that it writes outside {data} remain after the run")
+        channel.add_note("the files that this process writes outside {data} remain after the run")
 
 
 def poll_fd(fd: int, timeout_ms: int = 0) -> int:
@@ -82,7 +82,7 @@ def poll_fd(fd: int, timeout_ms: int = 0) -> int:
 
 
 def await_real_children() -> bool:
-    """Wait in real time for output from the unsimulated children that threads are blocked on.
+    """Wait in real time for unsimulated child processes that a thread of this process awaits.
 
     This is called before simulated time advances. It waits one second, and longer while a child is
     busy.
@@ -106,7 +106,7 @@ def await_real_children() -> bool:
 
 
 def _is_any_child_busy(include_sleeping: bool) -> bool:
-    """Return whether another process in this session is running or waiting for the disk.
+    """Return whether another process in this Unix session is running or waiting for the disk.
 
     With `include_sleeping`, a process in a timed sleep also counts. Simulated processes are blocked
     during this call, so they never count.
@@ -140,12 +140,13 @@ def _is_fifo_or_socket(fd: int) -> bool:
 
 
 def _register_pipe(fds: tuple[int, int]) -> tuple[int, int]:
+    """Mark both descriptors of a new pipe as blocking in simulated time, and return them."""
     pipe_fds.update(fds)
     return fds
 
 
 def _notify_pipe_peers() -> None:
-    """Make the other processes of the host poll the pipes that they share with this one."""
+    """Wake the other simulated processes on this host, so that they check their shared pipes."""
     if has_shared_pipes and channel.outbox[-1:] != [("look",)]:
         channel.outbox.append(("look",))
 
@@ -189,10 +190,12 @@ class _BorrowedSocket(sockets.Socket):
         self._fd, self._state, self._family, self._timeout = fd, sockets.by_fd[fd], 2, None
 
     def __del__(self) -> None:
+        """Leave the descriptor open, because this object does not own it."""
         pass
 
 
 def readv(fd: int, buffers: "Iterable[WriteableBuffer]") -> int:
+    """Replace `os.readv`, with support for simulated sockets and pipes."""
     views = [memoryview(buffer).cast("B") for buffer in buffers]
     data, size = memoryview(read(fd, sum(map(len, views)))), 0
     for buffer in views:
@@ -205,6 +208,7 @@ def readv(fd: int, buffers: "Iterable[WriteableBuffer]") -> int:
 def sendfile(
     out_fd: int, in_fd: int, offset: "int | None" = None, count: int = 0, *_: object, **__: object
 ) -> int:
+    """Replace `os.sendfile`, with support for simulated sockets and pipes as the destination."""
     data = real_read(in_fd, count) if offset is None else os.pread(in_fd, count, offset)
     return write(out_fd, data) if data else 0
 
@@ -233,7 +237,7 @@ class _SortedScandir:
 
 
 def close(fd: int) -> None:
-    """Replace `os.close`. The connection to the simulator appears to be closed already."""
+    """Replace `os.close`. Closing the connection to the simulator fails with EBADF."""
     if fd == channel.fd:
         raise OSError(errno.EBADF, os.strerror(errno.EBADF))
     for fds in (pipe_fds, real_child_fds, _silent_fds, _awaited_fds):

@@ -45,7 +45,10 @@ UNAME_SAFE_MODULES = ("platform", "sysconfig", "ctypes", "ctypes.util")
 
 
 def _reset_original_dir(process: "ModuleType") -> None:
-    """Update the working directory that multiprocessing recorded. Its authkey may be shared."""
+    """Reset the start directory that `multiprocessing.process` recorded before the fork.
+
+    The module's authentication key needs no reset, because processes may share it.
+    """
     patch(process, ORIGINAL_DIR=os.getcwd())
 
 
@@ -83,7 +86,10 @@ class ImportMonitor:
         self._last_snapshot: tuple[object, ...] = ()
 
     def run_imports(self, statements: list[str]) -> bool:
-        """Execute import statements, and return whether none was process-specific."""
+        """Execute import statements, and return whether forked processes can share the result.
+
+        They cannot if an import used process-specific state, such as the host name or randomness.
+        """
         self._install_hooks()
         try:
             for statement in statements:
@@ -96,7 +102,10 @@ class ImportMonitor:
         return not self.process_specific
 
     def shareable_modules(self) -> list[str]:
-        """Return, in import order, the modules that do not depend on a process-specific one."""
+        """Return, in import order, the loaded modules that are safe to preload before a fork.
+
+        These neither used process-specific state when imported, nor depend on a module that did.
+        """
         excluded = set(self.process_specific)
         while (
             dependents := {
@@ -108,6 +117,8 @@ class ImportMonitor:
         return [name for name in self.dependencies if name not in excluded and name in sys.modules]
 
     def _install_hooks(self) -> None:
+        """Patch the standard library to record imports and their uses of process-specific state."""
+
         def is_withheld(environment: object, name: "str | bytes") -> bool:
             return os.fsdecode(name) in self._withheld_variables
 
@@ -142,9 +153,11 @@ class ImportMonitor:
         self._last_snapshot = self._snapshot()
 
     def _on_compile(self, *_: object, **__: object) -> None:
+        """Record that a module had to be compiled to bytecode."""
         self.has_compiled = True
 
     def _patch(self, owner: object, name: str, replacement: object) -> None:
+        """Replace `owner.name`, and remember the original so that it can be restored."""
         self._patches.append((owner, name, getattr(owner, name)))
         setattr(owner, name, replacement)
 
@@ -154,7 +167,10 @@ class ImportMonitor:
         name: str,
         should_count: "Callable[..., object]" = lambda *_, **__: True,
     ) -> None:
-        """Count calls of `owner.name` as accesses to process-specific state."""
+        """Patch `owner.name` so that calling it marks the current import as unsafe to preload.
+
+        Only calls whose arguments satisfy `should_count` have this effect.
+        """
         function = getattr(owner, name)
 
         def wrapper(*args: object, **kwargs: object) -> object:
@@ -167,6 +183,8 @@ class ImportMonitor:
                 supported.add(getattr(owner, name))
 
     def _wrap_import(self, real_import: "Callable[..., ModuleType]") -> "Callable[..., ModuleType]":
+        """Wrap `__import__` to record which modules each module imports."""
+
         def tracked_import(
             name: str,
             globals: object = None,
@@ -188,6 +206,11 @@ class ImportMonitor:
     def _wrap_load(
         self, real_load: "Callable[[machinery.ModuleSpec], ModuleType]"
     ) -> "Callable[[machinery.ModuleSpec], ModuleType]":
+        """Wrap importlib's module loader to attribute side effects to the module being loaded.
+
+        The wrapper raises `PreloadAborted` for a module that is not part of an installed package.
+        """
+
         def tracked_load(spec: "machinery.ModuleSpec") -> "ModuleType":
             locations = (
                 [spec.origin] if spec.has_location else spec.submodule_search_locations or ()
@@ -208,7 +231,10 @@ class ImportMonitor:
         return tracked_load
 
     def _attribute_side_effects(self) -> None:
-        """Mark the module being imported as process-specific if the snapshot has changed."""
+        """Mark the module being imported as unsafe to preload if it has had a side effect.
+
+        Side effects are detected by comparing the process's state with that at the previous call.
+        """
         threads.begin_turn(clock.now())  # Otherwise many imports would look like one busy loop.
         before, self._last_snapshot = self._last_snapshot, self._snapshot()
         name = self._import_stack[-1] if self._import_stack else ""
@@ -218,6 +244,7 @@ class ImportMonitor:
             self.process_specific.add(name)
 
     def _snapshot(self) -> tuple[object, ...]:
+        """Return a summary of the process's state, for detecting the side effects of an import."""
         return (
             self._access_count.value,
             clock.system_rng.getstate(),
@@ -243,6 +270,7 @@ class _PlaceholderSettings(dict[str, object]):
 
 
 def _abort_preload(*_: object) -> "NoReturn":
+    """Abort the preloading of modules, because an import tried to contact the simulator."""
     raise PreloadAborted
 
 
@@ -287,7 +315,10 @@ def _preload_modules(
 
 
 def _serve_forks() -> "Any":
-    """Preload modules and serve requests. Return only in children, with their launch arguments."""
+    """Run the fork server: preload modules, then fork a child for each request.
+
+    Only the children return from this function. The result is the arguments for `_set_up_child`.
+    """
     wall, statements, withheld_variables = channel.read_frame(0)
     patch(channel, settings=_PlaceholderSettings(wall=wall, seed="template", is_scheduled=False))
     sys.argv = _PlaceholderArgv([""])

@@ -41,6 +41,7 @@ def _patch_uuid(uuid: "ModuleType") -> None:
 
 
 def _patch_pdb(pdb: "ModuleType") -> None:
+    """Make `pdb.set_trace` open the simulation's debugger."""
     patch(pdb, set_trace=_breakpoint_hook)
 
 
@@ -66,6 +67,14 @@ class PatchingFinder:
     def find_spec(
         name: str, path: "Sequence[str] | None" = None, target: "ModuleType | None" = None
     ) -> "machinery.ModuleSpec | None":
+        """Intercept the import of a module that needs special handling in a simulation.
+
+        Unsupported accelerators raise ModuleNotFoundError, and libraries with sockets in C code are
+        reported to the simulator.
+
+        Returns:
+            A spec that patches the module after loading it, or None to import it normally.
+        """
         if name in HIDDEN_MODULES:
             message = f"No module named {name!r} (Weaklink hides it in simulations)"
             raise ModuleNotFoundError(message, name=name)

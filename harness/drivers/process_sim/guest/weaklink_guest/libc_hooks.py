@@ -23,9 +23,10 @@ _sockets: dict[int, sockets.Socket] = {}  # The sockets of C code, by descriptor
 
 
 def _sleep(fd: int, data: int, duration_ns: int, extra: int) -> None:
-    """Block the process, or only this thread if it sleeps repeatedly.
+    """Handle a sleep call from C code by blocking the whole process in simulated time.
 
-    Repeated sleeps suggest that it waits for another thread, as SQLite does for a lock.
+    If the thread sleeps repeatedly, only that thread is blocked. It is then probably waiting for
+    another thread, as SQLite does for a lock.
     """
     is_repeated, until = (
         clock.now() - _last_sleep_end.get(threads.current, -REPEATED_SLEEP_NS) < REPEATED_SLEEP_NS,
@@ -39,11 +40,12 @@ def _sleep(fd: int, data: int, duration_ns: int, extra: int) -> None:
 
 
 def _sync(fd: int, data: int, size: int, is_python_thread: int) -> None:
+    """Handle an fsync of `fd` from C code."""
     _sync_file(disks.fd_path(fd), is_python_thread)
 
 
 def _msync(fd: int, address: int, size: int, is_python_thread: int) -> None:
-    """Sync the file that is mapped at this address."""
+    """Handle msync(2) from C code by syncing the file that is mapped at `address`."""
     with open("/proc/self/maps", encoding="utf-8") as maps:
         for line in maps:
             address_range, *_, file = line.rstrip("\n").split(maxsplit=5)
@@ -53,6 +55,7 @@ def _msync(fd: int, address: int, size: int, is_python_thread: int) -> None:
 
 
 def _sync_file(file: str, is_python_thread: int) -> None:
+    """Simulate a sync of `file` from C code. It takes simulated time only in a Python thread."""
     if is_python_thread:
         disks.sync_file(file, threads.block_process)
     elif channel.settings["is_kept"]:
@@ -61,6 +64,7 @@ def _sync_file(file: str, is_python_thread: int) -> None:
 
 
 def _on_kill_point(*_: int) -> None:
+    """Block until the simulator kills this process, just before the chosen file change."""
     channel.await_kill("before changing a file")
 
 
@@ -74,18 +78,22 @@ def arm_kill_point(countdown: int) -> None:
 
 
 def _on_file_changed(fd: int, path: int, size: int, is_new: int) -> None:
-    """Report a change to a data file, or to the log if `size` is 0. Pause if a trigger fires."""
+    """Report a file write to the simulator, and pause this process if the write triggers a fault.
+
+    `path` points to a file name of `size` bytes. A `size` of 0 means the node's log.
+    """
     name = os.fsdecode(ctypes.string_at(path, size)) if size else ""
     if pause_ns := channel.request("changed", channel.settings["host"], name, bool(is_new)):
         threads.block_process(clock.now() + pause_ns)
 
 
 def _wait_for_mutex(fd: int, mutex: int, size: int, extra: int) -> None:
-    """Wait for a pthread mutex whose owner is blocked in the simulator."""
+    """Block this thread until the pthread mutex at the address `mutex` is unlocked."""
     threads.wait(lambda: not ctypes.c_int.from_address(mutex).value)
 
 
 def _socket(fd: int, data: int, family: int, kind: int) -> int:
+    """Handle socket(2) from C code, and return the descriptor of a new simulated socket."""
     sock = sockets.Socket(family, kind & ~socket.SOCK_NONBLOCK)
     _sockets[sock.fileno()] = sock
     os.set_blocking(sock.fileno(), not kind & socket.SOCK_NONBLOCK)  # C code may change that
@@ -93,25 +101,33 @@ def _socket(fd: int, data: int, family: int, kind: int) -> int:
 
 
 def _connect(fd: int, data: int, size: int, extra: int) -> None:
+    """Handle connect(2) from C code. `data` points to a `sockaddr_in` of `size` bytes."""
     port, address = struct.unpack_from("!H4s", ctypes.string_at(data, size), 2)
     _sockets[fd].connect((socket.inet_ntoa(address), port))
 
 
 def _send(fd: int, data: int, size: int, flags: int) -> int:
+    """Handle send(2) from C code for the buffer at `data`, and return the bytes sent."""
     return _sockets[fd].send(ctypes.string_at(data, size))
 
 
 def _recv(fd: int, data: int, size: int, flags: int) -> int:
+    """Handle recv(2) from C code into the buffer at `data`, and return the bytes received."""
     received = _sockets[fd].recv(size, flags)
     ctypes.memmove(data, received, len(received))
     return len(received)
 
 
 def _shutdown(fd: int, data: int, how: int, extra: int) -> None:
+    """Handle shutdown(2) of a simulated socket from C code."""
     _sockets[fd].shutdown(how)
 
 
 def _poll(fd: int, data: int, count: int, timeout: int) -> int:
+    """Handle poll(2) from C code, and return the number of ready descriptors.
+
+    `data` points to `count` pollfd structs, which are updated. `timeout` is in milliseconds.
+    """
     poll = polling.Poll()
     entries = list(POLLFD.iter_unpack(ctypes.string_at(data, POLLFD.size * count)))
     for polled_fd, mask, _ in entries:
@@ -126,24 +142,29 @@ def _poll(fd: int, data: int, count: int, timeout: int) -> int:
 
 
 def _close(fd: int, data: int, size: int, extra: int) -> None:
+    """Handle close(2) of a simulated socket from C code."""
     _sockets.pop(fd).close()
 
 
 def _getsockopt(fd: int, data: int, level: int, name: int) -> int:
+    """Handle getsockopt(2) from C code, and return the option's value."""
     value = _sockets[fd].getsockopt(level, name)
     assert isinstance(value, int)  # The shim does not forward setsockopt.
     return value
 
 
 def _getsockname(fd: int, data: int, size: int, extra: int) -> None:
+    """Handle getsockname(2) from C code, writing the local address to the buffer at `data`."""
     _write_sockaddr(data, *_sockets[fd].getsockname())
 
 
 def _getpeername(fd: int, data: int, size: int, extra: int) -> None:
+    """Handle getpeername(2) from C code, writing the peer's address to the buffer at `data`."""
     _write_sockaddr(data, *_sockets[fd].getpeername())
 
 
 def _write_sockaddr(buffer: int, address: str, port: int) -> None:
+    """Write an IPv4 address and port as a C `sockaddr_in` to the memory at `buffer`."""
     sockaddr = (
         struct.pack("=H", socket.AF_INET) + struct.pack("!H", port) + socket.inet_aton(address)
     )
@@ -151,7 +172,7 @@ def _write_sockaddr(buffer: int, address: str, port: int) -> None:
 
 
 def _resolve_host(fd: int, data: int, size: int, capacity: int) -> None:
-    """Replace the host name in the buffer `data` with its IP address."""
+    """Handle a DNS lookup from C code: overwrite the host name at `data` with its IP address."""
     address = sockets.resolve_host(ctypes.string_at(data, size)).encode() + b"\0"
     ctypes.memmove(data, address, min(len(address), capacity))
 
@@ -180,7 +201,7 @@ def uninstall() -> None:
 
 
 def initialize() -> None:
-    """Tell the libc shim the node's data directory, and which changes triggers watch."""
+    """Pass the libc shim the node's data directory, and which writes can trigger faults."""
     if clock.has_shim and channel.settings["folder"]:
         data_dir = os.fsencode(os.path.realpath(channel.settings["folder"] + "/data"))
         (ctypes.c_char * 4096).in_dll(clock.shim, "weaklink_data_dir").value = data_dir

@@ -26,6 +26,7 @@ def _to_fd(file: "FileDescriptorLike") -> int:
 
 
 def _is_open(fd: int) -> bool:
+    """Return whether `fd` is an open file descriptor."""
     try:
         os.fstat(fd)
     except OSError:
@@ -61,6 +62,7 @@ class Poll:
         ]
 
     def poll(self, timeout: "float | None" = None, maxevents: int = -1) -> list[tuple[int, int]]:
+        """Wait up to `timeout` simulated ms, and return the ready `(fd, events)` pairs."""
         if timeout is None or timeout < 0:
             return threads.wait(self._ready_events)
         if timeout > 0:
@@ -85,6 +87,7 @@ class Epoll(Poll):
         self._last_reported: dict[int, tuple[int, int]] = {}
 
     def _forget_closed(self) -> None:
+        """Unregister the descriptors that have been closed, as the kernel's epoll does."""
         if self._seen_close_count == sockets.close_count:
             return
         self._seen_close_count = sockets.close_count
@@ -115,10 +118,16 @@ class Epoll(Poll):
         del self._generations[_to_fd(fd)]
 
     def _edge_state(self, fd: int, bits: int) -> tuple[int, int]:
+        """Return a value that changes when `fd` has a new event, for edge-triggered polling.
+
+        It consists of the ready events `bits` and the number of inputs that the socket has
+        received.
+        """
         state = sockets.by_fd.get(fd)
         return bits, state.event_count if state else 0
 
     def _ready_events(self) -> list[tuple[int, int]]:
+        """Return the ready `(fd, events)` pairs, omitting repeated edge or one-shot events."""
         self._forget_closed()
         events = Poll._ready_events(self)
         return events and [
@@ -132,6 +141,7 @@ class Epoll(Poll):
         ]
 
     def poll(self, timeout: "float | None" = None, maxevents: int = -1) -> list[tuple[int, int]]:
+        """Wait up to `timeout` simulated seconds, and return the ready `(fd, events)` pairs."""
         events = super().poll(timeout)
         for fd, bits in events:
             if self._masks[fd] & ONESHOT:
@@ -144,6 +154,7 @@ class Epoll(Poll):
         self.closed = True
 
     def fileno(self) -> int:
+        """Return -1, because a simulated epoll object has no descriptor."""
         return -1
 
     def __enter__(self) -> "Epoll":

@@ -73,7 +73,7 @@ def initialize() -> None:
 
 
 def fork() -> int:
-    """Replace `os.fork`, returning a simulated PID. The child blocks until its first turn."""
+    """Replace `os.fork`, returning a simulated PID. The child waits until it is scheduled."""
     thread = threads.current
     _forking[thread] = None
     try:
@@ -91,7 +91,7 @@ def fork() -> int:
 
 
 def _before_fork() -> None:
-    """Register the child with the simulator, just before the fork.
+    """Register the future child process with the simulator, just before `os.fork` forks.
 
     Other at-fork hooks have already run, because they may wait for locks. Preemption is disabled
     from here on, because the simulator expects the child at the end of this turn.
@@ -106,7 +106,7 @@ def _before_fork() -> None:
 
 
 def _after_fork_in_child() -> None:
-    """Connect a forked child to the simulator, and wait for its first turn.
+    """Connect a forked child to the simulator, and wait until the simulator first schedules it.
 
     Other at-fork hooks run after this one, because they may start threads.
     """
@@ -165,10 +165,11 @@ def _script_commands(path: bytes) -> list[bytes]:
 def _register_real_child(
     pid: int, path: "StrOrBytesPath", pipe_in: int = -1, pipe_out: int = -1
 ) -> None:
-    """Track a child that is not simulated.
+    """Start tracking a child process that runs outside the simulation, in real time.
 
-    Simulated time resumes when the child exits or becomes idle. A helper of the standard library is
-    awaited immediately, so that its speed cannot affect the run.
+    Simulated time stops until the child exits or becomes idle. A helper program of the standard
+    library, such as `uname`, is awaited immediately, so that its speed cannot affect the run.
+    `pipe_in` and `pipe_out` are our ends of its stdin and stdout, or -1.
     """
     pidfd = clock.shim.syscall(SYS_PIDFD_OPEN, pid, 0)
     program, _ = _real_children[pid] = os.path.basename(os.fsdecode(path)), pidfd
@@ -178,12 +179,12 @@ def _register_real_child(
             fcntl.fcntl(pipe_out, F_SETPIPE_SZ, HELPER_PIPE_BYTES)
         files.poll_fd(pidfd, HELPER_TIMEOUT_MS)
     else:
-        channel.add_note(f"its child process {program} is not simulated")
+        channel.add_note(f"the child process {program} is not simulated")
         files.poll_fd(pidfd)
 
 
 def _check_python_options(argv: list[bytes]) -> None:
-    """Raise OSError if an interpreter option would prevent the guest package from loading."""
+    """Raise OSError if `argv` runs Python with -I, -E or -S, which prevent simulation."""
     for arg in argv[1:] if b"python" in os.path.basename(argv[0]) else ():
         if arg[:1] != b"-" or arg[1:2] in (b"c", b"m", b"-"):
             return
@@ -226,7 +227,11 @@ def _simulated_fork_exec(*arguments: "Any") -> int:
 def _add_simulator_env(
     environment: dict[bytes, bytes], sim_pid: int, inherited: "dict[int, sockets.SocketState]"
 ) -> dict[bytes, bytes]:
-    """Return `environment` with the variables that a new interpreter needs to join as `sim_pid`."""
+    """Return `environment` plus the variables that make a new Python process join the simulation.
+
+    `sim_pid` is its simulated PID, and `inherited` holds the sockets that it inherits, by
+    descriptor.
+    """
     path = environment.get(b"PYTHONPATH", b"").split(b":")
     guest_dir = os.fsencode(GUEST_DIR)
     simulator_env = {
@@ -272,7 +277,10 @@ def execve(
 
 
 def _on_real_child_exit(pid: int, status: int) -> None:
-    """Forget a real child, and report it if it was killed for opening a socket."""
+    """Stop tracking an unsimulated child that has exited with the wait status `status`.
+
+    If it was killed for opening a real socket, report that to the simulator.
+    """
     program, pidfd = _real_children.pop(pid)
     files.close(pidfd)
     if os.WTERMSIG(status) == signal.SIGSYS or os.WEXITSTATUS(status) == 128 + signal.SIGSYS:
@@ -280,7 +288,7 @@ def _on_real_child_exit(pid: int, status: int) -> None:
 
 
 def _await_real_child(pid: int, options: int) -> None:
-    """Block this thread until a real child exits, unless `options` has WNOHANG."""
+    """Block this thread until an unsimulated child exits, unless `options` has WNOHANG."""
     pidfd = _real_children[pid][1]
     if not files.poll_fd(pidfd) and not options & os.WNOHANG:
         threads.wait(lambda: files.poll_fd(pidfd))
@@ -313,6 +321,7 @@ def waitpid(pid: int, options: int) -> tuple[int, int]:
 
 
 def _wait4(pid: int, options: int) -> "tuple[int, int, resource.struct_rusage]":
+    """Replace `os.wait4`, for both simulated and unsimulated children."""
     return (*waitpid(pid, options), resource.getrusage(resource.RUSAGE_CHILDREN))
 
 
@@ -334,6 +343,7 @@ def waitid(kind: int, pid: int, options: int) -> "os.waitid_result | None":
 
 
 def _on_child_exit(sim_pid: int) -> None:
+    """Make an exited simulated child available to `waitpid`, and queue SIGCHLD if it is handled."""
     _zombies.append(sim_pid)
     if signal.getsignal(signal.SIGCHLD) not in (signal.SIG_DFL, signal.SIG_IGN, None):
         threads.pending_signals.append(signal.SIGCHLD)
@@ -364,6 +374,7 @@ def killpg(group: int, signum: int) -> None:
 
 
 def _system(command: "StrOrBytesPath") -> int:
+    """Replace `os.system` with `subprocess.call`, and return the wait status."""
     import subprocess
 
     code = subprocess.call(command, shell=True)

@@ -17,6 +17,7 @@ RECURSIVE_MUTEX = 0
 
 
 def _fifo_path(name: str) -> str:
+    """Return the path of the named pipe that implements the semaphore `name`."""
     import tempfile
 
     return os.path.join(tempfile.gettempdir(), "semaphore" + name.replace("/", "-"))
@@ -39,6 +40,7 @@ class SemLock:
             self.name = None
 
     def _open_fifo(self, kind: int, maxvalue: int, name: str) -> None:
+        """Initialize this object by opening the named pipe of the semaphore `name`."""
         self.kind, self.maxvalue, self.name = kind, maxvalue, name
         self._hold_count, self._owner = 0, None  # Within this process.
         self.handle = os.open(_fifo_path(name), os.O_RDWR | os.O_NONBLOCK)
@@ -46,6 +48,7 @@ class SemLock:
 
     @classmethod
     def _rebuild(cls, handle: int, kind: int, maxvalue: int, name: str) -> "SemLock":
+        """Reopen the semaphore `name` in another process, when multiprocessing unpickles it."""
         lock = cls.__new__(cls)
         lock._open_fifo(kind, maxvalue, name)
         return lock
@@ -55,6 +58,7 @@ class SemLock:
             os.close(self.handle)
 
     def _can_acquire(self) -> int:
+        """Return a nonzero value if the semaphore can be acquired without blocking."""
         return files.poll_fd(self.handle) & sockets.IN
 
     def acquire(self, block: bool = True, timeout: "float | None" = None) -> bool:
@@ -92,24 +96,30 @@ class SemLock:
         self.release()
 
     def _count(self) -> int:
+        """Return how many times this process has acquired the semaphore without releasing it."""
         return self._hold_count
 
     def _is_mine(self) -> bool:
+        """Return whether the current thread holds the semaphore."""
         return self._hold_count > 0 and self._owner == threads.get_ident()
 
     def _is_zero(self) -> bool:
+        """Return whether the semaphore has no permits left."""
         return not self._can_acquire()
 
     def _get_value(self) -> int:
+        """Return the number of available permits."""
         size = array.array("i", [0])
         fcntl.ioctl(self.handle, termios.FIONREAD, size)
         return size[0]
 
     def _after_fork(self) -> None:
+        """Reset the hold count in a forked child, which does not own its parent's permits."""
         self._hold_count = 0
 
 
 def sem_unlink(name: str) -> None:
+    """Remove the named pipe that implements the semaphore `name`."""
     os.unlink(_fifo_path(name))
 
 

@@ -24,6 +24,7 @@ _blocked_pending: dict[int, None] = {}  # An ordered set of signals that arrived
 
 
 def _set_wakeup_fd(fd: int, *, warn_on_full_buffer: bool = True) -> int:
+    """Replace `signal.set_wakeup_fd`, and return the previous descriptor."""
     global _wakeup_fd
     previous, _wakeup_fd = _wakeup_fd, fd
     return previous
@@ -67,6 +68,7 @@ def _redeliver_blocked() -> None:
 
 
 def _sigmask(how: int, mask: "Iterable[int]") -> "set[int | signal.Signals]":
+    """Replace `signal.pthread_sigmask`, and deliver the simulated signals that it unblocks."""
     previous = _real_sigmask(how, mask)
     _redeliver_blocked()
     return previous
@@ -83,7 +85,10 @@ def _setitimer(which: int, seconds: float, interval: float = 0.0) -> tuple[float
 
 
 def _run_timer(timer: "tuple[int | None, float]") -> None:
-    """Raise SIGALRM at the timer's deadline, unless the timer is replaced first."""
+    """Raise SIGALRM when `timer` expires, unless `setitimer` replaces the timer first.
+
+    `timer` is `(deadline in ns, repeat interval in seconds)`. This runs in a separate thread.
+    """
     global _timer
     if threads.wait(lambda: _timer is not timer, timer[0]):
         return
@@ -94,20 +99,24 @@ def _run_timer(timer: "tuple[int | None, float]") -> None:
 
 
 def _getitimer(which: int = signal.ITIMER_REAL) -> tuple[float, float]:
+    """Replace `signal.getitimer`: return the remaining time and the interval, in seconds."""
     deadline, interval = _timer
     return (deadline - clock.now()) / clock.SECOND if deadline else 0.0, interval
 
 
 def _alarm(seconds: int) -> int:
+    """Replace `signal.alarm`, and return the seconds that remained of the previous alarm."""
     return -int(-_setitimer(signal.ITIMER_REAL, seconds)[0] // 1)
 
 
 def _pause() -> None:
+    """Replace `signal.pause`: block until a simulated signal has been handled."""
     handled = threads.handled_signal_count
     threads.wait(lambda: threads.handled_signal_count != handled)
 
 
 def _sigwait(sigset: "Iterable[int]") -> "signal.Signals":
+    """Replace `signal.sigwait`: block until a simulated signal in `sigset` arrives."""
     _sigwait_set.update(sigset)
     _redeliver_blocked()
     threads.wait(lambda: bool(_sigwait_queue))

@@ -100,12 +100,12 @@ class SocketState:
         return events | (ERR if self.error else 0)
 
     def port_key(self) -> "tuple[str, PortOrPath]":
-        """Return `(kind, port)`, the socket's key in `bound`."""
+        """Return `(STREAM or DATAGRAM, local port)`, which identifies a port on this host."""
         assert self.local is not None
         return DATAGRAM if self.kind == DATAGRAM else STREAM, self.local[1]
 
     def to_tuple(self) -> tuple[object, ...]:
-        """Return the arguments, after `fd`, with which `restore_inherited` rebuilds this state."""
+        """Serialize this socket for a process that inherits it. See `restore_inherited`."""
         connection = self.local, self.peer, self.endpoint_id
         return (
             self.kind,
@@ -125,6 +125,7 @@ class SocketState:
         )
 
     def take_error(self) -> int:
+        """Return the socket's pending errno, or 0 if there is none, and clear it."""
         error, self.error = self.error, 0
         return error
 
@@ -154,7 +155,7 @@ def restore_inherited(
 
 
 def allocate_fd(state: "SocketState") -> int:
-    """Open a new descriptor that refers to `state`."""
+    """Open and return a new file descriptor for the simulated socket `state`."""
     fd = _open("/dev/null", os.O_RDWR | os.O_CLOEXEC)
     by_fd[fd] = state
     return fd
@@ -164,10 +165,12 @@ def allocate_fd(state: "SocketState") -> int:
 
 
 def _on_data(state: "SocketState", data: bytes) -> None:
+    """Append data from the peer to a stream socket's receive buffer."""
     state.recv_buffer += data
 
 
 def _on_datagram(port: int, source: "SocketAddress", data: bytes) -> None:
+    """Queue an incoming datagram on the socket that is bound to `port`, if it accepts `source`."""
     state = bound.get((DATAGRAM, port))
     if state and state.peer in (None, source):
         state.datagrams.append((data, source))
@@ -175,13 +178,14 @@ def _on_datagram(port: int, source: "SocketAddress", data: bytes) -> None:
 
 
 def _on_port_unreachable(port: int, target_port: int) -> None:
-    """Record that a datagram was sent to a port that is not bound."""
+    """Set ECONNREFUSED on the UDP socket at `port` if its peer is the unbound `target_port`."""
     state = bound.get((DATAGRAM, port))
     if state and state.peer and state.peer[1] == target_port:
         state.error = errno.ECONNREFUSED
 
 
 def _on_incoming_connection(port: "PortOrPath") -> None:
+    """Tell the socket that listens on `port` that another connection is ready to be accepted."""
     state = bound.get((STREAM, port))
     if state:
         state.pending_connections += 1
@@ -189,10 +193,15 @@ def _on_incoming_connection(port: "PortOrPath") -> None:
 
 
 def _on_connected(state: "SocketState") -> None:
+    """Mark a socket's connection attempt as successful."""
     state.is_connecting, state.is_open = False, True
 
 
 def _on_eof(state: "SocketState", is_closed: bool) -> None:
+    """Record that the peer will send no more data.
+
+    `is_closed` is true if the peer closed its socket, and false if it only shut down writing.
+    """
     state.is_read_closed = state.has_peer_closed = True
     if is_closed and state.family == real.AF_UNIX:
         state.is_write_closed = True  # On a Unix socket, writes fail as soon as the peer closes.
@@ -200,6 +209,7 @@ def _on_eof(state: "SocketState", is_closed: bool) -> None:
 
 
 def _on_error(state: "SocketState", error: int) -> None:
+    """Fail a socket's connection, or its connection attempt, with the errno `error`."""
     if state.is_open or state.is_connecting:
         state.error = errno.EPIPE if state.has_peer_closed else error
         state.is_read_closed = state.is_write_closed = True
@@ -207,6 +217,7 @@ def _on_error(state: "SocketState", error: int) -> None:
 
 
 def _on_window_update(state: "SocketState", size: int) -> None:
+    """Free `size` bytes of a socket's send buffer, because the peer has read them."""
     state.unacked_bytes -= size
 
 
@@ -214,18 +225,23 @@ _sends_until_kill = 0  # The process is killed after this many more sends. 0 mea
 
 
 def _arm_kill_point(countdown: int) -> None:
+    """Have this process killed just after its `countdown`th send from now. 0 cancels the kill."""
     global _sends_until_kill
     _sends_until_kill = countdown
 
 
 def _count_send() -> None:
+    """Count a send, and block until this process is killed if it is the send chosen for a crash."""
     if _sends_until_kill == 1:
         channel.await_kill("after sending")
     _arm_kill_point(max(0, _sends_until_kill - 1))
 
 
 def _endpoint_handler(handler: "Callable[..., None]") -> "Callable[..., None]":
-    """Wrap a handler to take an endpoint ID, and to ignore endpoints that have been closed."""
+    """Adapt a socket event handler to take a connection endpoint's ID instead of a `SocketState`.
+
+    Events for endpoints that have been closed are ignored.
+    """
 
     def handle(endpoint_id: int, *args: object) -> None:
         if endpoint_id in endpoints:
@@ -252,7 +268,7 @@ event_handlers: "dict[str, Callable[..., object]]" = {  # By event name.
 
 
 def dispatch_event(event: "tuple[Any, ...]") -> None:
-    """Handle an event from the simulator."""
+    """Call the handler for an event from the simulator, given as `(name, *arguments)`."""
     event_handlers[event[0]](*event[1:])
 
 
@@ -263,7 +279,10 @@ threads.dispatch_event = dispatch_event
 
 
 def close(fd: int) -> None:
-    """Close any descriptor. Closing a socket's last one releases its connection and port."""
+    """Close a file descriptor.
+
+    If it is the last descriptor of a simulated socket, also release the connection and the port.
+    """
     global close_count
     state = by_fd.pop(fd, None)
     _close(fd)
@@ -354,6 +373,7 @@ def resolve_target(address: "SocketAddress") -> tuple[str, int]:
 
 
 def _os_error(code: int) -> OSError:
+    """Build the OSError for the errno `code`."""
     return OSError(code, os.strerror(code))
 
 
@@ -415,7 +435,7 @@ class Socket:
             self.close()
 
     def _open_state(self) -> "SocketState":
-        """Return the socket's state, or raise OSError if it is closed."""
+        """Return this socket's `SocketState`, or raise OSError (EBADF) if the socket is closed."""
         if self._fd < 0:
             raise _os_error(errno.EBADF)
         return self._state
@@ -530,6 +550,7 @@ class Socket:
         state.kind = LISTENING
 
     def _accept(self) -> "tuple[int, Any]":
+        """Wait for an incoming connection, and return its descriptor and the peer's address."""
         state = self._open_state()
         while True:
             self._block_until(lambda: state.pending_connections or state.kind != LISTENING)
@@ -582,6 +603,7 @@ class Socket:
             raise _os_error(error)
 
     def _start_connect(self, target: "SocketAddress") -> None:
+        """Assign a local address and send a connection request to `target`, without waiting."""
         global _connection_count
         state = self._state
         if self._family == real.AF_UNIX:
@@ -747,6 +769,7 @@ class Socket:
         return self.send(data) if address is None else self.sendto(data, address)
 
     def sendto(self, data: "ReadableBuffer", *rest: "Any") -> int:
+        """Send a datagram, and return its size. `rest` is `(address,)` or `(flags, address)`."""
         state, address = self._open_state(), rest[-1]
         if state.kind != DATAGRAM:
             return self.send(data)

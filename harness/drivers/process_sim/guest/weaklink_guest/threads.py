@@ -70,7 +70,11 @@ class GuestThread:
         self.last_scheduled = 0  # The value of `_switch_count` when it last resumed.
 
     def is_runnable(self) -> object:
-        """Return a true value if the wait is over, or the main thread has a signal to handle."""
+        """Return a true value if this thread can run.
+
+        It can if it is not blocked, its wait has ended, or it is the main thread and a signal is
+        pending.
+        """
         if self.deadline is None and self.ready is None:
             return True
         self.result = None
@@ -83,6 +87,7 @@ class GuestThread:
 
 
 def _unset(*_: object) -> "NoReturn":
+    """Fail as the placeholder for a callback that another module has not installed yet."""
     raise AssertionError("weaklink_guest is not fully imported")
 
 
@@ -139,7 +144,7 @@ def wait(ready: "Callable[[], object] | None" = None, deadline: "int | None" = N
 
 
 def initialize() -> None:
-    """Enable preemption if the scheduler searches interleavings."""
+    """Allow threads to be preempted at locks, if this run explores thread interleavings."""
     global preemption_disabled
     if channel.settings["is_held"] and channel.settings["is_scheduled"]:
         preemption_disabled = 0
@@ -168,7 +173,10 @@ def _preemption_point() -> None:
 
 
 def _program_location(frame: "FrameType | None") -> str:
-    """Describe the innermost line outside the standard library and this package, or return ""."""
+    """Describe where in the program's own code a stack is, as "function (file:line)".
+
+    Frames of the standard library and of Weaklink are skipped. The result is "" if none remain.
+    """
     while frame is not None:
         file = frame.f_code.co_filename
         is_stdlib = file.startswith(STDLIB_PREFIXES) and "-packages/" not in file
@@ -182,7 +190,9 @@ _spin_state = [0, 0]  # The current time, and the number of unsuccessful polls a
 
 
 def record_spin() -> bool:
-    """Count an unsuccessful non-blocking poll, and advance time after too many.
+    """Count an unsuccessful non-blocking poll, and advance simulated time if there are too many.
+
+    Otherwise a busy-waiting program would never see time pass.
 
     Returns:
         Whether time has advanced.
@@ -198,7 +208,10 @@ _last_leap = [0, 0]  # The end and the length of the last leap.
 
 
 def leap_forward() -> None:
-    """Put a busy-waiting thread to sleep briefly. Consecutive leaps double in length."""
+    """Make a busy-waiting thread sleep briefly, so that simulated time can advance.
+
+    Each consecutive sleep is twice as long as the previous one, up to a limit.
+    """
     is_consecutive = clock.now() - _last_leap[0] < clock.LEAP_NS
     length = (
         min(2 * _last_leap[1], MAX_LEAP_NS) if is_consecutive and _last_leap[1] else clock.LEAP_NS
@@ -232,7 +245,7 @@ def _switch_thread(caller: "GuestThread | None") -> None:
 
 
 def _wait_at_gate(gate: "_thread.LockType") -> None:
-    """Wait until another thread opens this gate."""
+    """Suspend this thread until another thread releases `gate`, a real lock, to let it run."""
     clock.leave_turn()
     gate.acquire()
     clock.enter_turn()
@@ -248,9 +261,9 @@ def block_process(deadline: int) -> None:
 
 
 def yield_to_simulator(deadline: "int | None" = None) -> None:
-    """End this turn, and block until input arrives or `deadline` passes.
+    """Suspend this process until the simulator has input for it, or `deadline` passes.
 
-    The default is the earliest deadline of any thread.
+    The default deadline is the earliest one of any thread. The input is handled before returning.
     """
     deadlines = [thread.deadline for thread in all_threads if thread.deadline is not None]
     channel.send("wait", min(deadlines, default=None) if deadline is None else deadline)
@@ -385,11 +398,13 @@ class RLock:
         return self._count if self._is_owned() else 0
 
     def _release_save(self) -> "tuple[int, int | None]":
+        """Fully release the lock for `Condition.wait`, and return `(recursion count, owner)`."""
         state, self._count, self._owner = (self._count, self._owner), 0, None
         self._lock.release()
         return state
 
     def _acquire_restore(self, state: "tuple[int, int | None]") -> None:
+        """Reacquire the lock after `Condition.wait`, restoring its recursion count and owner."""
         self._lock.acquire()
         self._count, self._owner = state
 
@@ -401,7 +416,10 @@ _sentinels: dict[int, list[Lock]] = {}  # By thread: the locks to release when i
 
 
 def _set_sentinel() -> "Lock":
-    """Replace `_thread._set_sentinel`, which exists up to Python 3.12."""
+    """Return a lock that is released when the current thread exits.
+
+    This replaces `_thread._set_sentinel`, which exists up to Python 3.12.
+    """
     lock = Lock()
     _sentinels.setdefault(get_ident(), []).append(lock)
     return lock
@@ -431,6 +449,7 @@ _to_join: list[ThreadHandle] = []
 def _start_joinable_thread(
     function: "Callable[[], object]", handle: "ThreadHandle | None" = None, daemon: bool = True
 ) -> "ThreadHandle":
+    """Replace `_thread.start_joinable_thread` (Python 3.13+) with a simulated thread."""
     handle = handle or ThreadHandle()
 
     def run() -> None:
@@ -446,11 +465,13 @@ def _start_joinable_thread(
 
 
 def _shutdown() -> None:
+    """Replace `_thread._shutdown`: wait for all non-daemon threads to finish."""
     for handle in _to_join:
         handle.join()
 
 
 def _sleep(seconds: float) -> None:
+    """Replace `time.sleep`, blocking this thread in simulated time."""
     if seconds < 0:
         raise ValueError("sleep length must be non-negative")
     if seconds:

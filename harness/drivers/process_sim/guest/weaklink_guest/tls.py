@@ -41,6 +41,7 @@ class _RandMethod(ctypes.Structure):
 
 
 def _fill_random(buffer: int, size: int) -> int:
+    """Write `size` seeded random bytes to the address `buffer` for OpenSSL. Return 1 (success)."""
     ctypes.memmove(buffer, clock.system_rng.getrandbits(size * 8).to_bytes(size, "little"), size)
     return 1
 
@@ -74,14 +75,17 @@ class _TlsLayer:
         )
 
     def __getattr__(self, name: str) -> "Any":
+        """Delegate all other attributes to the underlying OpenSSL connection object."""
         return getattr(self._tls, name)
 
     @property
     def context(self) -> "Any":
+        """The `SSLContext` of this connection."""
         return self._tls.context
 
     @context.setter
     def context(self, context: "Any") -> None:
+        """Replace the `SSLContext` of this connection."""
         self._tls.context = context
 
     @property
@@ -92,6 +96,7 @@ class _TlsLayer:
         return raw
 
     def _flush(self) -> None:
+        """Send the encrypted bytes that OpenSSL has produced over the simulated socket."""
         if self._outgoing.pending:
             self._raw_socket._send_unbounded(self._outgoing.read())
 
@@ -120,6 +125,7 @@ class _TlsLayer:
         self._call_with_io(self._tls.do_handshake)
 
     def read(self, *args: object) -> "Any":
+        """Read and decrypt data, with the arguments and result of `ssl.SSLObject.read`."""
         return self._call_with_io(self._tls.read, *args)
 
     def write(self, data: "ReadableBuffer") -> int:
@@ -132,6 +138,7 @@ class _TlsLayer:
         return written
 
     def shutdown(self) -> "SSLSocket | None":
+        """Perform the TLS closing handshake, and return the underlying socket."""
         try:
             self._call_with_io(self._tls.shutdown)
         except self._ssl.SSLError:
