@@ -105,6 +105,7 @@ def load_and_run_plan(
 
 
 def _execute_plan(results_dir: Path, command: str, plan: Plan | BuiltPlan) -> RunResult:
+    """Run a plan once. `command` is saved as the shell command that reproduces the run."""
     started = datetime.now().astimezone()
     return run_plan(plan, RunOptions(results_dir=results_dir, started=started, command=command))
 

@@ -79,7 +79,11 @@ class FaultInterval(Struct, frozen=True):
 
     @property
     def name(self) -> str:
-        """The fault's kind, or its start operation ("slow-disk") if the kind has several."""
+        """The fault's display name, such as "kill" or "slow-disk".
+
+        This is the fault's kind, unless several different operations can start that kind of fault.
+        Then it is the name of the operation that started this one.
+        """
         kind = next((kind for kind in FAULT_KINDS if kind.name == self.kind), None)
         return self.f if self.f and kind is not None and len(kind.start_ops) > 1 else self.kind
 
@@ -95,6 +99,7 @@ def nemesis_events(history: History) -> list[NemesisEvent]:
 
 
 def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
+    """Combine the invocation and the completion of a nemesis operation into one event."""
     value = completion.value if completion is not None else invocation.value
     report = value if isinstance(value, dict) else {}
     kind = find_fault_kind(invocation.f)
@@ -123,9 +128,10 @@ def _make_event(invocation: Op, completion: Op | None) -> NemesisEvent:
 
 
 def _format_target(value: Any) -> str:
-    """Format a nemesis invocation's target as the plan names it: a role, count or nodes.
+    """Return the target of a fault as written in the plan, such as "leader" or "n1 n2".
 
-    Returns "" for a grudge, which has no short name, and for histories from other tools.
+    `value` is the value of the nemesis invocation. The result is "" if the target is an explicit
+    map of blocked links, or if another tool recorded the history.
     """
     targets = value.get("targets") if isinstance(value, dict) else None
     if isinstance(targets, list | tuple):
@@ -172,6 +178,10 @@ def find_fault_intervals(history: History) -> list[FaultInterval]:
 
 
 def _make_fault_interval(event: NemesisEvent, end: Nanos, ended: bool) -> FaultInterval:
+    """Build the labeled interval of the fault that `event` started.
+
+    `ended` is False if the fault was never healed, in which case `end` is the end of the history.
+    """
     kind = find_fault_kind(event.f)
     name = kind.name if kind else event.kind
     start = event.invoked_at if event.completed_at is None else event.completed_at
@@ -246,7 +256,8 @@ def find_quorum_losses(faults: Sequence[FaultInterval], nodes: Sequence[str]) ->
 def unavailable_nodes(fault: FaultInterval, nodes: Sequence[str]) -> list[str]:
     """Return the members of `nodes` that a fault made unavailable.
 
-    For a partition, these are the nodes of the smaller side, or none if it has no two sides.
+    For a partition that splits the cluster in two, these are the nodes on the smaller side. Other
+    partitions, such as a ring, make no node unavailable.
     """
     targets = [node for node in nodes if node in fault.nodes]
     if fault.f != "start-partition":
@@ -287,10 +298,11 @@ def find_epoch_intervals(history: History) -> list[FaultInterval]:
 
 
 def _find_role_intervals(history: History, roles: Sequence[tuple[Op, str]]) -> list[FaultInterval]:
-    """Return an interval for each period in which the same nodes claimed to lead.
+    """Return an interval for each period in which the same nodes reported being leaders.
 
-    A killed node reports nothing, so its claim ends at the kill. The claim resumes after the
-    restart, unless the node has been replaced or has reported another role.
+    `roles` pairs each role report in the history with the reported role. A killed node stops
+    counting as a leader. It counts again after its restart, unless another node has taken over its
+    role or it has reported a new one.
     """
     if not roles:
         return []
@@ -345,6 +357,11 @@ def parse_role_report(op: Op) -> tuple[str, int, int] | None:
 def _make_epoch_interval(
     group: int, prefix: str, epoch_state: tuple[int, Nanos, dict[str, str]], end: Nanos
 ) -> FaultInterval:
+    """Build the labeled interval of one leadership epoch of a replica group.
+
+    `epoch_state` is the epoch number, its start time, and the node that holds each leading role.
+    `prefix` starts the label, as in "group 2, ".
+    """
     epoch, since, roles = epoch_state
     holders = (
         ", ".join(f"{name} {roles[name]}" for name in LEADING_ROLES if name in roles) or "no leader"
@@ -361,6 +378,7 @@ def find_fault_and_epoch_intervals(history: History) -> list[FaultInterval]:
 
 
 def exclude_epochs(intervals: Sequence[FaultInterval]) -> list[FaultInterval]:
+    """Return only the intervals of real faults, without those of leadership epochs."""
     return [interval for interval in intervals if interval.kind != EPOCH_KIND]
 
 
@@ -371,11 +389,11 @@ def format_fault_context(
     since: Nanos | None = None,
     node: str | UnsetType = UNSET,
 ) -> str:
-    """Format a clause that relates an anomaly to the faults, restarts and epochs before it.
+    """Describe which faults preceded an anomaly, as in "; 2 s after kill n1".
 
-    The clause names up to three events: the latest fault that was active during the anomaly,
-    preferably one that affected `node`; the last restart after `since`, which may have lost data;
-    and the last epoch that began after `since`.
+    The text names up to three events: the latest fault that was active during the anomaly,
+    preferably one that affected `node`; the last node restart after `since`, which may have lost
+    data; and the last leadership epoch that began after `since`.
 
     Args:
         intervals: The fault and epoch intervals.
@@ -385,7 +403,7 @@ def format_fault_context(
         node: The node that served the operation.
 
     Returns:
-        Text such as "; 2 s after kill n1" to append to a sentence, or "".
+        Text to append to a sentence, or "" if there is no such event.
     """
     overlapping = [iv for iv in exclude_epochs(intervals) if iv.start <= end and iv.end >= start]
     fault = max(overlapping, key=lambda iv: (node in iv.nodes, iv.start), default=None)

@@ -41,7 +41,7 @@ class _OutageTracker:
         self.waiting_processes: set[int | str] = set()
 
     def record(self, op: Op) -> None:
-        """Process the next invocation or completion."""
+        """Update the list of outages with the next client invocation or completion."""
         if op.type == INVOKE:
             if (
                 self.waiting_since is not None
@@ -91,7 +91,7 @@ def find_outages_by_f(history: History) -> dict[str, list[Outage]]:
 
 
 def longest_outage(outages: Sequence[Outage], start: Nanos, end: Nanos) -> Outage:
-    """Return the longest outage that is at least 10% within `start` to `end`.
+    """Return the longest outage of which at least 10% lies between `start` and `end`.
 
     `outages` must be in time order. If none qualifies, the result has length 0.
     """

@@ -50,7 +50,11 @@ def _apply_fault_report(
     faults: dict[str, str],
     down: dict[str, tuple[NodeId, ...]],
 ) -> None:
-    """Update `faults` and `down` in place from the report of a nemesis operation."""
+    """Track the start or end of a fault, given the completion value of a nemesis operation.
+
+    `faults` (the description of each active fault) and `down` (the killed nodes) are keyed by
+    nemesis package, and are updated in place. `roles` has each node's current role.
+    """
     kind = str(report.get("fault"))
     package = str(report.get("package") or kind)
     if report["state"] == "installed":
@@ -66,5 +70,6 @@ def _apply_fault_report(
 
 
 def _format_role_counts(roles: Mapping[NodeId, str]) -> str:
+    """Count the nodes in each role, as in "2 follower nodes, 1 leader node"."""
     counts = sorted(Counter(roles.values()).items())
     return ", ".join(pluralize(count, f"{name} node") for name, count in counts) or NO_ROLES

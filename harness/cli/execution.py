@@ -85,7 +85,10 @@ class ExecutorConfig(Struct, frozen=True):
     def imap_unordered(
         self, fn: Callable[[T], R], items: Iterable[T], jobs: int, timeout_s: Callable[[T], float]
     ) -> Iterator[tuple[int, T, R | InfrastructureError]]:
-        """Apply `fn` to the items in local or Dask workers, like `process_pool.imap_unordered`.
+        """Apply `fn` to each item in local or Dask workers, and yield results as they complete.
+
+        Each result is `(index, item, value)`. The value is an InfrastructureError if the worker
+        crashed or exceeded `timeout_s(item)` seconds.
 
         Raises:
             UserError: If a scheduler is configured but Dask is not installed.
@@ -187,7 +190,7 @@ def _write_failure_report(run_dir: Path, plan: Plan, outcome: RunResult) -> None
 
 
 def as_run_result(outcome: RunResult | InfrastructureError, plan: Plan, command: str) -> RunResult:
-    """Return `outcome`, or an error result if it is the error of a lost worker."""
+    """Return `outcome`, converted to an error result if its worker crashed or timed out."""
     if isinstance(outcome, RunResult):
         return outcome
     return error_result(plan, datetime.now().astimezone(), None, command, outcome.info)

@@ -71,7 +71,10 @@ class SavedExample(NamedTuple):
 
 
 def load_examples(results_dir: Path, plans: Sequence[Plan]) -> Iterator[SavedExample]:
-    """Yield the saved examples that these plans cover, most recent failure first."""
+    """Yield the saved plans of earlier failures, most recent failure first.
+
+    Only those that test the same system and guarantees as `plans` are included.
+    """
     records = _load_failures(results_dir / FAILURES_FILE).items()
     for signature, failure in sorted(records, key=lambda item: item[1].last, reverse=True):
         if failure.system in {effective_system(plan).name for plan in plans}:
@@ -82,6 +85,7 @@ def load_examples(results_dir: Path, plans: Sequence[Plan]) -> Iterator[SavedExa
 
 
 def _load_example_plan(path: Path) -> Plan | None:
+    """Load the saved plan of an earlier failure, or return None if it is missing or invalid."""
     if not path.is_file():  # The run was deleted.
         return None
     try:
@@ -108,7 +112,10 @@ def is_covered_by(plan: Plan, plans: Sequence[Plan]) -> bool:
 
 
 def _guarantee_key(plan: Plan) -> tuple[Any, ...]:
-    """Return the parts of a plan that determine its guarantees, other than system options."""
+    """Return a value that is equal for two plans if they test the same guarantees.
+
+    It leaves out the system's options, and the settings that `fuzz` randomizes.
+    """
     fixed_options = {
         name: v
         for name, v in plan.workload.options.items()
@@ -121,10 +128,10 @@ def _guarantee_key(plan: Plan) -> tuple[Any, ...]:
 def save_failures(
     failures: Mapping[str, FailedRuns], results_dir: Path, resolved: Collection[str] = ()
 ) -> None:
-    """Merge a campaign's failures into the database, or print a warning if that fails.
+    """Merge failures, keyed by signature, into results/failures.json under a file lock.
 
-    A lock protects against concurrent campaigns. `resolved` has the signatures whose saved examples
-    no longer fail.
+    `resolved` has the signatures of failures that no longer reproduce from their saved plans. If
+    the file cannot be written, print a warning.
     """
     try:
         results_dir.mkdir(parents=True, exist_ok=True)
@@ -163,7 +170,11 @@ def save_issue_link(results_dir: Path, signature: str, url: str) -> None:
 def _updated_record(
     failed_runs: FailedRuns, previous: FailureRecord | None, results_dir: Path, *, is_resolved: bool
 ) -> FailureRecord:
-    """Return a failure's record with the runs that are not yet counted merged in."""
+    """Return a failure's database record, updated with the new runs in `failed_runs`.
+
+    `previous` is the existing record, if any. `is_resolved` means that the plans saved in it no
+    longer reproduce the failure.
+    """
     first, last, new_count = (
         failed_runs.runs[0],
         failed_runs.runs[-1],
@@ -191,10 +202,10 @@ def _updated_record(
 def _updated_examples(
     failed_runs: FailedRuns, examples: list[FailureExample], results_dir: Path, *, is_resolved: bool
 ) -> list[FailureExample]:
-    """Return the examples of a failure, with a new one added if it is useful.
+    """Return the saved plans that reproduce a failure, possibly with one from `failed_runs` added.
 
-    An example is added if shrinking produced a plan, or if no existing example applies to these
-    runs or still fails.
+    A plan is added if shrinking produced it, if `examples` no longer fail (`is_resolved`), or if
+    none of them tests the same system and guarantees as the new runs.
     """
     first = failed_runs.runs[0]
     # Use the shrunk plan only if it reproduced the failure in a new process.
@@ -241,7 +252,7 @@ def _updated_examples(
 def _has_applicable_example(
     failed_runs: FailedRuns, examples: Sequence[FailureExample], results_dir: Path
 ) -> bool:
-    """Return whether a campaign of the failed plan would retry one of the examples."""
+    """Return whether any saved example tests the same system and guarantees as `failed_runs`."""
     plans = (_load_example_plan(results_dir / example.plan) for example in examples)
     return any(plan and is_covered_by(plan, [failed_runs.plan]) for plan in plans)
 
@@ -249,10 +260,10 @@ def _has_applicable_example(
 def format_failure_groups(
     triage: TriageReport, failures: Mapping[str, FailedRuns], retried: Collection[str]
 ) -> list[str]:
-    """Format one paragraph for each failure group that is relevant to this campaign.
+    """Format a paragraph for each distinct failure, for the final summary of `fuzz` or `chaos`.
 
-    A group is relevant if the campaign saw it, retried one of its examples, or if its state changed
-    in this session. The order and wording match the triage page.
+    A failure is included if it has just occurred (`failures`), if its saved plans were rerun
+    (`retried`), or if its status has just changed. The order and wording match the triage page.
     """
     paragraphs = []
     for group in triage.groups:

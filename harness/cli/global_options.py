@@ -71,4 +71,4 @@ def _verbosity_options(
         ),
     ] = False,
 ) -> None:
-    """Declare the options. Typer reads the signature and never calls this."""
+    """Declare -q and -v. Typer only reads this function's signature, and never calls it."""

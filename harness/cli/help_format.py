@@ -19,6 +19,7 @@ class SectionedGroup(TyperGroup):
     """Lists commands by section, each with the whole first paragraph of its help."""
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
+        """Write the list of subcommands in `--help`, grouped into titled sections."""
         sections = COMMAND_SECTIONS if ctx.parent is None else {"Commands": tuple(self.commands)}
         width = max(map(len, self.commands))
         for title, names in sections.items():
@@ -45,9 +46,11 @@ class CommandWithExamples(TyperCommand):
         return [param for param in self.params if param.param_type_name == "argument"]
 
     def collect_usage_pieces(self, ctx: Any) -> list[str]:
+        """Return the parts of the usage line: "[OPTIONS]" and the name of each argument."""
         return ["[OPTIONS]", *(argument.metavar for argument in self.arguments)]
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
+        """Write the "Arguments" and "Options" sections of `--help`."""
         if self.arguments:
             with formatter.section("Arguments"):
                 formatter.write_dl([(param.metavar, param.help) for param in self.arguments])
@@ -56,10 +59,12 @@ class CommandWithExamples(TyperCommand):
             formatter.write_dl([row for param in options if (row := param.get_help_record(ctx))])
 
     def format_epilog(self, ctx: Any, formatter: Any) -> None:
+        """Write the "Examples" section of `--help`, without wrapping its lines."""
         with formatter.section("Examples"):
             for example in self.examples:
                 formatter.write(f"  {example}\n")
 
 
 def _get_summary(command: Any) -> str:
+    """Return the first paragraph of a Click command's help text as one line."""
     return " ".join(command.help.partition("\n\n")[0].split())

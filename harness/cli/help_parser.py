@@ -66,7 +66,9 @@ def find_matching_lines(help_text: str, *keywords: str) -> list[str]:
 
 
 def guess_port_option(help_text: str) -> str:
-    r"""Return the likely option for the client port, with placeholders, or "" if there is none.
+    r"""Guess from a program's `--help` output which option sets its client port.
+
+    Return the option with placeholders for its value, or "" if none is found.
 
     >>> guess_port_option("-l, --listen=<addr>  where\n-p, --port=<num>  TCP port (default: 11211)")
     '--port={client}'
@@ -109,6 +111,10 @@ def _rank_port_option(option: str, line: str) -> tuple[int, int] | None:
 
 
 def _format_port_option(line: str, option: str) -> str:
+    """Append placeholders for a port or address to an option, as in "--port={client}".
+
+    `line` is the option's line in the help text, which shows the expected syntax.
+    """
     separator = "=" if f"{option}=" in line else " "
     if "port" in option or (len(option) == 2 and re.search(r"\bport\b", line, re.IGNORECASE)):
         return f"{option}{separator}{{client}}"
@@ -136,7 +142,10 @@ def guess_peer_format(help_text: str, option: str) -> str:
 
 
 def candidate_peer_formats(help_text: str, option: str) -> Iterator[str]:
-    """Yield the guessed peer format and then the common formats, without duplicates."""
+    """Yield templates to try for a peer's address, such as "{node}=http://{address}:{port}".
+
+    A template guessed from the help text of `option` comes first, followed by common ones.
+    """
     common_formats = [
         f"{name}{scheme}{{address}}:{{port}}"
         for name in ("{node}=", "")

@@ -112,11 +112,15 @@ _EXHAUSTED_RESOURCES = {
 _WEAKLINK_EXCEPTIONS = {"UserError", "PlanError", "HistoryError", "WorldError", "InvariantViolated"}
 
 
-def parse_recorded_error(record: str, folder: Path) -> ErrorInfo | None:
-    """Return the error that a record describes, if the record and the run's logs determine it."""
+def parse_recorded_error(record: str, run_dir: Path) -> ErrorInfo | None:
+    """Convert an error message saved in the old (version 1) results format to an ErrorInfo.
+
+    `record` is the message, and `run_dir` is the run directory with the node logs. Return None if
+    the message is not recognized.
+    """
     tail = _LOG_TAIL.search(record)
     fields = ErrorFields(log_tail=tail[1] if tail else "")
-    if tail and (log := _log_until(tail[1], record, folder)):
+    if tail and (log := _log_until(tail[1], record, run_dir)):
         fields["fatal_error"] = find_fatal_error(log)
     if crash := _PROCESS_CRASH.match(record):
         status = int(crash[3] or 0) * (-1 if crash[2] == "signal" else 1)
@@ -134,14 +138,18 @@ def parse_recorded_error(record: str, folder: Path) -> ErrorInfo | None:
     return None
 
 
-def _log_until(tail: str, record: str, folder: Path) -> str:
-    """Return the saved log up to the lines that a record quotes, or "" if it lacks them."""
+def _log_until(tail: str, record: str, run_dir: Path) -> str:
+    """Return a node's log from its start through the lines that an old error message quotes.
+
+    `record` is the message, which names a log file in `run_dir`, and `tail` is the quoted part.
+    Return "" if the file or those lines are not found.
+    """
     quoted = tail.split("\n  ")[1:]
     if not quoted or not (path := _LOG_PATH.search(record)):
         return ""
     with suppress(OSError, UserError):
-        ensure_inside(folder, folder / path[1])
-        lines = safe_read_bytes(folder / path[1]).decode(errors="replace").splitlines()
+        ensure_inside(run_dir, run_dir / path[1])
+        lines = safe_read_bytes(run_dir / path[1]).decode(errors="replace").splitlines()
         shown = list(map(truncate_middle, lines))
         ends = [
             n for n in range(len(quoted), len(lines) + 1) if shown[n - len(quoted) : n] == quoted
@@ -154,12 +162,15 @@ def _log_until(tail: str, record: str, folder: Path) -> str:
 
 
 def parse_recorded_finding(
-    check: str, outcome: CheckOutcome, plan: Plan, folder: Path
+    check: str, outcome: CheckOutcome, plan: Plan, run_dir: Path
 ) -> Finding | None:
-    """Return the finding of a saved result, if its text alone determines it."""
+    """Convert a check's message in the old (version 1) results format to a structured finding.
+
+    Return None if the message alone is not enough to identify the finding.
+    """
     record = outcome.message or outcome.summary
     if check == "node-crashes":
-        error = parse_recorded_error(record, folder)
+        error = parse_recorded_error(record, run_dir)
         return error_to_finding(error) if error else None
     if check == "invariants":
         error = _parse_simulation_error(_STOP_TIME.sub("", record), plan)
@@ -185,21 +196,29 @@ def parse_recorded_finding(
 
 
 def can_recheck(check: str, plan: Plan) -> bool:
-    """Return whether a check can be repeated without the driver and without the user's code."""
+    """Return whether a check can be repeated from the saved history alone.
+
+    It cannot if it needs a running system or the user's Python code.
+    """
     needs_user_code = is_import_path(plan.workload.name) or _is_python_property(check, plan)
     return check not in ("invariants", "node-crashes") and not needs_user_code
 
 
 def seed_independent_words(*texts: str) -> tuple[str, ...]:
-    """Return the words of a record that contain no digit, and so do not vary with the seed."""
+    """Return the words in `texts` that contain no digit, and so do not vary with the seed."""
     return tuple(word for text in texts for word in text.split() if not re.search(r"\d", word))
 
 
 def _is_python_property(check: str, plan: Plan) -> bool:
+    """Return whether `check` names a property that the plan defines as a Python function."""
     return any(entry.get("name") == check and entry.get("python") for entry in plan.properties)
 
 
 def _parse_simulation_error(record: str, plan: Plan) -> ErrorInfo | None:
+    """Convert an old-format message about a simulated crash or invariant violation to an error.
+
+    Return None if the message is not recognized.
+    """
     if crash := _SIMULATED_CRASH.match(record):
         node, exception, function, output = crash.groups("")
         if exception in _WEAKLINK_EXCEPTIONS:
@@ -214,11 +233,11 @@ def _parse_simulation_error(record: str, plan: Plan) -> ErrorInfo | None:
 def is_same_failure(
     finding: Finding, record: str, traceback: str, *, same_history: bool, aborted: bool = False
 ) -> bool:
-    """Return whether there is evidence that a replay's finding is the recorded failure.
+    """Return whether a replayed run shows the same failure as an old-format saved message.
 
-    Text from other programs and from the user's code must not contradict the record. Unless the
-    replay had the same history or the same error code, some of that text must confirm the record.
-    The message of `finding` is never used, because its wording may have changed.
+    The exception names and program output in `finding` must all appear in the saved message. There
+    must also be positive evidence: at least one such match, the same history, or the same error
+    code. The message of `finding` is never used, because its wording may have changed.
 
     Args:
         finding: The first finding of the replay.
@@ -252,10 +271,14 @@ def is_same_failure(
 
 
 def _contains_normalized(record: str, normalized: str) -> bool:
-    """Return whether a record contains all the literal parts of a normalized message."""
+    """Return whether the text `record` contains every fixed part of the message `normalized`.
+
+    In a normalized message, "#" and "node" stand for numbers and node names that vary.
+    """
     words = " ".join(record.split())
     return all(part.strip() in words for part in re.split(r"#|\bnode\b", normalized))
 
 
 def _last_line(log: str) -> str:
+    """Return the last line of a log, with variable parts such as numbers masked."""
     return normalize_message(log.strip().rpartition("\n")[2])

@@ -88,16 +88,17 @@ class _LegacyRun(Struct):
         return next(iter(primary_failures(self.results)), "")
 
     def record(self, check: str) -> str:
-        """Return the text that describes a check's result, or the error if `check` is empty."""
+        """Return the saved message of the named check, or the run's error if `check` is ""."""
         if check:
             return self.results[check].message or self.results[check].summary
         return str(self.notes[0]) if self.notes else ""
 
 
 def convert_signatures(results_dir: Path, may_replay: Callable[[Plan], bool]) -> None:
-    """Convert the failures in a results directory to the current signatures.
+    """Update the failure signatures that an older Weaklink version saved in a results directory.
 
-    Errors are reported on stderr, and are not raised.
+    A signature is the string by which runs with the same failure are grouped. Errors are reported
+    on stderr, and are not raised.
 
     Args:
         results_dir: The results directory. It need not exist.
@@ -112,7 +113,10 @@ def convert_signatures(results_dir: Path, may_replay: Callable[[Plan], bool]) ->
 
 
 def has_same_components(plan: Plan, others: Sequence[Plan]) -> bool:
-    """Return whether one of `others` runs the same code as `plan`, in the same place."""
+    """Return whether any of `others` has the same system, workload, faults and checks as `plan`.
+
+    The driver and the hosts must match too. Seeds and time limits may differ.
+    """
 
     def components(candidate: Plan) -> tuple[object, ...]:
         tested = (
@@ -134,9 +138,10 @@ def has_same_components(plan: Plan, others: Sequence[Plan]) -> bool:
 
 
 def load_results_with_findings(run_dir: Path, plan: Plan) -> Mapping[str, CheckOutcome]:
-    """Return a saved run's results, recovering the findings if it is from version 1.
+    """Return the check results of a saved run, each with its structured findings.
 
-    This may run `plan`, which must be the run's own.
+    Runs in the old (version 1) format have no findings, so these are reconstructed. That may
+    require running `plan`, which must be the plan of that run.
 
     Raises:
         UserError: If the run directory cannot be read, or if the replay shows another failure.
@@ -161,7 +166,10 @@ def load_results_with_findings(run_dir: Path, plan: Plan) -> Mapping[str, CheckO
 
 
 def _find_legacy_failures(results_dir: Path) -> dict[str, dict[Path, _LegacyRun]]:
-    """Return the failed version 1 runs, by signature and directory."""
+    """Find the failed runs saved in the old (version 1) format.
+
+    Return them grouped by old failure signature, and then keyed by run directory.
+    """
     failures: dict[str, dict[Path, _LegacyRun]] = {}
     for run_dir in campaign_stats.list_run_directories(results_dir):
         with suppress(OSError, UserError, MsgspecError):
@@ -176,9 +184,9 @@ def _find_legacy_failures(results_dir: Path) -> dict[str, dict[Path, _LegacyRun]
 
 
 def _may_be_legacy(path: Path) -> bool:
-    """Return whether a results.json may be from version 1.
+    """Return whether a results.json may be in the old (version 1) format.
 
-    Only the first key is read, so that a large, current directory is scanned quickly.
+    Only the start of the file is read, so that many current runs are scanned quickly.
     """
     if not path.is_file():
         return False
@@ -189,9 +197,10 @@ def _may_be_legacy(path: Path) -> bool:
 def _current_signatures(
     runs: Mapping[Path, _LegacyRun], may_replay: Callable[[Plan], bool]
 ) -> dict[Path, str]:
-    """Return the current signatures of runs, with "" where there is no evidence for one.
+    """Compute the current failure signature of each run that was saved in the old format.
 
-    Runs that need a replay are omitted if no run with the same record has a trusted plan.
+    The signature is "" if it cannot be determined. A run is left out of the result if that would
+    take a replay, and `may_replay` allows none.
     """
     signatures: dict[Path, str] = {}
     undecided: dict[tuple[str, ...], dict[Path, Plan]] = {}
@@ -229,7 +238,7 @@ def _current_signatures(
 
 
 def _recorded_signature(run_dir: Path, plan: Plan, run: _LegacyRun) -> str:
-    """Return a run's current signature, or "" if its record alone does not determine it."""
+    """Derive an old run's current failure signature from its saved message, or return ""."""
     if not run.check:
         error = parse_recorded_error(run.record(""), run_dir)
         return error_signature(plan, error) if error else ""
@@ -239,12 +248,20 @@ def _recorded_signature(run_dir: Path, plan: Plan, run: _LegacyRun) -> str:
 
 
 def _rechecked_signature(run_dir: Path, plan: Plan, run: _LegacyRun) -> str:
+    """Derive an old run's current failure signature by checking its history again.
+
+    Return "" if the failed check cannot be repeated or gives a different verdict.
+    """
     with suppress(UserError):
         return run_signature(plan, _rechecked_results(run_dir, plan, run.results, {run.check}))
     return ""
 
 
 def _replayed_signature(run_dir: Path, plan: Plan, run: _LegacyRun) -> str:
+    """Derive an old run's current failure signature by running its plan again.
+
+    Return "" if the new run does not show the same failure.
+    """
     echo(f"{run_dir}: replaying this run once to update its failure signature", err=True)
     with suppress(WeaklinkError):
         outcome = _reproduce(run_dir, plan, run, run.check)
@@ -256,7 +273,11 @@ def _replayed_signature(run_dir: Path, plan: Plan, run: _LegacyRun) -> str:
 def _recorded_results(
     run_dir: Path, plan: Plan, saved: Mapping[str, CheckOutcome]
 ) -> dict[str, CheckOutcome]:
-    """Return the saved results that are valid, or whose records determine their findings."""
+    """Reconstruct structured findings from the messages of an old run's check results.
+
+    Return the valid results unchanged, and the others with their findings added. Results whose
+    messages are not recognized are left out.
+    """
     recovered = {}
     for name, check_outcome in saved.items():
         if check_outcome.verdict == Verdict.VALID:
@@ -269,7 +290,10 @@ def _recorded_results(
 def _rechecked_results(
     run_dir: Path, plan: Plan, saved: Mapping[str, CheckOutcome], checks: Collection[str]
 ) -> dict[str, CheckOutcome]:
-    """Repeat `checks` on the saved history. Return the results that keep their verdict."""
+    """Reconstruct an old run's findings by repeating `checks` on its saved history.
+
+    Return the saved results with the findings added, except those whose verdict has changed.
+    """
     repeatable = [name for name in checks if name in saved and can_recheck(name, plan)]
     rechecked = recheck_run(run_dir, only=repeatable).results if repeatable else {}
     return {
@@ -280,7 +304,10 @@ def _rechecked_results(
 
 
 def _reproduce(run_dir: Path, plan: Plan, run: _LegacyRun, check: str) -> RunResult | None:
-    """Replay a run. Return the result only if `check`, or the error, is the recorded failure."""
+    """Run an old run's plan again, and return the result if it fails in the same way.
+
+    `check` names the check that failed, or is "" if the run ended with an error.
+    """
     outcome, history = _replay(plan)
     if check:
         check_outcome = outcome.results.get(check)
@@ -329,7 +356,11 @@ def _read_if_present(path: Path) -> bytes:
 def _rewrite_signature(
     results_dir: Path, old: str, runs: Mapping[Path, _LegacyRun], signatures: Mapping[Path, str]
 ) -> None:
-    """Replace one old signature in all files. Runs that are not in `signatures` are left as is."""
+    """Replace the failure signature `old` in the failure database, statistics and saved runs.
+
+    `runs` are all runs with that signature, and `signatures` has their new ones ("" keeps `old`).
+    Runs that are not in `signatures` are left unchanged.
+    """
     signature_by_dir = {
         str(path.relative_to(results_dir)): signatures.get(path) or old for path in runs
     }
@@ -362,7 +393,11 @@ def _rewrite_campaign_stats(
     signature_by_dir: Mapping[str, str],
     successor: str,
 ) -> None:
-    """Count each of a campaign's saved runs under its own signature."""
+    """Move the runs that `stats` counts under the signature `old` to their new signatures.
+
+    A saved run gets its signature from `signature_by_dir`. Runs that were only counted follow the
+    saved example of the failure, or else get `successor`.
+    """
     if old in stats.failures:  # The remaining runs stay with the run that represents them.
         successor = signature_by_dir.get(stats.failures[old].directory, successor)
     for run_dir in stats.directories:
@@ -386,9 +421,10 @@ def _rewrite_failure_db(
     successor: str,
     default: FailureRecord,
 ) -> None:
-    """Divide a failure's record among the signatures of its runs.
+    """Split the failure database's record for the signature `old` among its new signatures.
 
-    `successor` gets the remainder.
+    Each saved run counts for its signature in `signature_by_dir`, and all other runs count for
+    `successor`. `default` stands in for the old record if the database has none.
     """
     check_replaceable(path, FAILURE_DATABASE)
     records = safe_read_json(path, dict[str, FailureRecord]) if path.exists() else {}

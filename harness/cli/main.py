@@ -841,6 +841,10 @@ def _install_signal_handlers() -> dict[signal.Signals, Any]:
 def _invoke_command(
     typer_app: typer.Typer, program_name: str, arguments: Sequence[str] | None
 ) -> int:
+    """Parse the arguments, run the selected command, and return its exit code.
+
+    Any exception is printed as an error message and converted to an exit code.
+    """
     from typer.main import get_command
 
     from weaklink.harness.base.errors import UserError, WeaklinkError
@@ -934,12 +938,13 @@ def _check_stdio_and_cwd() -> None:
 
 @cache
 def _announce_compilation(is_compiling: bool) -> None:
-    """Explain the one-time delay of up to 30 s while Numba compiles the kernels."""
+    """Tell the user, once, that Numba is compiling the checker, which can take up to 30 s."""
     if is_compiling and sys.stderr.isatty() and not is_quiet():
-        _print_error("compiling the checker's kernels (first use only) ...", 0)
+        _print_error("compiling the checker (first use only) ...", 0)
 
 
 def _print_error(message: str, exit_code: int) -> int:
+    """Print a message to standard error, and return `exit_code` unchanged."""
     from weaklink.harness.cli.terminal import echo
 
     echo(message, err=True)
@@ -952,7 +957,10 @@ def _raise_interrupt(*_: object) -> NoReturn:
 
 
 def _format_interrupt(error: BaseException) -> str:
-    """Return "stopped", followed by the notes on the exception and its causes."""
+    """Format the message shown after Ctrl-C: "stopped", and the exception's notes.
+
+    The notes of its causes are included. They say what was saved and how to rerun.
+    """
     cause: BaseException | None = error
     notes: list[str] = []
     while cause is not None:

@@ -32,7 +32,7 @@ class RunProgress:
         self._active_faults: dict[tuple[str, str], str] = {}
 
     def update(self, ops: Sequence[Op]) -> None:
-        """Count the ops that are new since the last call."""
+        """Update the operation counts and active faults from the history recorded so far."""
         for op in ops[self._next_index :]:
             if op.process == "nemesis":
                 self._track_fault(op)
@@ -41,6 +41,7 @@ class RunProgress:
         self._next_index = len(ops)
 
     def _track_fault(self, op: Op) -> None:
+        """Update the set of active faults from a nemesis invocation or completion."""
         if op.f not in self._pending_faults:
             self._pending_faults.add(op.f)
             return
@@ -83,6 +84,7 @@ def show_run_progress(
 
 
 def _default_stream() -> TextIO:
+    """Return the stream for progress output: standard error, or a dummy stream with -q."""
     return io.StringIO() if is_quiet() else sys.stderr
 
 
@@ -103,7 +105,7 @@ class RunProgressLines:
         return None
 
     def update(self, status: DriverStatus, ops: Sequence[Op]) -> None:
-        """Write a line if LINE_INTERVAL_S has passed since the last one."""
+        """Print a progress line for the run, at most once every LINE_INTERVAL_S seconds."""
         now = time.monotonic()
         if now - self._last_write < LINE_INTERVAL_S:
             return
@@ -133,7 +135,7 @@ class RunProgressBar:
         self._display.stop()
 
     def update(self, status: DriverStatus, ops: Sequence[Op]) -> None:
-        """Redraw the bar."""
+        """Redraw the progress bar with the run's operation counts, faults and remaining time."""
         self._progress.update(ops)
         remaining = format_time_left(status.now, self._total)
         text = f"{self._progress.counts_text}  faults: {self._progress.faults_text}  {remaining}"
@@ -167,7 +169,7 @@ class CountProgressLines:
         self.pause()
 
     def update(self, done: int, total: int) -> None:
-        """Write a line if LINE_INTERVAL_S has passed since the last one."""
+        """Print "`done` of `total`" as a line, at most once every LINE_INTERVAL_S seconds."""
         now = time.monotonic()
         if total > 1 and now - self._last_write >= LINE_INTERVAL_S:
             self._last_write = now
@@ -175,7 +177,7 @@ class CountProgressLines:
             self._out.flush()
 
     def pause(self) -> None:
-        """Do nothing, because there is no bar to remove."""
+        """Do nothing. Unlike a progress bar, plain lines need not make way for other output."""
 
 
 class CountProgressBar:
@@ -194,7 +196,7 @@ class CountProgressBar:
         self.pause()
 
     def update(self, done: int, total: int) -> None:
-        """Redraw the bar."""
+        """Show that `done` of `total` items are complete, unless the work has just begun."""
         if total == 1 or time.monotonic() - self._start_time < BAR_DELAY_S:
             return
         if self._display is None:
@@ -209,6 +211,7 @@ class CountProgressBar:
             self._display = None
 
     def _start(self, total: int) -> None:
+        """Create and show the progress bar for `total` items."""
         from rich.progress import TimeElapsedColumn
 
         self._display = _make_rich_progress(TimeElapsedColumn())
@@ -232,7 +235,7 @@ def _make_rich_progress(*extra_columns: Any, **options: Any) -> Any:
 
 
 def format_time_left(now: Nanos, total: Nanos) -> str:
-    """Format the remaining time, or name the final phase once the planned time is over."""
+    """Format a run's remaining time as "8 s left", or "final reads and checks" at the end."""
     remaining = seconds_left(now, total)
     return f"{remaining} s left" if remaining else "final reads and checks"
 

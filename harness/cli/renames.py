@@ -38,7 +38,10 @@ MOVED_COMMANDS = {"bugs": "python -m bench.bugs", "claims": "python -m bench.pap
 
 
 def resolve_name(name: str, accepted: Collection[str]) -> str:
-    """Return the accepted replacement for a deprecated name, or else the name itself."""
+    """Return the current name for a deprecated command or option name.
+
+    `accepted` has the valid names. `name` is returned unchanged if it is valid or unknown.
+    """
     if name in accepted:
         return name
     return next((new for old, new in RENAMES if old == name and new in accepted), name)

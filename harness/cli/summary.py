@@ -108,7 +108,7 @@ def format_fields(fields: Mapping[str, str]) -> list[str]:
 
 
 def format_rows(rows: Mapping[str, Sequence[str]]) -> list[str]:
-    """Format two columns: each name, and the lines that belong to it."""
+    """Format a two-column table, with each key on the left and its lines on the right."""
     width = max(map(len, rows), default=0)
     return [
         f"{'' if index else name:<{width}}  {line}"
@@ -118,6 +118,7 @@ def format_rows(rows: Mapping[str, Sequence[str]]) -> list[str]:
 
 
 def _format_error(error: ErrorInfo, *, has_verdicts: bool) -> list[str]:
+    """Format the error that ended a run, with a debugging hint if no check reached a verdict."""
     lines = f"{error} [{error.code}]".split("\n")
     if has_verdicts:
         return lines
@@ -127,6 +128,7 @@ def _format_error(error: ErrorInfo, *, has_verdicts: bool) -> list[str]:
 
 
 def _uses_variables(plan: Plan) -> bool:
+    """Return whether the plan's file refers to environment variables, as in `${NAME}`."""
     with suppress(OSError, TypeError, UnicodeDecodeError):
         return "${" in Path(plan.path or "").read_text(encoding="utf-8")
     return False
@@ -152,7 +154,7 @@ def format_checks(results: Mapping[str, CheckOutcome]) -> list[str]:
 def _describe_check(
     name: str, check: CheckOutcome, results: Mapping[str, CheckOutcome]
 ) -> list[str]:
-    """Return the lines of one row: the verdict, and then the reasons for it."""
+    """Return the summary lines for one check: its verdict, followed by the reasons for it."""
     statement = _format_statement(check)
     if check.verdict == Verdict.VALID:
         verdict = "valid until the run was stopped" if has_invariant_violation(results) else "valid"
@@ -178,7 +180,10 @@ def _describe_check(
 
 
 def _list_reasons(check: CheckOutcome, results: Mapping[str, CheckOutcome]) -> list[str]:
-    """Return a check's headline and message, without one that only repeats the other."""
+    """Return the lines that explain a check's verdict: its short summary and its full message.
+
+    If one of the two contains the other, only the longer is returned.
+    """
     headline = sanitize_line(check.summary)
     if check.anomalies:  # The report has the full descriptions.
         return [headline or sanitize_line(check.anomalies[0])]
@@ -192,7 +197,10 @@ def _list_reasons(check: CheckOutcome, results: Mapping[str, CheckOutcome]) -> l
 
 
 def _format_statement(check: CheckOutcome) -> list[str]:
-    """Return the line that says which consistency model held or what was measured, if any."""
+    """Return a line that says which consistency model held or what the check measured.
+
+    The list is empty if the check result has no such statement.
+    """
     statement, strongest = check.data.get("statement"), str(check.data.get("strongest", ""))
     if not statement:
         return []
@@ -202,7 +210,7 @@ def _format_statement(check: CheckOutcome) -> list[str]:
 
 
 def _list_files(run_dir: Path | None) -> dict[str, str]:
-    """Return the most useful files of a run, by label."""
+    """Return the paths to show in a run's summary, keyed by labels such as "Report"."""
     if run_dir is None:
         return {}
     report, failure_report = run_dir / "report.html", run_dir / FAILURE_REPORT_FILE
@@ -216,7 +224,10 @@ def _list_files(run_dir: Path | None) -> dict[str, str]:
 
 
 def format_uncovered_assertions(*coverages: Mapping[str, AssertionCoverage]) -> list[str]:
-    """List the nodes' assertions that no run reached or satisfied, given each run's coverage."""
+    """Return lines that list the in-code assertions that no run ever reached or satisfied.
+
+    Each argument is one run's coverage of the assertions in the system under test.
+    """
     combined: dict[str, AssertionCoverage] = {}
     for coverage in coverages:
         merge_coverage(combined, coverage)

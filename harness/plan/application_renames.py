@@ -52,18 +52,30 @@ _SERVICE_KEYS = ("nodes", "replicas", "depends_on", "logs")
 def _rename_keys(
     scope: RenameScope, parent: str, keys: Mapping[str, str], *only: str
 ) -> Iterator[RenameRule]:
+    """Yield a rule for each pair in `keys` that renames an old plan key to its new name.
+
+    `parent` is the dotted path of the mapping with these keys. If `only` is given, the rules apply
+    only to the components that it names.
+    """
     for old, new in keys.items():
         path = f"{parent}.{old}" if parent else old
         yield RenamedKey(scope, path, new, is_setting=path in ("wait", "nodes"), only=only)
 
 
 def is_movable_service_key(key: str | None) -> bool:
-    """Return whether an old plan may have this key of a service inside its database's options."""
+    """Return whether `key` is a service option that old plans could nest under a database.
+
+    For example, `nodes` could be written as `postgres: {nodes: 3}`.
+    """
     return key in _SERVICE_KEYS
 
 
 def _hoist_service_keys(service: PlanNode) -> str | None:
-    """Move the keys of a service out of its database's options: `postgres: {nodes: 3}`."""
+    """Move options such as `nodes` from a service's database section up to the service.
+
+    This upgrades the old form `postgres: {nodes: 3}` in place. Return a deprecation warning, or
+    None if nothing was moved.
+    """
     if not isinstance(service.value, dict) or service.value.keys() & _NOT_A_DATABASE:
         return None
     moved = []
@@ -77,7 +89,10 @@ def _hoist_service_keys(service: PlanNode) -> str | None:
 
 
 def _name_property(entry: PlanNode) -> str | None:
-    """Turn `- sentence: {always: ...}` into `- name: sentence` with `always: ...`."""
+    """Upgrade a property from the old form `- sentence: {...}` to `- name: sentence`.
+
+    The entry is changed in place. Return a deprecation warning, or None if it is already current.
+    """
     if not isinstance(entry.value, dict):
         return None
     name = entry.child("name")
@@ -99,6 +114,7 @@ def _name_property(entry: PlanNode) -> str | None:
 
 
 def _is_keyed_by_sentence(entry: PlanNode) -> bool:
+    """Return whether a property has the old form, in which its description is its only key."""
     if len(entry.value) != 1:
         return False
     ((key, body),) = entry.value.items()
@@ -109,6 +125,7 @@ def _is_keyed_by_sentence(entry: PlanNode) -> bool:
 
 
 def _merge_override(target: PlanNode, override: PlanNode) -> None:
+    """Merge the values set by a `--set` flag into the plan mapping `target`, recursively."""
     for key, node in override.value.items():
         existing = target.child(key)
         if existing is not None and node.is_implicit and isinstance(existing.value, dict):
@@ -118,7 +135,11 @@ def _merge_override(target: PlanNode, override: PlanNode) -> None:
 
 
 def _quote_literal(finds: PlanNode) -> str | None:
-    """Wrap a `finds` value in `equals` if `expect` would give it a different meaning."""
+    """Wrap the value of a query's old `finds` key in `{equals: ...}` if it would be misread.
+
+    The key is now `expect`, in which mappings and certain words have special meanings. Return a
+    deprecation warning, or None if the value is unchanged.
+    """
     is_mapping = isinstance(finds.value, dict)
     is_range = is_mapping and finds.value and finds.value.keys() <= _BOUNDS.keys()
     if is_range or not (is_mapping or find_similar_keyword(finds.value)):
@@ -128,7 +149,11 @@ def _quote_literal(finds: PlanNode) -> str | None:
 
 
 def _expect_each(query: PlanNode) -> str | None:
-    """Turn `expect: "{order.id}"` into `contains_each`, unless the query is sent for each order."""
+    """Upgrade a query's `expect: "{order.id}"` to `expect: {contains_each: "{order.id}"}`.
+
+    A query whose request also refers to such a field is unchanged. Return a deprecation warning, or
+    None if nothing was changed.
+    """
     expect = query.child("expect")
     if expect is None or not isinstance(expect.value, str):
         return None
@@ -141,7 +166,10 @@ def _expect_each(query: PlanNode) -> str | None:
 
 
 def _drop_unused_times(query: PlanNode) -> str | None:
-    """Remove a `times` that had no effect, since `occurs` would be an error there."""
+    """Remove a query's old `times` key if it had no effect, and return a warning or None.
+
+    The key is now `occurs`, which is an error without `contains_each`.
+    """
     occurs, expect = query.child("occurs"), query.child("expect")
     if occurs is None or (occurs.path or ())[-1:] != ("times",):
         return None
@@ -152,6 +180,7 @@ def _drop_unused_times(query: PlanNode) -> str | None:
 
 
 def _wrap(node: PlanNode, key: str) -> None:
+    """Replace the node's value with the mapping `{key: value}`, in place."""
     node.value, node.source_text = (
         {key: PlanNode(node.value, node.location, node.source_text, node.path)},
         "",
@@ -159,6 +188,7 @@ def _wrap(node: PlanNode, key: str) -> None:
 
 
 def _make_query_rules(query: str) -> Iterator[RenameRule]:
+    """Yield the rules that upgrade old syntax in a property's query at the dotted path `query`."""
     yield RewriteRule(RenameScope.PLAN, f"{query}.finds", _quote_literal)
     yield from _rename_keys(RenameScope.PLAN, query, _QUERY_KEYS)
     yield from _rename_keys(RenameScope.PLAN, f"{query}.expect", _BOUNDS)

@@ -48,13 +48,13 @@ class SchemaBuilder:
         self._structs: set[type[Struct]] = set()
 
     def define(self, name: str, schema: JsonSchema) -> JsonSchema:
-        """Add a definition, and return a reference to it."""
+        """Add a schema to the `definitions` section, and return a `$ref` to it."""
         if self.definitions.setdefault(name, schema) != schema:
             raise TypeError(f"two different definitions are called {name}")
         return _make_reference(name)
 
     def build(self, shape: OptionShape) -> JsonSchema:
-        """Return the schema of a shape. Structs become references."""
+        """Return the JSON Schema for an option's type. A struct type becomes a `$ref`."""
         match shape:
             case StructShape():
                 return self._struct_reference(shape)
@@ -80,7 +80,7 @@ class SchemaBuilder:
         return _allow_variables(_leaf_schema(shape))
 
     def build_struct(self, cls: type[Struct]) -> JsonSchema:
-        """Return the schema of a struct itself, with descriptions from its docstring."""
+        """Return the object schema of a struct class, with descriptions from its docstring."""
         shape, descriptions = StructShape(cls), _field_descriptions(cls)
         properties = {}
         for key, option in shape.fields.items():
@@ -103,6 +103,7 @@ class SchemaBuilder:
         return annotate(schema, {"description": _docstring_summary(cls)})
 
     def _struct_reference(self, shape: StructShape) -> JsonSchema:
+        """Return a `$ref` to a struct's schema, and add its definition on first use."""
         name = shape.cls.__name__
         if shape.cls not in self._structs:
             self._structs.add(shape.cls)  # First, since a struct may refer to itself.
@@ -129,7 +130,7 @@ def _make_reference(name: str) -> JsonSchema:
 
 
 def _field_descriptions(cls: type[Struct]) -> dict[str, str]:
-    """Parse the `Attributes:` sections of a struct and of its base classes."""
+    """Return each field's description, from the `Attributes:` of a struct and its bases."""
     descriptions = {}
     for base in reversed(cls.__mro__):
         section = inspect.cleandoc(base.__doc__ or "").partition("Attributes:\n")[2]
@@ -139,12 +140,14 @@ def _field_descriptions(cls: type[Struct]) -> dict[str, str]:
 
 
 def _is_leaf(shape: OptionShape) -> bool:
+    """Return whether an option type is a single value, and not a container or a union."""
     if isinstance(shape, ConstrainedShape):
         return _is_leaf(shape.inner)
     return isinstance(shape, (PrimitiveShape, ChoiceShape, ScalarShape))
 
 
 def _leaf_schema(shape: OptionShape) -> JsonSchema:
+    """Return the JSON Schema of a single-valued option type, or `{}` for any other type."""
     match shape:
         case PrimitiveShape():
             return {"type": shape.json_type}
@@ -160,6 +163,7 @@ def _leaf_schema(shape: OptionShape) -> JsonSchema:
 
 
 def _constrain(schema: JsonSchema, meta: Meta) -> JsonSchema:
+    """Add the bounds, lengths and pattern of a msgspec `Meta` to a JSON Schema."""
     keywords = {keyword: getattr(meta, name) for name, keyword in _BOUNDS.items()}
     keywords |= {"pattern": meta.pattern, "description": meta.description}
     for json_type, suffix in _LENGTHS.items():
@@ -169,7 +173,10 @@ def _constrain(schema: JsonSchema, meta: Meta) -> JsonSchema:
 
 
 def _allow_variables(schema: JsonSchema) -> JsonSchema:
-    """Extend a schema without references so that each scalar in it may contain a variable."""
+    """Return a copy of a schema that also accepts `${NAME}` in place of each scalar value.
+
+    The schema must not contain `$ref`.
+    """
     schema = dict(schema)
     for key in ("items", "additionalProperties"):
         if isinstance(schema.get(key), dict):

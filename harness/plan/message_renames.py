@@ -106,7 +106,11 @@ RENAMED_RECORDS = {
 
 
 def _rename_type(names: Mapping[str, str], prefix: str, node: PlanNode) -> str | None:
-    """Translate a string that consists of `prefix` and an old class name in any case."""
+    """Replace a deprecated message or record type name in a plan value with its current name.
+
+    The value must be `prefix` followed by a key of `names`, in any letter case. Return a
+    deprecation warning, or None if the value does not match.
+    """
     if not isinstance(node.value, str) or not node.value.startswith(prefix):
         return None
     old = node.value.removeprefix(prefix)
@@ -117,6 +121,7 @@ def _rename_type(names: Mapping[str, str], prefix: str, node: PlanNode) -> str |
 
 
 def _make_rules(system: str) -> Iterator[RenameRule]:
+    """Yield the rules that update a system's old message names in triggers and service times."""
     messages, records = RENAMED_MESSAGES[system], RENAMED_RECORDS[system]
     tags = messages | (_CRAQ_ENSEMBLE_KINDS if system == "craq" else {})
     kinds = {old: new.lower() for old, new in tags.items()}

@@ -96,7 +96,9 @@ def read_plan(
     *,
     environ: Mapping[str, str] | None = None,
 ) -> Plan:
-    """Read a plan without looking up its components or warning about old keys.
+    """Read a plan file without validating its system, workload and fault options.
+
+    Deprecated keys are translated without a warning.
 
     Raises:
         PlanError: If the file or the top level of the plan is invalid.
@@ -146,7 +148,10 @@ def parse_plan(
 def _include_system(
     tree: PlanNode, file: Path, environ: Mapping[str, str], issues: list[ValidationIssue]
 ) -> None:
-    """Replace the plan's `system` with the content of a file, or with null if that is unusable."""
+    """Load the YAML file that a plan's `system` key names, and put its content under that key.
+
+    If the file is invalid, append its problems to `issues` and set `system` to null.
+    """
     try:
         tree.value["system"] = parse_yaml_file(file, environ, issues)
     except PlanError as error:
@@ -162,7 +167,10 @@ def _include_system(
 def _locate_errors(
     tree: PlanNode, errors: Sequence[OptionError], earlier: Sequence[ValidationIssue]
 ) -> list[ValidationIssue]:
-    """Locate errors in the source. Omit those that follow from an earlier issue at or above."""
+    """Convert option errors to issues that have the file and line of the offending value.
+
+    An error is omitted if an `earlier` issue concerns the same key or one of its parents.
+    """
     located = [tree.locate_issue(error.path, error.message, error.code) for error in errors]
     return [
         issue
@@ -172,6 +180,7 @@ def _locate_errors(
 
 
 def _as_override(change: str | FieldOverride) -> FieldOverride:
+    """Parse the "key=value" text of a `--set` flag. A FieldOverride is returned unchanged."""
     if not isinstance(change, str):
         return change
     field, equals, text = change.partition("=")
@@ -185,11 +194,11 @@ def _as_override(change: str | FieldOverride) -> FieldOverride:
 def _split_overrides(
     changes: Sequence[FieldOverride],
 ) -> tuple[list[FieldOverride], list[FieldOverride]]:
-    """Return the overrides to apply before old keys are translated, and those to apply after.
+    """Split `--set` overrides into those to apply before and after deprecated keys are renamed.
 
-    The meaning of an old key depends on its component, so components are settled first. Any other
-    override may spell a key differently than the file does, so it needs the translated tree, unless
-    a later override replaces its component anyway.
+    Overrides that choose the system, workload or a fault come before, because that choice decides
+    which renames apply. So do overrides that one of those later replaces. All others come after,
+    because they may use the new name of a key that the file has under its old name.
     """
     early: list[FieldOverride] = []
     late: list[FieldOverride] = []
@@ -200,6 +209,7 @@ def _split_overrides(
 
 
 def _selects_component(field: str) -> bool:
+    """Return whether setting this dotted plan field chooses a system, workload or fault."""
     match = _COMPONENT_FIELD.fullmatch(field)
     if match is None:
         return False
@@ -210,6 +220,10 @@ def _selects_component(field: str) -> bool:
 
 
 def _convert_tree(tree: PlanNode, path: Path | None) -> tuple[Plan | None, list[OptionError]]:
+    """Convert a YAML tree to a Plan, and return it with the errors that were found.
+
+    The plan is None if it lacks a usable system or workload.
+    """
     if tree.child("command") and not tree.child("system"):
         message = "this file describes a program, not a plan; name it as the `system` of a plan"
         return None, [OptionError((), message, OptionCode.MISSING_KEY)]
@@ -236,6 +250,7 @@ def _convert_tree(tree: PlanNode, path: Path | None) -> tuple[Plan | None, list[
 
 
 def _name_from_components(data: Mapping[str, Any]) -> str:
+    """Make a default plan name from the system and workload names, such as "raft-bank"."""
     components = {key: data[key] for key in ("system", "workload") if key in data}
     names = [
         component.name.rpartition(":")[2]
@@ -245,7 +260,11 @@ def _name_from_components(data: Mapping[str, Any]) -> str:
 
 
 def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
-    """Derive `nodes` from the services, and `concurrency` from `nodes`."""
+    """Compute a plan's final `nodes` and `concurrency` in place, and yield any errors.
+
+    A concurrency such as "2n" is multiplied by the node count. With services, `nodes` is the sum of
+    their replicas.
+    """
     if isinstance(values.get("concurrency"), ClientsPerNode):
         values["concurrency"] *= values.get("nodes", _DEFAULT_NODES)
         if values["concurrency"] > MAX_CLIENTS:
@@ -273,9 +292,10 @@ def count_service_nodes(services: Any) -> int:
 
 
 def _find_secret_variables(tree: PlanNode, values: Mapping[str, Any]) -> dict[tuple[str, str], str]:
-    """Return the values that use variables and must be saved as written, since they may be secrets.
+    """Find the plan values that come from environment variables and may be secrets.
 
-    Values that are needed to check a saved run again are saved expanded.
+    Return `{(field path, expanded value): text with ${NAME}}`, so that the unexpanded text can be
+    saved instead. Values that are needed to check a saved run again are left out.
     """
     system, has_operations = values["system"].name, values["workload"].name == OPERATIONS
     patterns = [r"\.logs$", r"\.nemesis\.command\b", r"\.driver_options\b", r"\.properties\b"]

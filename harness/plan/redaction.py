@@ -92,6 +92,7 @@ class SecretRedactor:
         return replace(op, value=value, error=error, observed=observed)
 
     def _redact_value(self, value: Any) -> Any:
+        """Return a copy of `value` with each secret replaced by its `${NAME}`, recursively."""
         if isinstance(value, Enum):
             return value
         if isinstance(value, str):
@@ -111,7 +112,7 @@ class SecretRedactor:
         return value
 
     def _redact_truncated(self, text: str) -> str:
-        """Redact the pieces of secrets that remain on either side of a truncation marker."""
+        """Redact secrets that were cut in two when the middle of `text` was truncated."""
         pieces = text.split(TRUNCATION_MARKER)
         for i in range(1, len(pieces)):
             before, after = pieces[i - 1 : i + 1]
@@ -171,6 +172,7 @@ class SecretRedactor:
                     path.unlink()
 
     def _redact_path(self, root: Path, path: Path) -> Path:
+        """Rename a file below `root` if its path contains a secret, and return its current path."""
         # A secret that contains a slash spans several components of the path.
         name = str(path.relative_to(root))
         redacted = self.redact(name)
@@ -182,6 +184,7 @@ class SecretRedactor:
         return root / redacted
 
     def _redact_file(self, path: Path) -> None:
+        """Rewrite a file with its secrets replaced. In binary files they become asterisks."""
         with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
             # The run log may hold truncated secrets, which the pattern does not match.
             if path.name != RUN_LOG_FILE and not self._bytes_pattern.search(data):

@@ -150,11 +150,12 @@ class PlanRenamer:
         self._override: Collection[SourceLocation] = ()
 
     def apply(self, *override: SourceLocation) -> None:
-        """Translate the tree in place.
+        """Replace all deprecated keys and values in the plan's YAML tree, in place.
 
         Args:
-            override: The flags that were just applied to the tree. What they set under an
-                old key replaces the value under the new key; otherwise, using both is an error.
+            override: The locations of the `--set` flags that were just applied. A value that they
+                set under an old key replaces the value under the new key. Otherwise, using both
+                keys is an error.
         """
         self._override = override
         # Most plans have no old keys, so skip those rules without matching their paths.
@@ -184,6 +185,10 @@ class PlanRenamer:
                         self._apply_rule(rule, component)
 
     def _components(self, scope: RenameScope, system: str) -> Iterator[_RenameTarget]:
+        """Yield the sections of the plan that rename rules with this scope apply to.
+
+        For example, the scope FAULT yields each fault. `system` is the name of the plan's system.
+        """
         root = self._root
         services = [*_select(root, "system.services.*")] if system == SERVICES else []
         if scope is RenameScope.PLAN:
@@ -217,13 +222,14 @@ class PlanRenamer:
             )
 
     def _nodes(self, scope: RenameScope) -> list[PlanNode]:
-        """Return the nodes that name the plan's system, workload or faults."""
+        """Return the YAML nodes of the plan's system, workload or faults, as `scope` selects."""
         node = self._root.child("nemesis" if scope is RenameScope.FAULT else scope.name.lower())
         if node is None:
             return []
         return list(node.value) if isinstance(node.value, list) else [node]
 
     def _rename_component(self, rule: RenamedComponent) -> None:
+        """Replace the deprecated name of a system, workload or fault, and record a warning."""
         for node in self._nodes(rule.scope):
             name = node.child(_name_key(rule.scope)) or node
             if name.value == rule.old:
@@ -231,6 +237,7 @@ class PlanRenamer:
                 self._warn(name, f"`{rule.old}` is deprecated; use `{rule.new}`")
 
     def _apply_rule(self, rule: RenameRule, component: _RenameTarget) -> None:
+        """Apply one rename rule to a section of the plan, and to its entries in `overrides`."""
         if isinstance(rule, RenamedComponent):
             return
         for parent, key, node in list(_select(component.node, rule.path)):
@@ -252,6 +259,7 @@ class PlanRenamer:
                 self._rename_key(settings, prefix + rule.path, prefix + rule.new, rule.convert)
 
     def _rewrite(self, node: PlanNode, rule: RewriteRule) -> None:
+        """Call a rule's rewrite function on a YAML node, and record its warning or error."""
         try:
             if message := rule.rewrite(node):
                 self._warn(node, message)
@@ -261,6 +269,10 @@ class PlanRenamer:
     def _rename_key(
         self, parent: PlanNode, old: str | int, new: str, convert: Callable[[Any], Any] | None
     ) -> None:
+        """Rename a key of a YAML mapping, pass its value through `convert`, and record a warning.
+
+        If the new key is present too, that is an error, unless a `--set` flag supplied the old key.
+        """
         node, existing = parent.value[old], parent.child(new)
         if convert is not None and not isinstance(node.value, (dict, list)):
             node.value, node.source_text = convert(node.value), ""
@@ -279,13 +291,17 @@ class PlanRenamer:
         self._warn(node, f"`{old}` is deprecated; use `{new}{value}`")
 
     def _rename_message_kinds(self, node: PlanNode, tags: Mapping[str, str]) -> None:
+        """Update the deprecated message type names in the keys of a `service_times` mapping.
+
+        `tags` maps old names to new ones. A key is "type" or "type/operation".
+        """
         for kind, _ in list(node.children()):
             tag, slash, operation = str(kind).partition("/")
             if tag in tags:
                 self._rename_key(node, kind, tags[tag] + slash + operation, None)
 
     def _merge(self, existing: PlanNode, override: PlanNode) -> PlanNode:
-        """Return `existing` with the one value that an override sets at or below it."""
+        """Merge the value of a `--set` flag into an existing YAML node, and return the result."""
         if not override.is_implicit or not isinstance(existing.value, (dict, list)):
             return override
         for key, node in override.value.items():
@@ -300,6 +316,7 @@ class PlanRenamer:
         return existing
 
     def _rename_value(self, node: PlanNode, rule: RenamedValue) -> None:
+        """Replace a deprecated word in a YAML string, and record a warning if it was present."""
         if not isinstance(node.value, str):
             return
         old = re.escape(rule.old)
@@ -312,22 +329,28 @@ class PlanRenamer:
         self.warnings.append(f"{node.location}: {message}")
 
     def _fail(self, node: PlanNode, message: str, code: OptionCode) -> None:
+        """Record a validation error at the place where `node` was written."""
         self._issues.append(
             ValidationIssue(node.location, format_path(node.path or ()), message, code)
         )
 
 
 def _is_shadowed(rule: RenamedKey, component: _RenameTarget) -> bool:
-    """Return whether a program defines a setting with the rule's old or new name."""
+    """Return whether the user's program has a setting named like the key that `rule` renames.
+
+    An entry of `overrides` with the old or new name then refers to that setting, and must not be
+    renamed.
+    """
     return not program_setting_names(component.node.to_builtins()).isdisjoint((rule.path, rule.new))
 
 
 def _name_key(scope: RenameScope) -> str:
+    """Return the YAML key that holds a component's name: "fault" for faults, or else "name"."""
     return "fault" if scope is RenameScope.FAULT else "name"
 
 
 def _component_name(node: PlanNode | None, scope: RenameScope) -> str:
-    """Return the name of a component, or "" if it has none."""
+    """Return the name of the system, workload or fault in a YAML node, or "" if it has none."""
     if node is None:
         return ""
     name = node.child(_name_key(scope)) or node
@@ -342,7 +365,11 @@ def _component_name(node: PlanNode | None, scope: RenameScope) -> str:
 def _service_components(
     service: PlanNode, prefix: str | None, is_program: bool
 ) -> Iterator[_RenameTarget]:
-    """Yield a service as a program, or yield the database that it names by a key."""
+    """Yield the parts of one service to which the rename rules for systems apply.
+
+    That is the whole service if it runs a program, and otherwise each of its entries, such as the
+    options under `postgres`.
+    """
     if is_program:
         yield _RenameTarget(PROGRAM, service, prefix)
     else:
@@ -357,6 +384,11 @@ def _select(node: PlanNode, path: str) -> Iterator[tuple[PlanNode, str | int, Pl
 def _match(
     parent: PlanNode, key: str | int, node: PlanNode, parts: Sequence[str]
 ) -> Iterator[tuple[PlanNode, str | int, PlanNode]]:
+    """Yield `(parent, key, node)` for each YAML node at or below `node` that matches `parts`.
+
+    `parts` is the rest of a path pattern. "*" matches any key or index, "#" any list index, and
+    "**" any number of levels.
+    """
     if not parts:
         yield parent, key, node
     elif parts[0] in ("*", "**") or (parts[0] == "#" and isinstance(node.value, list)):

@@ -17,7 +17,10 @@ from weaklink.harness.plan.yaml_source import PlanNode
 
 
 def _unquote_number(node: PlanNode) -> str | None:
-    """Convert a number that `weaklink maelstrom test` used to save as a string."""
+    """Convert a quoted number in an old plan to a float, in place.
+
+    Return a deprecation warning, or None if the value is not a quoted number.
+    """
     if not isinstance(node.value, str) or not node.value.replace(".", "", 1).isdecimal():
         return None
     node.value = float(node.value)
@@ -30,6 +33,7 @@ def _negate(value: object) -> object:
 
 
 def _integer_to_bool(value: object) -> object:
+    """Convert a non-negative integer to a boolean, and return any other value unchanged."""
     return bool(value) if type(value) is int and value >= 0 else value
 
 

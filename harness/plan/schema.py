@@ -71,6 +71,11 @@ class ComponentSpec(Struct, frozen=True):
 def _parse_component(
     key: str, implied: Mapping[str, str], data: str | Mapping[str, Any]
 ) -> ComponentSpec:
+    """Parse a plan's system, workload or fault, written as a name or as a mapping.
+
+    In a mapping, `key` holds the name and the other entries are options. If `key` is absent,
+    `implied` maps an option, such as "command", to the name that it implies.
+    """
     if isinstance(data, str):
         return ComponentSpec(data)
     if key in data:
@@ -93,6 +98,11 @@ def _parse_component(
 
 
 def _component_type(key: str, implied: Mapping[str, str]) -> ScalarType:
+    """Return the option type that parses and serializes a plan's system, workload or fault.
+
+    `key` is the YAML key that holds the name. `implied` maps options to the name that they imply if
+    `key` is absent.
+    """
     return ScalarType(
         f"a name or a mapping with {key!r}",
         {"type": ["string", "object"]},
@@ -102,6 +112,7 @@ def _component_type(key: str, implied: Mapping[str, str]) -> ScalarType:
 
 
 def _parse_name(name: str) -> str:
+    """Return a plan's name, after checking that it is usable as a directory under results/."""
     if not re.fullmatch(_NAME_PATTERN, name):
         raise ValueError(f"{name!r} cannot name a directory: use letters, digits, - _ and .")
     if name in RESERVED_NAMES:
@@ -117,6 +128,7 @@ class ClientsPerNode(int):
 
 
 def _parse_concurrency(data: int | str) -> int:
+    """Parse a plan's `concurrency`: a number of clients, or a number per node such as "2n"."""
     if isinstance(data, int):
         clients: int = convert_value(Annotated[int, Meta(ge=1, le=MAX_CLIENTS)], data)
         return clients
@@ -126,6 +138,7 @@ def _parse_concurrency(data: int | str) -> int:
 
 
 def _parse_rate(rate: float) -> float:
+    """Validate a plan's `rate`, in operations per second. 0 means unlimited."""
     if rate and rate < MIN_RATE:
         message = f"expected 0, or at least {MIN_RATE} per second, got {rate}"
         raise OptionError((), message, OptionCode.OUT_OF_RANGE)
@@ -139,6 +152,7 @@ _HOSTS_EXPECTED = f"{', '.join(LOCAL_HOST_KINDS)} or addresses such as ssh://use
 
 
 def _parse_hosts(data: str | list[Any]) -> str | tuple[str, ...]:
+    """Parse a plan's `hosts` into "local", "namespaces" or a tuple of SSH addresses."""
     if isinstance(data, str):
         if data in LOCAL_HOST_KINDS:
             return data
@@ -153,12 +167,14 @@ def _parse_hosts(data: str | list[Any]) -> str | tuple[str, ...]:
 
 
 def _parse_setting(value: float | str) -> float | str:
+    """Check that a value in a plan's `overrides` is a number or a duration, and return it."""
     if not re.fullmatch(SETTING_PATTERN, str(value)):
         raise ValueError(f"expected a number, or a duration such as 300ms, got {value!r}")
     return value
 
 
 def _parse_log_pattern(text: str) -> str:
+    """Check that a log pattern is a valid, non-empty regular expression, and return it."""
     try:
         re.compile(text)
     except (re.error, OverflowError, RecursionError) as error:
@@ -272,6 +288,7 @@ class ScheduledOp(Options, kw_only=False):
     node: str = ""
 
     def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error if `client` or `f` is missing, unless the entry has only a time."""
         given = {"client": self.client is not None, "f": bool(self.f)}
         if any(given.values()) or self.node or (self.key, self.value) != (None, None):
             for key in (key for key, is_given in given.items() if not is_given):
@@ -280,7 +297,7 @@ class ScheduledOp(Options, kw_only=False):
 
     @property
     def invocation(self) -> Op:
-        """The operation, as a generator emits it."""
+        """This entry as an invocation, ready to be sent to a client."""
         key = UNSET if self.key is None else self.key
         return invoke(self.f, self.value, key=key, node=self.node or UNSET, time=self.at)
 
@@ -301,6 +318,7 @@ class LogRules(Options, kw_only=False):
     services: Mapping[str, LogRules] = {}
 
     def __add__(self, other: LogRules) -> LogRules:
+        """Combine two sets of log rules, keeping the forbidden and allowed patterns of both."""
         return LogRules(
             forbid=tuple(dict.fromkeys(self.forbid + other.forbid)),
             allow=tuple(dict.fromkeys(self.allow + other.allow)),
@@ -474,9 +492,10 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
 
 
 def stable_field_path(field: str) -> str:
-    """Return the key of a field in `Plan.variables`, without the indexes that may change.
+    """Normalize a plan field's dotted path by removing list indexes that may change.
 
-    Shrinking reorders faults, and a single log pattern is saved as a list.
+    Shrinking reorders faults, and a single log pattern is saved as a list. The result is used in
+    the keys of `Plan.variables`.
 
     >>> stable_field_path(".nemesis.3.command.1")
     '.nemesis.command.1'

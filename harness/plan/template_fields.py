@@ -21,13 +21,15 @@ _PROGRAM_FIELD = re.compile(
 
 
 def protect_variables(tree: PlanNode, environ: Mapping[str, str], *, has_programs: bool) -> None:
-    """Protect the braces that variables brought into the plan's templates.
+    """Keep braces in the values of environment variables from being read as placeholders.
+
+    This affects the plan fields that are templates, such as commands and requests.
 
     Args:
         tree: The plan, with current key names. It is changed in place.
         environ: The values with which its variables were expanded.
-        has_programs: Whether the system is a program or services. The options of other systems
-            are not templates.
+        has_programs: Whether the system is a program or services. The options of other systems are
+            not templates.
     """
     for node in _find_templates(tree, "", has_programs):
         protected = expand_in_template(node.source_text, environ)
@@ -36,6 +38,10 @@ def protect_variables(tree: PlanNode, environ: Mapping[str, str], *, has_program
 
 
 def _find_templates(tree: PlanNode, field: str, has_programs: bool) -> Iterator[PlanNode]:
+    """Yield the plan values that use `${NAME}` in a field that allows `{placeholder}` syntax.
+
+    `field` is the dotted path of `tree`. `has_programs` adds the fields that start a program.
+    """
     if tree.source_text:
         if _REQUEST_FIELD.match(field) or (has_programs and _PROGRAM_FIELD.match(field)):
             yield tree

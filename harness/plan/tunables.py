@@ -54,9 +54,10 @@ _NON_QUANTITY_NAME = re.compile(r"port$|\b(port|listen|id|version|mode|seed|quor
 def find_settings(
     system: str, options: SystemOptionValues, defaults: DefaultsLookup
 ) -> dict[str, SettingValue]:
-    """Return the settings of `system` with these `options`, by name.
+    """Return the numeric settings of a system that a plan can override, by name.
 
-    A name that occurs with different values is omitted.
+    They include its options and the named numbers in a program's command line. A name that occurs
+    with different values is omitted.
 
     >>> command = ["./kv", "--port", "{client}", "--batch=64", "--lease", "0.5"]
     >>> find_settings("program", {"command": command}, lambda name: {"timeout": "1s"})
@@ -98,7 +99,10 @@ def program_setting_names(options: object) -> set[str]:
 
 
 def setting_prefix(service: str) -> str:
-    """Return the text that precedes the names of a service's settings."""
+    """Return the prefix for a service's settings in `overrides`, such as "api ".
+
+    It is "" for the implicit service of a plan with a single program.
+    """
     return "" if service == DEFAULT_SERVICE else f"{service} "
 
 
@@ -108,9 +112,9 @@ def strip_service_prefix(name: str) -> str:
 
 
 def is_threshold(name: str) -> bool:
-    """Return whether a setting only controls how often maintenance runs.
+    """Guess from a setting's name whether it only controls batching or snapshot frequency.
 
-    Any value of such a setting should be safe.
+    Any value of such a setting should be safe, so the fuzzer may change it.
 
     >>> [is_threshold(name) for name in ("snapCount", "--max-batch", "snapshot_timeout", "quorum")]
     [True, True, False, False]
@@ -171,7 +175,11 @@ def _map_settings(
     transform: SettingTransform,
     name_prefix: str = "",
 ) -> SystemOptionValues:
-    """Return `options` with each setting replaced by `transform(name, value)`."""
+    """Return a copy of a system's options with `transform` applied to each numeric setting.
+
+    `transform(name, value)` returns the new value. Settings include default options, and the named
+    numbers in a program's command, environment and files.
+    """
 
     def map_scalar(key: str, value: Any) -> Any:
         if isinstance(value, bool) or not isinstance(value, int | float | str):
@@ -251,4 +259,5 @@ def _normalize_name(name: str) -> str:
 
 
 def _parse_value(text: str) -> SettingValue:
+    """Convert a setting's text to an int or a float. A duration such as "5s" stays a string."""
     return text if text.endswith("s") else float(text) if "." in text else int(text)

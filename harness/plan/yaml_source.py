@@ -79,13 +79,20 @@ class PlanNode(Struct):
         )
 
     def record_paths(self, path: OptionPath = ()) -> None:
-        """Set `path` on this node and on all nodes below it."""
+        """Store in this node and its descendants the key path at which the user wrote each one.
+
+        Error messages use these paths even after deprecated keys are renamed.
+        """
         self.path = path
         for key, node in self.children():
             node.record_paths((*path, key))
 
     def locate_issue(self, path: OptionPath, message: str, code: OptionCode) -> ValidationIssue:
-        """Locate a problem, given by its path in current key names, in what the user wrote."""
+        """Build a validation issue with the file and line of the plan value at `path`.
+
+        `path` uses the current key names, but the issue shows the keys that the user wrote. Values
+        of environment variables in `message` are replaced with `${NAME}`.
+        """
         node, written_path = self, path
         for depth, key in enumerate(path, 1):
             child = node.child(key)
@@ -131,6 +138,11 @@ class PlanNode(Struct):
 
 
 def _implied_keys(node: PlanNode) -> tuple[str | int, ...]:
+    """Return the path steps that refer to `node` itself because it is written in shorthand.
+
+    A single item stands for a list with index 0, and a string for a mapping with a "name" or
+    "fault" key.
+    """
     if isinstance(node.value, str):
         return 0, "name", "fault"
     return () if isinstance(node.value, list) else (0,)
@@ -159,7 +171,10 @@ def extract_variable_values(expanded: str, source_text: str) -> list[tuple[str, 
 
 
 def expand_in_template(source_text: str, environ: Mapping[str, str]) -> str:
-    """Expand variables so that their values stay literal. Defaults are part of the template."""
+    """Expand `${NAME}` in a template, escaping any braces in the variables' values.
+
+    Such braces are then not read as placeholders. Braces in a `${NAME:-default}` are not escaped.
+    """
 
     def substitute(match: re.Match[str]) -> str:
         if match[1]:
@@ -363,6 +378,7 @@ def _unreadable_error(path: Path, message: str) -> PlanError:
 
 
 def _read_text(path: Path) -> str:
+    """Return the text of a plan file, or raise PlanError if it is unreadable or not plain text."""
     try:
         if path.is_char_device():  # Reading a device may never end.
             raise _unreadable_error(path, "is a device, not a plan")
@@ -391,6 +407,7 @@ def _read_text(path: Path) -> str:
 
 
 def _syntax_error(error: yaml.MarkedYAMLError, path: Path) -> PlanError:
+    """Convert a PyYAML syntax error to a PlanError with a line number and a readable message."""
     mark = error.problem_mark or error.context_mark
     location = SourceLocation(str(path), mark.line + 1 if mark else 0)
     if error.context == "expected a single document in the stream":
@@ -433,6 +450,7 @@ class _TreeBuilder:
     def build(
         self, node: yaml.Node, field: str = "", location: SourceLocation | None = None
     ) -> PlanNode:
+        """Convert a PyYAML node and its descendants to a PlanNode. `field` is its dotted path."""
         import yaml
 
         location = location or self.locate(node)
@@ -450,6 +468,7 @@ class _TreeBuilder:
         return result
 
     def enter(self, node: yaml.Node, location: SourceLocation) -> None:
+        """Push a YAML node on the ancestor stack, enforcing the plan's depth and size limits."""
         if len(self.ancestor_ids) == MAX_DEPTH:
             raise PlanError.from_location(location, TOO_DEEP_MESSAGE, OptionCode.INVALID_YAML)
         self.value_count += 1
@@ -459,6 +478,7 @@ class _TreeBuilder:
         self.ancestor_ids.append(id(node))
 
     def locate(self, node: yaml.Node) -> SourceLocation:
+        """Return the file and line of a YAML node, or the command-line flag that it came from."""
         return self.fixed_location or SourceLocation(self.source, node.start_mark.line + 1)
 
     def report_issue(
@@ -468,12 +488,14 @@ class _TreeBuilder:
         message: str,
         code: OptionCode = OptionCode.INVALID_YAML,
     ) -> PlanNode:
+        """Record a validation issue, and return a null node to stand in for the invalid value."""
         self.issues.append(ValidationIssue(location, field, message, code))
         return PlanNode(None, location)
 
     def build_mapping(
         self, node: yaml.MappingNode, field: str, location: SourceLocation
     ) -> PlanNode:
+        """Convert a YAML mapping to a PlanNode, and report duplicate or non-string keys."""
         import yaml
 
         children: dict[str, PlanNode] = {}
@@ -523,6 +545,7 @@ class _TreeBuilder:
         return PlanNode(children, location)
 
     def build_scalar(self, node: yaml.ScalarNode, field: str, location: SourceLocation) -> PlanNode:
+        """Convert a YAML scalar to a PlanNode, after expanding its `${NAME}` variables."""
         import yaml
 
         text = self.expand_variables(node.value, field, location)
@@ -549,6 +572,8 @@ class _TreeBuilder:
         return PlanNode(value, location, source_text)
 
     def expand_variables(self, text: str, field: str, location: SourceLocation) -> str:
+        """Replace each `${NAME}` in `text` from the environment, and report unset variables."""
+
         def substitute(match: re.Match[str]) -> str:
             if match[1]:
                 return "${"

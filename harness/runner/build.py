@@ -95,18 +95,26 @@ def load_saved_plan(path: Path, overrides: Sequence[str | FieldOverride] = ()) -
 
 
 def _build_parsed(parsed: ParsedPlan, *, imports_plugins: bool) -> PlanBuilder:
+    """Construct a parsed plan's components, and return the builder that holds them.
+
+    Raise PlanError if parsing or construction found any problem. `imports_plugins` allows importing
+    the user code that the plan names.
+    """
     builder = PlanBuilder(parsed.plan or parsed.require_valid(), imports_plugins=imports_plugins)
     parsed.require_valid(builder.errors)
     return builder
 
 
 def find_plan_errors(plan: Plan) -> list[OptionError]:
-    """Return the errors of a plan's components, without importing anything that it names."""
+    """Validate a plan's system, workload and faults without importing user code.
+
+    Return the errors, or an empty list if the plan is valid.
+    """
     return PlanBuilder(plan, imports_plugins=False).errors
 
 
 def is_runnable(plan: Plan) -> bool:
-    """Return whether `build_plan` would succeed."""
+    """Return whether a plan is valid, by importing and constructing all its components."""
     return not PlanBuilder(plan, imports_plugins=True).errors
 
 
@@ -122,6 +130,7 @@ def build_plan(plan: Plan) -> BuiltPlan:
 
 
 def _raise_errors(plan: Plan, errors: Sequence[OptionError]) -> None:
+    """Raise a PlanError that lists `errors`, unless there are none."""
     if errors:
         location = SourceLocation(str(plan.path or plan.name))
         raise PlanError(
@@ -133,7 +142,7 @@ def _raise_errors(plan: Plan, errors: Sequence[OptionError]) -> None:
 
 
 def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
-    """Assemble the test for one run.
+    """Build the driver, generator and checkers that one run of a plan needs.
 
     Raises:
         PlanError: If the plan is invalid.
@@ -174,7 +183,7 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
 
 
 def _log_rules_by_node(plan: Plan, system: System) -> dict[NodeId, LogRules]:
-    """Return what each node must not log, including one-shot services."""
+    """Return the forbidden and allowed log patterns for each node, including one-shot jobs."""
     external = system if isinstance(system, ExternalSystem) else None
     started = [name for stage in external.startup_stages() for name in stage] if external else []
     service_of = {node: name for name, nodes in system.services.items() for node in nodes}
@@ -188,9 +197,9 @@ def _log_rules_by_node(plan: Plan, system: System) -> dict[NodeId, LogRules]:
 
 
 def build_recheck_checkers(plan: Plan, history: History) -> dict[str, Checker]:
-    """Return the checkers for a saved run, without importing user code.
+    """Return the checkers with which to check a saved run again, without importing user code.
 
-    Seeded bugs are left out, because checkers must not know about them.
+    Any deliberately seeded bug is removed from the plan, because checkers must not know about it.
 
     Raises:
         PlanError: If the plan is no longer valid, or if its checkers are user code.

@@ -75,7 +75,7 @@ class BuiltPlan(CheckablePlan, frozen=True):
 
 
 def as_plan(runnable: Plan | BuiltPlan) -> Plan:
-    """Return the plan without its components. Only this can be sent to another process."""
+    """Return the plain Plan of `runnable`, which unlike a BuiltPlan can be pickled."""
     return runnable.plan if isinstance(runnable, BuiltPlan) else runnable
 
 
@@ -108,7 +108,10 @@ class PlanBuilder:
         ]
 
     def to_checkable_plan(self) -> CheckablePlan:
-        """Return the components for checking. Requires a valid plan and a built workload."""
+        """Return the plan with the workload, properties and checkers needed to check a history.
+
+        The plan must be valid, and its workload must have been constructed.
+        """
         assert not self.errors and self._workload is not None
         return CheckablePlan(
             self.plan,
@@ -120,13 +123,17 @@ class PlanBuilder:
         )
 
     def to_built_plan(self) -> BuiltPlan:
-        """Return all components. Requires a valid plan and `imports_plugins`."""
+        """Return the plan with its constructed system, workload and faults, ready to run.
+
+        The plan must be valid, and the builder must have been created with `imports_plugins`.
+        """
         assert self._imports_plugins and self.system is not None
         return BuiltPlan(
             **asdict(self.to_checkable_plan()), system=self.system, faults=self._faults
         )
 
     def _may_build(self, name: str) -> bool:
+        """Return whether the named component is built in, or importing user code is allowed."""
         return self._imports_plugins or not is_import_path(name)
 
     def _try_build(self, path: OptionPath, build: Callable[..., T], *args: Any) -> T | None:
@@ -140,6 +147,7 @@ class PlanBuilder:
         return None
 
     def _build(self) -> None:
+        """Construct and validate every part of the plan, and collect the errors."""
         plan = self.plan
         self._try_build(("system",), log_rules, plan)
         if effective_traits(plan).has_services:
@@ -162,7 +170,10 @@ class PlanBuilder:
         self._errors += validation.check_checkers(plan, self._workload, self.system)
 
     def _build_services(self) -> System | None:
-        """Build the services first, since they determine the workload's nodes, and return them."""
+        """Construct a multi-service system and then the workload, which depends on its nodes.
+
+        Return the system even if the workload does not fit it, or None if the system is invalid.
+        """
         services = self._create_system(components.create_system, None)
         spec = components.system_spec(self._buildable_plan)
         if services:
@@ -179,15 +190,20 @@ class PlanBuilder:
             self._workload = self._try_build(("workload",), build, self.plan, self._nodes)
 
     def _build_system(self) -> System | None:
+        """Construct, store and return the plan's system.
+
+        Return None if it is invalid, or is user code that may not be imported.
+        """
         if self._may_build(self.plan.system.name):
             self.system = self._create_system(components.build_system, self._workload)
         return self.system
 
     def _create_system(self, build: _SystemBuilder, workload: Workload | None) -> System | None:
-        """Build the system, and record each error at the part of the plan that causes it.
+        """Construct the plan's system with `build`, or return None if that is impossible.
 
-        If an override, the seeded bug or an option from the workload is the cause, build the
-        system without it, so that the rest of the plan can still be checked.
+        Each error is recorded under the plan key that caused it. If the cause is an override, the
+        `bug` option or a workload option, the system is built again without it, so that the rest of
+        the plan can still be validated.
         """
         plan = self._buildable_plan
         system, errors = _try_build_system(build, plan, workload)
@@ -220,6 +236,7 @@ class PlanBuilder:
         return system
 
     def _build_faults(self, system: System | None) -> None:
+        """Construct and validate the plan's faults. `system` is None if it could not be built."""
         plan = self.plan
         services = system.services if system else _placeholder_services(plan)
         for index, (fault, name) in enumerate(
@@ -241,6 +258,7 @@ class PlanBuilder:
     def _check_fault(
         self, path: OptionPath, fault: ComponentSpec, package: NemesisPackage, system: System
     ) -> None:
+        """Record an error if the system or the driver does not support a fault of the plan."""
         plan = self.plan
         self._errors += validation.check_fault(path, fault, package.nemesis, system)
         if (upgrade := fault.options.get("to")) and (
@@ -255,6 +273,7 @@ class PlanBuilder:
             self._errors.append(OptionError(path, message, OptionCode.UNSUPPORTED))
 
     def _build_properties(self, system: System | None) -> None:
+        """Parse and validate the plan's `properties`, and import those written in Python."""
         operations = None
         with suppress(OptionErrors):  # They are reported for the workload.
             operations = parse_custom_operations(self.plan.workload.options)
@@ -270,7 +289,7 @@ class PlanBuilder:
                 self._property_functions[prop.name] = function
 
     def _check_overrides(self) -> None:
-        """Check the names and types in `overrides`. Requires a valid system."""
+        """Record errors for unknown settings or wrong types in the plan's `overrides` section."""
         plan = self.plan
         if plan.overrides and self._workload:
             errors = [*validation.check_overrides(plan, tunable_settings(plan, self._workload))]
@@ -283,7 +302,10 @@ class PlanBuilder:
 def _try_build_system(
     build: _SystemBuilder, plan: Plan, workload: Workload | None
 ) -> tuple[System | None, Sequence[OptionError]]:
-    """Return the plan's system, or its errors with paths relative to the system."""
+    """Construct the plan's system, and return `(system, ())`, or `(None, errors)` on failure.
+
+    The paths of the errors are relative to the plan's `system` section.
+    """
     try:
         return build(components.system_spec(plan, workload)), ()
     except OptionErrors as error:
@@ -293,7 +315,10 @@ def _try_build_system(
 
 
 def _workload_awaits_system(plan: Plan) -> bool:
-    """Return whether the system is unknown, and only particular systems have the workload."""
+    """Return whether the workload cannot be validated because the system's name is unknown.
+
+    This is the case for workloads that exist only for particular systems.
+    """
     system, workload = plan.system.name, plan.workload.name
     if is_import_path(system) or system in systems.REGISTRY or system in systems.EXTERNAL_SYSTEMS:
         return False
@@ -310,7 +335,10 @@ def _without_override(plan: Plan, name: str) -> Plan:
 def _find_responsible_override(
     build: _SystemBuilder, plan: Plan, workload: Workload | None, error: OptionError
 ) -> str | None:
-    """Return an override without which the error disappears, preferring the option's own."""
+    """Return the key in the plan's `overrides` that causes `error`, or None if none does.
+
+    The system is rebuilt without each override in turn, until the error disappears.
+    """
     for name in sorted(
         plan.overrides, key=lambda name: strip_service_prefix(name) not in error.path
     ):
@@ -321,7 +349,7 @@ def _find_responsible_override(
 
 
 def _relocate_forwarded_error(plan: Plan, error: OptionError) -> OptionError:
-    """Restate a system's error about a forwarded option as an error of the workload."""
+    """Attribute a system's error to the workload, which requested the rejected system option."""
     key, system = error.path[0], plan.system.name
     path = ("workload", *error.path) if key in plan.workload.options else ("workload",)
     if error.code is OptionCode.UNKNOWN_KEY:
@@ -331,7 +359,10 @@ def _relocate_forwarded_error(plan: Plan, error: OptionError) -> OptionError:
 
 
 def _placeholder_services(plan: Plan) -> dict[str, list[NodeId]]:
-    """Give each service of an invalid system one node, so that faults can still be validated."""
+    """Return one dummy node for each service in the plan, by service name.
+
+    This lets faults be validated even though the system could not be built.
+    """
     services = effective_traits(plan).has_services and effective_system(plan).options.get(
         "services"
     )

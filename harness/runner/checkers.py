@@ -19,9 +19,9 @@ from weaklink.harness.runner.validation import fault_kind
 
 
 def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Checker]:
-    """Return the checkers of the workload and of the properties, and those that every run has.
+    """Return the standard checkers and those of the plan's workload and properties, by name.
 
-    `reports_state` says whether nodes report their final state, which convergence needs.
+    `reports_state` says whether nodes report their final state, which the convergence check needs.
     """
     plan, workload, nodes = built.plan, built.workload, built.nodes
     workload_checkers = workload.checkers

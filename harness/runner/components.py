@@ -81,7 +81,11 @@ def _plugin_error(reference: str, problem: str) -> OptionError:
 
 @contextmanager
 def _factory_errors(name: str) -> Iterator[None]:
-    """Report a factory's exceptions as errors of its component. Weaklink's bugs propagate."""
+    """Convert exceptions raised while constructing the component `name` to OptionErrors.
+
+    For a built-in component only ValueError is converted, because anything else is a bug in
+    Weaklink.
+    """
     try:
         yield
     except OptionErrors:
@@ -96,6 +100,7 @@ def _factory_errors(name: str) -> Iterator[None]:
 
 
 def _unknown_name_error(kind: str, name: str, known_names: Collection[str]) -> OptionError:
+    """Build the error for an unknown system, workload or fault name, with a spelling hint."""
     message = f"unknown {kind} {name!r}: {suggest_spelling(name, set(known_names))}"
     return OptionError(("fault" if kind == "fault" else "name",), message, OptionCode.UNKNOWN_NAME)
 
@@ -103,9 +108,10 @@ def _unknown_name_error(kind: str, name: str, known_names: Collection[str]) -> O
 def _factory_arguments(
     factory: Callable[..., object], options: Mapping[str, Any], supplied: Collection[str]
 ) -> Mapping[str, Any]:
-    """Return the option struct that a factory declares, or else the options as keyword arguments.
+    """Validate a component's options, and return the keyword arguments for its factory.
 
-    `supplied` are the parameters that the caller passes itself.
+    If the factory declares an options struct, the result is `{"options": struct}`. Otherwise it is
+    `options` itself. `supplied` names the parameters that the caller passes separately.
     """
     if cls := options_type(factory):
         return {"options": convert_options(cls, options)}
@@ -136,19 +142,29 @@ def system_factory(name: str, *, is_trusted: bool = False) -> Callable[..., Any]
 
 
 def build_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
-    """Construct a system. A node process passes `is_trusted`: its controller checked the spec."""
+    """Construct the system that `spec` describes, and pass it the workload's options.
+
+    `is_trusted` allows user code that is not marked with `@plugin`. Node processes set it, because
+    the controller has already checked the spec.
+    """
     return bind_workload(create_system(spec, is_trusted=is_trusted), spec)
 
 
 def bind_workload(system: System, spec: SystemSpec) -> System:
-    """Pass the workload's options to a system that uses them. Errors have paths in the workload."""
+    """Pass the workload's options to a system that executes plan-defined operations.
+
+    Return the same system. Other kinds of system are left unchanged.
+    """
     if isinstance(system, SupportsCustomOperations):
         system.bind_workload(spec.workload_options)
     return system
 
 
 def create_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
-    """Construct a system with its seeded bug, but without binding the workload to it."""
+    """Construct the system that `spec` describes, without passing it the workload's options.
+
+    If the option `bug` names a seeded bug, the system contains that bug.
+    """
     factory = system_factory(spec.name, is_trusted=is_trusted)
     has_bug = "bug" in spec.options and spec.name in SEEDED_BUG_MODULES
     options = {k: v for k, v in spec.options.items() if not (has_bug and k == "bug")}
@@ -163,7 +179,10 @@ def create_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
 
 
 def _contract_violations(system: object) -> Iterator[str]:
-    """Yield what a user-defined system lacks. Only the first item is reliable."""
+    """Yield a message for each way in which a user-defined system breaks the System interface.
+
+    Take only the first message, because later checks assume that the earlier ones passed.
+    """
     name = type(system).__name__
     if not isinstance(system, StateMachineSystem | ExternalSystem | StdioSystem):
         yield f"{name} must be a subclass of StateMachineSystem, ExternalSystem or StdioSystem"
@@ -183,9 +202,10 @@ def _contract_violations(system: object) -> Iterator[str]:
 
 
 def system_spec(plan: Plan, workload: Workload | None = None) -> SystemSpec:
-    """Combine the options that the workload requests, the plan's options, and its `overrides`.
+    """Return the name, node count and final options with which to construct a plan's system.
 
-    If the plan has `overrides`, this imports a user-defined system.
+    The plan's `overrides` take precedence over its system options, and those over the options that
+    the workload requests. If the plan has `overrides`, this imports a user-defined system.
     """
     system = effective_system(plan)
     options = {**(workload.system_options if workload else {}), **system.options}
@@ -200,7 +220,10 @@ def system_spec(plan: Plan, workload: Workload | None = None) -> SystemSpec:
 
 
 def system_defaults(plan: Plan, name: str) -> Mapping[str, Any]:
-    """Return the default options of the plan's system, or of the built-in system `name`."""
+    """Return the default option values of the system called `name`.
+
+    The result is empty if the name is unknown, or is user code other than the plan's own system.
+    """
     if is_import_path(name) and name != plan.system.name:
         return {}
     try:
@@ -215,7 +238,10 @@ def system_defaults(plan: Plan, name: str) -> Mapping[str, Any]:
 
 
 def build_upgraded_system(spec: SystemSpec, node: NodeId, changes: Mapping[str, Any]) -> System:
-    """Construct the system with `changes` applied to its options, or to `node`'s service."""
+    """Construct the system that `node` runs after an upgrade fault changes its options.
+
+    In a system with several services, `changes` apply only to the service of `node`.
+    """
     service = next(
         (name for name, nodes in build_system(spec).services.items() if node in nodes), ""
     )
@@ -259,7 +285,10 @@ def workload_factories(system_name: str) -> Mapping[str, Callable[..., Workload]
 
 
 def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
-    """Construct the plan's workload with its seeded bug. Pass `nodes` if they are already known."""
+    """Construct the plan's workload, including the seeded bug that its `bug` option names.
+
+    `nodes` are the nodes that clients send requests to. By default they are derived from the plan.
+    """
     name, options = plan.workload.name, plan.workload.options
     factories = workload_factories(effective_system(plan).name)
     if not is_import_path(name) and name not in factories:
@@ -277,7 +306,10 @@ def build_workload(plan: Plan, nodes: Sequence[NodeId] = ()) -> Workload:
 
 
 def client_nodes(plan: Plan) -> tuple[NodeId, ...]:
-    """Return the nodes that clients send requests to. With services, those of one service."""
+    """Return the IDs of the nodes that clients send requests to.
+
+    In a system with several services, these are the nodes of the service that the workload uses.
+    """
     traits = effective_traits(plan)
     if traits.has_services:
         return build_system(system_spec(plan)).nodes
@@ -285,7 +317,11 @@ def client_nodes(plan: Plan) -> tuple[NodeId, ...]:
 
 
 def build_fault(plan: Plan, fault: ComponentSpec, index: int, name: str) -> NemesisPackage:
-    """Construct the fault at this index of the plan's `nemesis`. The history calls it `name`."""
+    """Construct the nemesis and the generator for one fault of a plan.
+
+    `index` is the fault's position in the plan's `nemesis` list, and `name` identifies it in the
+    history.
+    """
     from weaklink.nemesis import REGISTRY as FAULTS
     from weaklink.nemesis.custom import build_custom_package
     from weaklink.nemesis.package import build_package
@@ -302,7 +338,10 @@ def build_fault(plan: Plan, fault: ComponentSpec, index: int, name: str) -> Neme
 
 
 def build_noop_nemesis(link_faults: frozenset[str] = frozenset()) -> Nemesis:
-    """Return a nemesis without faults. `link_faults` are those that a user may request."""
+    """Return a nemesis that schedules no faults, for clusters that are controlled by hand.
+
+    `link_faults` are the kinds of network fault that the driver should still be prepared to apply.
+    """
     from weaklink.nemesis.package import compose_packages
 
     nemesis: Any = compose_packages([]).nemesis
@@ -321,7 +360,7 @@ def build_checker(reference: str) -> Checker:
 
 
 def build_driver(plan: Plan, system: System | None) -> Driver:
-    """Construct the driver that runs this system in the plan's mode."""
+    """Construct the simulated or live driver that the plan selects for this system."""
     kind = select_driver(plan.driver, system)
     if kind is DriverKind.PROCESS_SIM:
         from weaklink.harness.drivers.process_sim.driver import ProcessSimDriver

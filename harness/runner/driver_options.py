@@ -30,7 +30,10 @@ from weaklink.harness.plan.schema import Plan
 
 
 def _merge_structs(name: str, summary: str, structs: Iterable[type[Options]]) -> type[Options]:
-    """Create a struct with the fields of several. It has no defaults, because theirs differ."""
+    """Create an options struct that has all fields of `structs`, each unset by default.
+
+    Its docstring is `summary`, followed by the descriptions of the fields.
+    """
     annotations: dict[str, Any] = {}
     descriptions: list[str] = []
     for struct in structs:

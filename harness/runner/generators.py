@@ -20,10 +20,11 @@ from weaklink.nemesis.package import NemesisPackage
 
 
 def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChecker | None) -> Any:
-    """Run clients and faults until the time limit, heal all faults, wait, and do the final reads.
+    """Build the generator that schedules all operations and faults of a run.
 
-    An alarm from the `online` checker ends the first phase and skips the final reads. If nodes are
-    processes, clients continue until the system has recovered, so that there is enough to check.
+    Clients and faults run until the time limit. Then all faults are healed, and the final reads
+    follow after the recovery time. If the `online` checker finds a violation, the run ends without
+    final reads. If nodes are processes, clients continue until the system has recovered.
     """
     plan = built.plan
     # This timeout is reached only if the system does not recover.

@@ -37,10 +37,12 @@ class OperationHealthCheck:
         self._fault_free_since: Nanos = 0
 
     def poll(self, ops: Sequence[Op], now: Nanos) -> None:
-        """Process the operations that are new since the last call.
+        """Abort the run if some type of operation keeps failing and has never succeeded.
+
+        `ops` is the whole history so far; only the new entries are examined.
 
         Raises:
-            InfrastructureError: If a kind of operation has never succeeded and keeps failing.
+            InfrastructureError: If there is such an operation type.
         """
         for op in ops[self._next_index :]:
             if op.process == NEMESIS:
@@ -67,6 +69,7 @@ class OperationHealthCheck:
                 )
 
     def _track_fault(self, op: Op, now: Nanos) -> None:
+        """Note the start or end of a fault, and restart the count of failed operations."""
         kind = find_fault_kind(op.f)
         name = kind.name if kind else op.f
         self._had_faults = True
@@ -78,10 +81,10 @@ class OperationHealthCheck:
         self._error_counts.clear()
 
     def _count_completion(self, op: Op) -> None:
-        """Count a completion as evidence that its kind of operation works or fails.
+        """Record whether a completed operation shows that its operation type works or fails.
 
-        A success without a value, such as a read of a missing key, is neither. A valid rejection,
-        such as a failed compare-and-set, shows that the operation works.
+        A success without a value, such as a read of a missing key, shows neither. A valid
+        rejection, such as a failed compare-and-set, shows that the operation works.
         """
         code, message = _describe_op_error(op.error)
         is_valid_rejection = IS_DEFINITE_FAILURE.get(code) and code not in UNAVAILABLE_CODES

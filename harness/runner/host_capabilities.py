@@ -64,10 +64,12 @@ class FeatureStatus(Struct, frozen=True):
 
 
 def _apt_package(name: str, *packages: str) -> Prerequisite:
+    """Return a prerequisite, checked by the probe `name`, that these apt packages provide."""
     return Prerequisite(name, apt_install_command(*packages), is_command=True)
 
 
 def _pip_package(name: str, package: str) -> Prerequisite:
+    """Return a prerequisite, checked by the probe `name`, that a pip package provides."""
     return Prerequisite(name, pip_install_command(package), is_command=True)
 
 
@@ -189,9 +191,9 @@ CLIENT_LIBRARIES: Mapping[str, Prerequisite] = {
 
 
 def evaluate_features(probes: ProbeResults, *, is_controller: bool = True) -> list[FeatureStatus]:
-    """Return the status of each feature on a host, given its probe results.
+    """Return which drivers, faults and databases a host supports, given its probe results.
 
-    Client libraries are required only on the controller, which is the machine that runs Weaklink.
+    `is_controller` is true for the machine that runs Weaklink, which alone needs client libraries.
     """
     statuses = [
         _evaluate_feature(feature, probes, () if is_controller else feature.remote_prerequisites)
@@ -209,6 +211,7 @@ def evaluate_features(probes: ProbeResults, *, is_controller: bool = True) -> li
 def _evaluate_feature(
     feature: HostFeature, probes: ProbeResults, extra: tuple[Prerequisite, ...] = ()
 ) -> FeatureStatus:
+    """Return whether a host meets a feature's prerequisites and `extra`, with install hints."""
     required = [*extra, *feature.prerequisites]
     missing = [item for item in required if not _is_present(item.name, probes)]
     relevant = missing or required
@@ -225,10 +228,12 @@ def _evaluate_feature(
 
 
 def _is_present(name: str, probes: ProbeResults) -> bool:
+    """Return whether the host probe called `name` ran and succeeded."""
     return name in probes and probes[name][0] == "yes"
 
 
 def _probe_detail(name: str, probes: ProbeResults) -> str:
+    """Return the text that the host probe called `name` reported, such as a version or an error."""
     return probes[name][1] if name in probes else f"{name} was not probed"
 
 

@@ -22,10 +22,10 @@ def run_timeout(plan: Plan) -> float:
 
 
 def run_in_user_namespace(fn: Callable[[Plan | BuiltPlan], R], runnable: Plan | BuiltPlan) -> R:
-    """Return `fn(runnable)`, computed in a subprocess if the plan needs a user namespace.
+    """Return `fn(runnable)`, computed in a subprocess if the plan needs a Linux user namespace.
 
-    A live run without root needs one to create network namespaces for its nodes. Exceptions from
-    `fn` propagate.
+    A live run without root needs a user namespace to create network namespaces for its nodes.
+    Exceptions from `fn` propagate.
 
     Raises:
         InfrastructureError: If the subprocess crashes or times out.

@@ -56,34 +56,46 @@ class LogMonitor:
         self._last_poll: Nanos | None = None
 
     def start(self, now: Nanos) -> Sequence[DriverCommand]:
+        """Poll the nodes' log files, then start the wrapped interpreter and return its commands."""
         self._poll_if_due(now)
         return self._interpreter.start(now)
 
     def on_completion(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
+        """Poll the nodes' log files if due, then pass a completion to the wrapped interpreter."""
         self._poll_if_due(now)
         return self._interpreter.on_completion(op, now)
 
     def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
+        """Poll the nodes' log files if due, then pass a node's event to the wrapped interpreter."""
         self._poll_if_due(now)
         return self._interpreter.on_observation(op, now)
 
     def on_wake(self, now: Nanos) -> Sequence[DriverCommand]:
+        """Poll the nodes' log files if due, then pass a wake-up to the wrapped interpreter."""
         self._poll_if_due(now)
         return self._interpreter.on_wake(now)
 
     def _poll_if_due(self, now: Nanos) -> None:
+        """Read the nodes' new log output, unless the last poll was too recent."""
         if self._last_poll is None or now >= self._last_poll + self._poll_interval:
             self.poll(now)
 
     def poll(self, now: Nanos) -> None:
-        """Read new output from the nodes. Output found by the first poll gets the time 0."""
+        """Read the nodes' new log lines and assertion results, and timestamp them with `now`.
+
+        Output found by the very first poll gets the time 0.
+        """
         self._last_poll = 0 if self._last_poll is None else max(now, self._last_poll)
         self._log_tracker.poll(self._last_poll)
         for reader in self._assertion_readers:
             reader.poll(self._last_poll)
 
     def close(self) -> list[Op]:
-        """Save the timestamps of the logs, and return the observations for the history."""
+        """Finish monitoring, and return the forbidden log lines and assertion results as events.
+
+        The caller appends the events to the history. The timestamps of the log lines are saved to
+        disk.
+        """
         events: list[Op] = []
         for node, line_count in self._log_tracker.save().items():
             events += find_forbidden_lines(self._run_dir, node, self._rules[node], line_count)
@@ -143,6 +155,10 @@ def find_forbidden_lines(
 def _describe_match(
     pattern: str, matches: Sequence[LogLine], log: Sequence[LogLine]
 ) -> dict[str, object]:
+    """Describe the first log line that matched a forbidden pattern, as an event's value.
+
+    The result includes the surrounding lines and the total number of matches.
+    """
     first = matches[0]
     index = first.number - 1
     return {
@@ -179,7 +195,7 @@ class _AssertionReader:
         self._seen_lines: set[bytes] = set()  # Only from small files.
 
     def poll(self, now: Nanos) -> None:
-        """Read new assertions.
+        """Read the assertion results that the node has written to its files since the last call.
 
         Small files are read again in full, because another process of the node may have truncated
         and rewritten them.
@@ -190,6 +206,7 @@ class _AssertionReader:
                     self._read_file(name, now)
 
     def _read_file(self, name: str, now: Nanos) -> None:
+        """Parse the new lines of one of the node's assertion files, if the file has changed."""
         stat = os.stat(self._node_dir / name)
         size, mtime_ns, offset = self._file_states.get(name, (0, 0, 0))
         if (stat.st_size, stat.st_mtime_ns) == (size, mtime_ns) or not stat.st_size:
@@ -213,6 +230,7 @@ class _AssertionReader:
             self._parse_line(partial_line, now)
 
     def _parse_line(self, line: bytes, now: Nanos) -> None:
+        """Record the Antithesis SDK assertion result in a JSON line, if it holds a new one."""
         if b"antithesis_assert" in line and (
             assertion := parse_assertion_line(line.decode(errors="replace"))
         ):

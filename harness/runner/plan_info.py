@@ -25,15 +25,15 @@ from weaklink.harness.runner.system_config import effective_system, effective_tr
 
 
 def build_plan_system(plan: Plan) -> System:
-    """Construct a plan's system, with the options that its workload requests."""
+    """Construct a plan's system, including the system options that its workload sets."""
     return build_system(system_spec(plan, build_workload(plan)))
 
 
 def tunable_settings(plan: Plan, workload: Workload | None = None) -> dict[str, SettingValue]:
-    """Return the numeric settings of a plan's system, before its `overrides` are applied.
+    """Return the numeric settings that a plan's `overrides` may change, with their base values.
 
-    Settings that the workload controls are omitted. So are those whose name comes from a variable,
-    since it may be part of a secret. This imports a user-defined system.
+    Settings that the workload controls are omitted. So are those whose name comes from an
+    environment variable, since it may be part of a secret. This imports a user-defined system.
     """
     system = effective_system(plan)
     all_settings = find_settings(system.name, system.options, partial(system_defaults, plan))
@@ -77,14 +77,17 @@ def guess_driver_kind(plan: Plan) -> DriverKind:
 
 
 def simulates_user_code(plan: Plan, system: System) -> bool:
-    """Return whether user code in the controller's process affects a simulated history."""
+    """Return whether a simulated plan runs user-defined Python components in this process.
+
+    If so, the run is deterministic only with a fixed hash seed.
+    """
     names = [component.name for component in (plan.workload, *plan.nemesis)]
     names += [] if isinstance(system, ExternalSystem) else [plan.system.name]
     return plan.driver.deterministic and any(map(is_import_path, names))
 
 
 def system_name(plan: Plan) -> str:
-    """Return the name that reports use: a program's own name, or the name in the plan."""
+    """Return the display name of a plan's system. For a user's program, this is its own name."""
     if effective_traits(plan).named_after_program:
         with suppress(UserError):  # The program may be gone when an old run is displayed.
             return build_system(system_spec(plan)).name

@@ -47,7 +47,10 @@ class PlanOverrides(Struct, frozen=True):
     fuzz_targets: tuple[str, ...] = ()  # The arguments of `fuzz`, which generates a plan per seed.
 
     def to_list(self) -> list[str | FieldOverride]:
-        """Return the flags as plan overrides. `--set` comes first, so dedicated flags win."""
+        """Return these command-line flags as a list of changes to apply to a plan.
+
+        `--set` comes first, so that dedicated flags such as `--seed` take precedence.
+        """
         flags = (
             ("--driver", "driver", self.driver),
             ("--hosts", "hosts", self.hosts),
@@ -119,14 +122,17 @@ def load_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
 
 
 def build_plans(names: Sequence[str], overrides: PlanOverrides) -> list[BuiltPlan]:
-    """Load plans like `load_plans`, and also import and build their components for a run."""
+    """Load plans by name, file or directory, and construct their systems, workloads and faults.
+
+    This imports any user code that the plans name.
+    """
     return _load_each(names, overrides, load_built_plan)
 
 
 def load_runnable_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
-    """Load and validate plans like `build_plans`, but return them without their components.
+    """Load plans by name, file or directory, and fully validate them, importing any user code.
 
-    This is for callers that change the plans before they run them.
+    The constructed components are discarded, so that callers can modify the plans before a run.
     """
     return [built.plan for built in build_plans(names, overrides)]
 
@@ -136,6 +142,10 @@ def _load_each(
     overrides: PlanOverrides,
     load: Callable[[Path, Sequence[str | FieldOverride]], T],
 ) -> list[T]:
+    """Call `load` on each plan file that `names` refer to, and return the results.
+
+    Raise a single PlanError with the problems of all the plans.
+    """
     plans: list[T] = []
     issues: dict[ValidationIssue, None] = {}  # An ordered set: a bad flag repeats for every plan.
     for name in names:
@@ -215,6 +225,7 @@ def find_bundled_plan(name: str) -> Path:
 
 
 def _has_name(path: Path, root: Path, name: str) -> bool:
+    """Return whether a plan file under `root` matches a name such as "recipes/counter"."""
     return f"/{path.relative_to(root).with_suffix('')}".endswith(f"/{name}")
 
 
@@ -266,7 +277,7 @@ def find_run_directory(name: str, results_dir: Path = Path("results")) -> Path:
 
 
 def find_results_directory(run_dir: Path) -> Path:
-    """Return the results directory that contains a run, or "results" for a copy elsewhere."""
+    """Return the results directory that contains `run_dir`, or "results" if it is not in one."""
     return (
         relative_to_cwd(run_dir.resolve().parent.parent)
         if is_in_results_directory(run_dir)

@@ -88,19 +88,22 @@ def plan_json_schema() -> JsonSchema:
 
 
 def _one_or_many(item: JsonSchema) -> JsonSchema:
+    """Return a JSON Schema that accepts a single `item` or a list of them."""
     return {"if": {"type": "array"}, "then": {"items": item}, "else": item}
 
 
 def _name_schema(names: Mapping[str, object]) -> JsonSchema:
+    """Return a JSON Schema that accepts one of `names`, a "module:factory" or a `${NAME}`."""
     return {"anyOf": [{"enum": list(names)}, _PLUGIN, VARIABLE]}
 
 
 def _has_key(key: str, value: JsonSchema) -> JsonSchema:
-    """Match a mapping that has `key` with such a value."""
+    """Return a JSON Schema for a mapping that has `key`, with a value that matches `value`."""
     return {"type": "object", "required": [key], "properties": {key: value}}
 
 
 def _require_options_type(factory: Callable[..., Any]) -> type[Options]:
+    """Return the options struct that a built-in component's factory must declare."""
     cls = options_type(factory)
     assert cls is not None, f"{factory} does not declare its options"
     return cls
@@ -113,7 +116,9 @@ def _component_schema(
     implied: Mapping[str, str],
     common: Mapping[str, JsonSchema],
 ) -> JsonSchema:
-    """Return the schema of a component: a name, or a mapping whose name selects its options.
+    """Return the JSON Schema for a plan's system, workload or fault entry.
+
+    Such an entry is either a name, or a mapping with a name and that component's options.
 
     Args:
         builder: Receives a definition for the options of each component.
@@ -147,6 +152,7 @@ def _component_schema(
 
 
 def _system_schema(builder: SchemaBuilder) -> JsonSchema:
+    """Return the JSON Schema for a plan's `system` key, covering all built-in systems."""
     names = systems.REGISTRY | systems.EXTERNAL_SYSTEMS
     structs = {name: _require_options_type(system_factory(name)) for name in names}
     logs = {
@@ -161,6 +167,7 @@ def _system_schema(builder: SchemaBuilder) -> JsonSchema:
 
 
 def _fault_schema(builder: SchemaBuilder) -> JsonSchema:
+    """Return the JSON Schema for one entry of a plan's `nemesis` list."""
     structs = {name: _require_options_type(factory) for name, factory in nemesis.REGISTRY.items()}
     schema = _component_schema(builder, "fault", structs, {}, {})
     schedule = {"properties": builder.build_struct(ScheduleOptions)["properties"]}
@@ -169,7 +176,7 @@ def _fault_schema(builder: SchemaBuilder) -> JsonSchema:
 
 
 def _workload_schema(builder: SchemaBuilder) -> JsonSchema:
-    """Return the conditions that select the available workloads by the plan's system."""
+    """Return JSON Schema if/then rules that allow only the workloads of the plan's system."""
 
     def available(name: str, factories: Mapping[str, Callable[..., Any]]) -> JsonSchema:
         structs = {

@@ -103,6 +103,7 @@ class _PoolWorker(Generic[T, R]):
         self._start()
 
     def _start(self) -> None:
+        """Start the worker's process, and open a pipe to it."""
         context = get_context("forkserver")  # The server imports shared modules only once.
         target = getattr(self._fn, "func", self._fn)  # Unwrap a partial.
         context.set_forkserver_preload([target.__module__])

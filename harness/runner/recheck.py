@@ -89,7 +89,7 @@ def recheck_run(
 
 
 def _early_end_notes(run: StoredRun) -> tuple[str, ...]:
-    """Return a note if the run ended early, so that its verdicts cover only part of the plan."""
+    """Return a note if a saved run was interrupted or ended with an error, and otherwise none."""
     if not run.results:
         end_time = format_duration(run.history.end_time)
         return (f"this run did not finish: only its history up to {end_time} was checked",)
@@ -101,7 +101,10 @@ def _early_end_notes(run: StoredRun) -> tuple[str, ...]:
 
 
 def saved_error_and_notes(run: StoredRun) -> tuple[ErrorInfo | None, list[RunNote]]:
-    """Read a run's error and notes. Earlier versions saved both as strings in `notes`."""
+    """Return the error that ended a saved run (or None), and the run's notes.
+
+    Earlier versions saved both as plain strings in `notes`; that format is accepted too.
+    """
     notes = [
         RunNote(NoteCode.UNCLASSIFIED, note) if isinstance(note, str) else convert(note, RunNote)
         for note in run.results.get("notes", ())

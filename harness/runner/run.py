@@ -87,6 +87,7 @@ class OpRecorder:
         self._feed_checker = online.feed if online else None
 
     def __call__(self, op: Op) -> None:
+        """Redact an operation, append it to the history, and pass it to any online checker."""
         if self._redact:
             op = self._redact(op)
         self.ops.append(op)
@@ -114,7 +115,10 @@ class _FinishedRun(Struct, frozen=True):
 
     @property
     def lacks_node_states(self) -> bool:
-        """Whether the run is complete, but none of its state machines reported a final state."""
+        """Whether the run finished normally, but no node reported its final state.
+
+        This is always false for external programs and databases, and if a node crashed.
+        """
         is_external = isinstance(self.test.driver_config.system, ExternalSystem)
         has_some = self.driver_result.node_states or self.driver_result.node_failures or is_external
         return self.is_complete and not has_some
@@ -179,11 +183,13 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
 
 
 def _build_test(runnable: Plan | BuiltPlan, hook: DriverConfigHook | None) -> build.RunnableTest:
+    """Build the driver, generator and checkers for a run, with `hook` applied to the driver."""
     test = build.assemble_test(runnable)
     return replace(test, driver_config=test.driver_config.with_hook(hook))
 
 
 def _save_history(run_dir: RunDirectory, test: build.RunnableTest, history: History) -> None:
+    """Write the history, and any extra formats that the workload exports, to the run directory."""
     run_dir.save_history(history, history.node_states)
     for name, write in test.exports.items():
         run_dir.export(name, partial(write, history))
@@ -195,7 +201,10 @@ def _run_and_record(
     run_dir: RunDirectory | None,
     on_status: StatusCallback | None,
 ) -> _FinishedRun:
-    """Drive the test and save its redacted history, even if the driver raises."""
+    """Execute the workload and faults, and return the finished run with its history.
+
+    Secrets are redacted, and the history so far is saved even if the driver raises an exception.
+    """
     secrets = SecretRedactor(plan)
     recorder = OpRecorder(run_dir, test.online_checker, secrets)
     log = run_dir.log if run_dir else None
@@ -240,9 +249,10 @@ def _drive_test(
     ops: Sequence[Op],
     on_status: StatusCallback | None,
 ) -> DriverResult:
-    """Drive the test, and append observations from the nodes' logs to its history.
+    """Run the driver to completion while monitoring the nodes' logs and failing operations.
 
-    If the run has no directory but needs node files, they go to a temporary directory.
+    Forbidden log lines and assertion results are appended to the history. Without a `run_dir`, the
+    nodes' files go to a temporary directory.
     """
     health_check = (
         OperationHealthCheck() if isinstance(test.driver_config.system, ExternalSystem) else None
@@ -282,13 +292,15 @@ def _drive_test(
 
 
 def _has_forbidden_patterns(test: build.RunnableTest) -> bool:
+    """Return whether any node has log patterns that fail the run if they appear."""
     return any(rule.forbid for rule in test.log_rules.values())
 
 
 def disk_full_error(run_dir: RunDirectory, driver_result: DriverResult) -> ErrorInfo | None:
-    """Return an error if the run directory ran out of space, which may have affected the nodes.
+    """Return an error if the run directory's disk filled up while the nodes were running.
 
-    A failure to write only the files that follow the run does not count, unless a node failed.
+    That is assumed if the history could not be written, or if another file could not be written and
+    a node failed. Otherwise, return None.
     """
     if HISTORY_FILE not in run_dir.write_errors and not (
         run_dir.write_errors and driver_result.node_failures
@@ -372,9 +384,9 @@ def run_checkers(
 def _driver_check_results(
     driver_result: DriverResult, capabilities: DriverCapabilities
 ) -> dict[str, CheckResult]:
-    """Return the results that only the driver can give.
+    """Convert the failures that the driver itself detected into check results, by check name.
 
-    These are `invariants` for simulated state machines, and `node-crashes` for processes.
+    The check is `invariants` for simulated state machines, and `node-crashes` for processes.
     """
     if driver_result.violation is not None:
         return {"invariants": CheckResult.invalid(error_to_finding(driver_result.violation))}
@@ -399,7 +411,10 @@ def _build_run_result(
     command: str,
     start: float,
 ) -> RunResult:
-    """Build a run's result, without its directory. `start` is from `time.monotonic()`."""
+    """Summarize a finished run and its check results as a RunResult with no directory yet.
+
+    `command` reproduces the run. `start` is the `time.monotonic()` at which it began.
+    """
     from weaklink.checker.run import node_reports
 
     plan, history = run.plan, run.history
@@ -427,9 +442,9 @@ def _build_run_result(
 
 
 def run_signature(plan: Plan, results: Mapping[str, CheckOutcome]) -> str:
-    """Return a run's failure signature, or "" if all results are as expected.
+    """Return the string that groups runs with the same failure, or "" if the run passed.
 
-    The signature starts with the name of the system and of any seeded bugs.
+    This signature starts with the name of the system and of any seeded bugs.
     """
     if not (signatures := failure_signatures(results)):
         return ""
@@ -476,15 +491,18 @@ def _collect_notes(
 
 
 def _early_stop_note(alarm: ViolationAlarm, results: Mapping[str, CheckResult]) -> RunNote:
-    """Return a note that says why `stop_on` stopped the run.
+    """Return a note that the plan's `stop_on` option ended the run at a detected violation.
 
-    If no check confirms the alarm, the note asks for a bug report, because the online checker was
-    wrong.
+    If no final check confirms the violation, the online checker was wrong, and the note asks for a
+    bug report.
     """
     note = f"stopped by stop_on: {alarm.description}"
     if any(result.verdict == Verdict.INVALID for result in results.values()):
         return RunNote(NoteCode.STOPPED_EARLY, note)
-    message = f"{note}, WHICH NO CHECK OF THE WHOLE HISTORY CONFIRMS: please report this"
+    message = (
+        f"{note}, but no check of the whole history confirms this violation: please report this "
+        "as a bug in Weaklink"
+    )
     return RunNote(NoteCode.UNCONFIRMED_VIOLATION, message)
 
 

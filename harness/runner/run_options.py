@@ -37,7 +37,7 @@ class Retention(StrEnum):
 
     @property
     def depends_on_result(self) -> bool:
-        """Whether the result of a run decides if it is saved."""
+        """Whether runs are saved only if they do not pass."""
         return self in (Retention.FAILURES_AND_UNKNOWNS, Retention.FAILURES)
 
     @property

@@ -57,7 +57,10 @@ def select_bug(name: object, bugs: Mapping[str, SeededVariant]) -> SeededVariant
 
 
 def inject_workload_bug(workload: Workload, workload_name: str, bug: object) -> Workload:
-    """Return the workload with a seeded bug. Raises OptionError if the bug does not apply to it."""
+    """Return a variant of the workload that contains the seeded bug named `bug`.
+
+    Raise OptionError if that bug is unknown or does not apply to this workload.
+    """
     bugs = workload_bugs(workload_name)
     is_known = isinstance(bug, str) and bug in bugs
     variant = select_bug(bug, bugs if is_known else _applicable_bugs(bugs, workload) or bugs)
@@ -72,6 +75,7 @@ def inject_workload_bug(workload: Workload, workload_name: str, bug: object) -> 
 def _applicable_bugs(
     bugs: Mapping[str, SeededVariant], workload: Workload
 ) -> dict[str, SeededVariant]:
+    """Return those of the seeded `bugs` that can be applied to this workload, by name."""
     applicable = {}
     for name, variant in bugs.items():
         with suppress(TypeError, ValueError, AttributeError):
@@ -81,6 +85,7 @@ def _applicable_bugs(
 
 
 def _load_bugs(modules: Iterable[str]) -> dict[str, SeededVariant]:
+    """Import these modules of seeded bugs, and return all their bugs by name."""
     try:
         return {
             name: variant

@@ -32,7 +32,10 @@ from weaklink.systems import EXTERNAL_SYSTEMS, SystemTraits, get_system_traits
 
 
 def runs_as_service(plan: Plan) -> bool:
-    """Return whether the plan's single program or database runs as the service DEFAULT_SERVICE."""
+    """Return whether a plan's single program or database must be wrapped in a `services` system.
+
+    This is needed if the plan has properties or custom operations, which only services support.
+    """
     is_single = (
         plan.system.name in EXTERNAL_SYSTEMS
         and not get_system_traits(plan.system.name).has_services
@@ -41,7 +44,11 @@ def runs_as_service(plan: Plan) -> bool:
 
 
 def effective_system(plan: Plan) -> ComponentSpec:
-    """Return the name and options of the system to build."""
+    """Return the name and options of the system that is actually constructed for a plan.
+
+    Compared with the plan's `system`, `logs` sections are removed, and a single program or database
+    may be wrapped in a `services` system.
+    """
     name, options = plan.system.name, plan.system.options
     for path, _ in _log_sections(plan.system):
         options = _without_path(options, path)
@@ -52,12 +59,15 @@ def effective_system(plan: Plan) -> ComponentSpec:
 
 
 def effective_traits(plan: Plan) -> SystemTraits:
-    """Return the traits of the system to build."""
+    """Return the static traits of the system that is actually constructed for a plan."""
     return get_system_traits(SERVICES if runs_as_service(plan) else plan.system.name)
 
 
 def path_in_plan(plan: Plan, path: OptionPath) -> OptionPath:
-    """Translate a path inside the effective system to the path that the plan has."""
+    """Convert an option's path in the constructed system to the path that the user wrote.
+
+    The two differ if a single program or database was wrapped in a `services` system.
+    """
     if not runs_as_service(plan) or path[:3] != ("system", "services", DEFAULT_SERVICE):
         return path
     inner = path[4:] if path[3:4] == (plan.system.name,) else path[3:]
@@ -98,7 +108,10 @@ def check_log_services(plan: Plan) -> Iterator[OptionError]:
 
 
 def _log_sections(system: ComponentSpec) -> Iterator[tuple[tuple[str, ...], Any]]:
-    """Yield each `logs` section of a built-in system with its path."""
+    """Yield `(path, content)` for each `logs` section in a system's options and its services.
+
+    A user-defined system has none.
+    """
     if is_import_path(system.name):
         return
     holders: list[tuple[tuple[str, ...], Any]] = [((), system.options)]
@@ -111,6 +124,7 @@ def _log_sections(system: ComponentSpec) -> Iterator[tuple[tuple[str, ...], Any]
 
 
 def _without_path(options: Mapping[str, Any], path: tuple[str, ...]) -> Mapping[str, Any]:
+    """Return a copy of nested options without the key at `path`."""
     first, rest = path[0], path[1:]
     if rest:
         return {**options, first: _without_path(options[first], rest)}

@@ -67,7 +67,7 @@ def fault_kind(fault: str) -> str:
 
 
 def check_workload(plan: Plan, workload: Workload, system: System | None) -> Iterator[OptionError]:
-    """Check what the workload requires of the system, the clients and `stop_on`."""
+    """Yield an error for each way in which a workload conflicts with the system or the plan."""
     if system and (unknown_roles := workload.roles - system.roles):
         hint = suggest_spelling(min(unknown_roles), {*system.nodes, *system.roles})
         message = f"{plan.system.name!r} has no node or role {min(unknown_roles)!r}: {hint}"
@@ -151,7 +151,7 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
 
 
 def _check_ops(plan: Plan, workload: Workload, system: System | None) -> Iterator[OptionError]:
-    """Check the operations that the plan lists."""
+    """Yield the errors in a plan's `ops` list: unknown operations, clients or nodes."""
     ops = {index: op for index, op in enumerate(plan.ops or ()) if op.f}
     if ops and not workload.supports_op_list:
         problem = f"the workload {plan.workload.name!r} generates its own operations"
@@ -181,7 +181,10 @@ def _check_ops(plan: Plan, workload: Workload, system: System | None) -> Iterato
 
 
 def _check_arguments(path: OptionPath, op: ScheduledOp) -> Iterator[OptionError]:
-    """Reject malformed operations, since a node that fails on one would be blamed for it."""
+    """Yield an error if the key or value of an operation in a plan's `ops` is malformed.
+
+    Otherwise, a node that crashed on the malformed request would be reported as a bug.
+    """
 
     def is_list(value: object, length: int) -> bool:
         return isinstance(value, list | tuple) and len(value) == length
@@ -197,7 +200,10 @@ def _check_arguments(path: OptionPath, op: ScheduledOp) -> Iterator[OptionError]
 
 
 def check_overrides(plan: Plan, settings: Mapping[str, object]) -> Iterator[OptionError]:
-    """Check that each key of `overrides` is one of the `settings`, and has a value of its type."""
+    """Yield an error for each entry of the plan's `overrides` with an unknown name or wrong type.
+
+    `settings` has the system's overridable settings with their current values.
+    """
     for name, value in plan.overrides.items():
         if name in settings and isinstance(value, str) and not isinstance(settings[name], str):
             message = f"expected a number such as {settings[name]}, got {value!r}"
@@ -211,7 +217,7 @@ def check_overrides(plan: Plan, settings: Mapping[str, object]) -> Iterator[Opti
 def check_fault_nodes(
     path: OptionPath, fault: ComponentSpec, system: System
 ) -> Iterator[OptionError]:
-    """Check that the nodes which a fault names exist. The fault's options may be invalid."""
+    """Yield an error for each node name in a fault's `targets` or `links` that does not exist."""
     from weaklink.nemesis.target import is_node_name, names_with_paths
 
     for option in ("targets", "links"):
@@ -223,7 +229,7 @@ def check_fault_nodes(
 def check_fault(
     path: OptionPath, fault: ComponentSpec, nemesis: Nemesis, system: System
 ) -> Iterator[OptionError]:
-    """Check that the system supports a fault and has its targets."""
+    """Yield an error for each operation, trigger or target of a fault that the system lacks."""
     missing = sorted(nemesis.required_operations - system.supports)
     shards, available_shards = fault.options.get("shards", 0), system.capabilities.shards
     # `_check_external_system` has a better message for `corrupt`.
@@ -251,7 +257,7 @@ def check_fault(
 def _check_targets(
     path: OptionPath, fault: ComponentSpec, nemesis: Nemesis, system: System
 ) -> Iterator[OptionError]:
-    """Check the roles, counts and services that a fault targets."""
+    """Yield an error for each fault target with an unknown role or service, or too many nodes."""
     from weaklink.nemesis import target
     from weaklink.nemesis.network import cuts_any_link
 
@@ -333,7 +339,7 @@ def check_queries(
 
 
 def check_driver(plan: Plan, system: System | None) -> Iterator[OptionError]:
-    """Check the driver, the hosts, the service times and the driver options."""
+    """Yield the errors in a plan's `driver`, `hosts`, `service_times` and `driver_options`."""
     from weaklink.harness.runner.driver_options import check_driver_options
 
     driver = select_driver(plan.driver, system).capabilities
@@ -359,7 +365,7 @@ def check_driver(plan: Plan, system: System | None) -> Iterator[OptionError]:
 
 
 def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[OptionError]:
-    """Check the driver and the faults against the capabilities of an external system."""
+    """Yield an error for each driver or fault that an external program or database cannot use."""
     name, disk_backend = system.name, plan.driver_options.get("disk_backend")
     if select_driver(plan.driver, system) is DriverKind.PROCESS_SIM:
         services = [system.service_of(node) for node in all_node_ids(system)]
@@ -390,7 +396,7 @@ def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Optio
 
 
 def _check_stdio_system(plan: Plan, system: System) -> Iterator[OptionError]:
-    """Check the driver and the faults against what stdio programs support."""
+    """Yield an error for each driver, host or fault that Maelstrom-style programs cannot use."""
     nodes = f"nodes of {system.name!r}"
     if plan.driver not in system.drivers:
         message = f"{nodes} are programs, which cannot be simulated: use `driver: live`"
@@ -411,7 +417,10 @@ def _check_stdio_system(plan: Plan, system: System) -> Iterator[OptionError]:
 
 
 def _known_faults(plan: Plan) -> Iterator[tuple[OptionPath, ComponentSpec, str]]:
-    """Yield the path, the fault and the kind of each fault whose name is known."""
+    """Yield `(path in the plan, fault, fault kind)` for each fault that has a recognized name.
+
+    The kind is a category such as "disk" or "clock".
+    """
     from weaklink.nemesis import REGISTRY
 
     for index, fault in enumerate(plan.nemesis):
@@ -422,7 +431,7 @@ def _known_faults(plan: Plan) -> Iterator[tuple[OptionPath, ComponentSpec, str]]
 def check_checkers(
     plan: Plan, workload: Workload | None, system: System | None
 ) -> Iterator[OptionError]:
-    """Check `logs.services`, `checkers` and `expect`.
+    """Yield an error for each unknown name in a plan's `checkers`, `expect` or `logs.services`.
 
     An expectation for a checker that does not run is an error, because it would always be met.
     """
@@ -458,5 +467,8 @@ def check_checkers(
             message = f"unknown checker {name!r}: {suggest_spelling(name, running)}"
             yield OptionError(path, message, OptionCode.UNKNOWN_NAME)
         if name == "faults-applied" and verdict != Verdict.VALID:
-            message = "whether the faults happened cannot be overridden"
+            message = (
+                "this check cannot be expected to fail: to allow faults that are never applied, "
+                "set `thresholds: {all_faults_applied: false}`"
+            )
             yield OptionError(path, message, OptionCode.INVALID_VALUE)

@@ -79,7 +79,7 @@ class CommandSet(Protocol):
         ...
 
     def format_event(self, op: Op) -> str:
-        """Format an observation, such as a watch event."""
+        """Format an event that a client received unprompted, such as a watch notification."""
         ...
 
     def access_set(self, invocation: Op, completion: Op) -> AccessSet:
@@ -87,7 +87,10 @@ class CommandSet(Protocol):
         ...
 
     def format_position(self, position: Any) -> str:
-        """Format a log position or a result of `applied_state`, such as "zxid 1:7"."""
+        """Format a position in the replicated log for display, such as "zxid 1:7".
+
+        This also formats the values that `applied_state` returns.
+        """
         ...
 
     def applied_state(self, node_state: NodeState) -> Any:

@@ -77,7 +77,7 @@ class DefaultCommandSet:
         self._possible_values: dict[str, list[Any]] = {}
 
     def prepare(self, system: System) -> System:
-        """Derive `usages` from the system's operations, and return the system unchanged."""
+        """Create a shell command for each supported operation, and return `system` unchanged."""
         known = [usage for usage in KNOWN_COMMANDS if usage.names[0] in system.supports]
         unknown = (
             system.supports - {usage.names[0] for usage in known} if self._allow_unknown else ()
@@ -89,6 +89,7 @@ class DefaultCommandSet:
         return system
 
     def parse(self, argv: Sequence[str]) -> ShellRequest:
+        """Parse a typed command, such as `write x 5`, into a client request."""
         f, *args = argv
         if f == "txn":
             return ShellRequest(f, _parse_micro_ops(args))
@@ -110,6 +111,10 @@ class DefaultCommandSet:
         return ShellRequest(f, values[0] if len(values) == 1 else values or None, key)
 
     def format_response(self, invocation: Op, completion: Op) -> str:
+        """Format an operation's outcome for the user, with a warning if it is a stale read.
+
+        Writes are remembered, so that later reads can be compared with them.
+        """
         if completion.type != OK:
             self._record_write(invocation, completion)
             return _format_failure(invocation, completion)
@@ -119,14 +124,18 @@ class DefaultCommandSet:
         return _RESPONSE_FORMATTERS.get(invocation.f, _format_done)(completion)
 
     def format_event(self, op: Op) -> str:
+        """Format an event that a client received as its name followed by its value."""
         return f"{op.f} {_format_value(op.value)}"
 
     def access_set(self, invocation: Op, completion: Op) -> AccessSet:
-        """Return an empty set: positions differ between systems, so values are compared instead."""
+        """Report no reads or writes, because this command set detects stale reads by value."""
         return AccessSet()
 
     def format_position(self, position: Any) -> str:
-        """Return a result of `applied_state` unchanged, and "" for an operation's position."""
+        """Return `position` if it is a text summary of a node's data, and otherwise "".
+
+        Real log positions are not shown, because their meaning depends on the system.
+        """
         return position if isinstance(position, str) else ""
 
     def applied_state(self, node_state: NodeState) -> Any:
@@ -146,7 +155,7 @@ class DefaultCommandSet:
         )
 
     def _format_key(self, key: Any) -> str:
-        """Return a key as the user typed it, without the prefix letter that databases add."""
+        """Return a stored key as the user typed it, without the client's one-letter prefix."""
         name = str(key)
         unprefixed = name[1:].partition("/")[0]
         return (
@@ -156,7 +165,7 @@ class DefaultCommandSet:
         )
 
     def _record_write(self, invocation: Op, completion: Op) -> None:
-        """Update the values that a later read of the operation's keys may return."""
+        """Remember which values a later read may return after this write, to detect stale reads."""
         keys = (
             [micro_op[1] for micro_op in invocation.value]
             if invocation.f == "txn"
@@ -266,6 +275,7 @@ def _decode_stored(stored: Any) -> Any:
 
 
 def _format_failure(invocation: Op, completion: Op) -> str:
+    """Describe why an operation failed, and whether it may still have taken effect."""
     error = [] if completion.error is UNSET else completion.error
     code, *details = error if isinstance(error, list | tuple) and error else [error]
     if code == "precondition-failed":
@@ -285,10 +295,12 @@ def _format_failure(invocation: Op, completion: Op) -> str:
 
 
 def _format_done(completion: Op) -> str:
+    """Return "done", the response shown for a successful operation that has no result."""
     return "done"
 
 
 def _format_txn(completion: Op) -> str:
+    """Format a successful transaction with the values that it read, as in "done, x is 5"."""
     reads = [f"{key} is {_format_value(value)}" for f, key, value in completion.value if f == "r"]
     return ", ".join(["done", *reads])
 

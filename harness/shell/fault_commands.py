@@ -34,7 +34,10 @@ TargetResolver = Callable[[str], Sequence[NodeId]]  # Maps a target to the nodes
 def build_node_actions(
     command: NodeFaultCommand, view: ClusterView, resolve: TargetResolver
 ) -> list[tuple[NodeId, Action]]:
-    """Return `(node, action)` for each node that a command applies to."""
+    """Return `(node, action)` for each node that a kill, start, pause or resume command targets.
+
+    Without targets, `start` applies to all nodes that are down, and `resume` to all paused nodes.
+    """
     all_nodes = (*view.nodes, *view.managers)
     nodes: Sequence[NodeId] = [node for target in command.targets for node in resolve(target)]
     if not command.targets:
@@ -106,6 +109,7 @@ def format_partition(groups: Sequence[Sequence[NodeId]]) -> str:
 
 
 def format_action_result(node: NodeId, verb: str, result: ActionResult) -> str:
+    """Format the outcome of a fault on one node, such as "n1 killed", or why it was skipped."""
     if not result.applied:
         return f"{node}: skipped: {result.reason}"
     return f"{node} {RESULT_BY_VERB[verb]}"

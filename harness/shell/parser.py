@@ -177,11 +177,13 @@ def format_help(usages: Sequence[CommandUsage]) -> str:
 
 
 def _suggest_command(verb: str, command_set: CommandSet) -> str:
+    """Return a hint for an unknown command: the most similar name, or a pointer to `help`."""
     matches = get_close_matches(verb.lower(), command_names(command_set), n=1)
     return f"did you mean {matches[0]!r}?" if matches else "`help` lists them"
 
 
 def _parse_node(args: Sequence[str], nodes: Sequence[NodeId]) -> NodeId:
+    """Return the single node named in the arguments of `use`, or raise UserError."""
     if len(args) != 1:
         raise UserError(
             f"use: expected one node out of {', '.join(nodes)}",
@@ -191,6 +193,7 @@ def _parse_node(args: Sequence[str], nodes: Sequence[NodeId]) -> NodeId:
 
 
 def _validate_target(name: str, verb: str, nodes: Sequence[NodeId], targets: Sequence[str]) -> str:
+    """Return `name` if it is a node or a symbolic target such as "leader", or raise UserError."""
     if name not in nodes and name not in targets:
         problem = "no node or target" if targets else "no node"
         raise UserError(
@@ -225,10 +228,12 @@ def _parse_partition(
 
 
 def _example_partition(nodes: Sequence[NodeId]) -> str:
+    """Return a sample `partition` argument that isolates the last node, such as "n3|n1 n2"."""
     return f"{nodes[-1]}|{' '.join(nodes[:-1])}"
 
 
 def _parse_seconds(args: Sequence[str]) -> float:
+    """Parse the argument of the `wait` command as seconds, from 0 to 3600."""
     try:
         seconds = float(args[0].removesuffix("s")) if len(args) == 1 else -1.0
     except ValueError:
@@ -242,6 +247,7 @@ def _parse_seconds(args: Sequence[str]) -> float:
 
 
 def _select_usages(args: Sequence[str], command_set: CommandSet) -> tuple[CommandUsage, ...]:
+    """Return the help entries to show: that of the command in `args`, or all if none is given."""
     usages = (*command_set.usages, *BUILTIN_USAGES)
     if not args:
         return usages

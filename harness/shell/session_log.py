@@ -76,13 +76,20 @@ class ShellSessionLog:
     def record_event(
         self, time: Nanos, command: str, text: str, node: str = "", position: str = ""
     ) -> None:
-        """Record a fault or an event. Only the first line of `text` is kept."""
+        """Add a fault or an asynchronous event to the table that the `history` command shows.
+
+        Only the first line of `text` is kept. `command` is "" if no command caused the event.
+        """
         self.entries.append(SessionLogEntry(time, node, command, text.split("\n")[0], position))
 
     def _check_staleness(
         self, reads: tuple[str, ...], position: Any, node: Any
     ) -> tuple[str, bool]:
-        """Return `(remark, is_stale)` for a read at `position`. The remark is "" if up to date."""
+        """Check whether a read missed an acknowledged write to any of the items in `reads`.
+
+        `position` is the log position at which `node` served the read. Return a remark to show the
+        user ("" if the node was up to date), and whether the read was stale.
+        """
         writes = [
             (self._write_positions[item], item) for item in reads if item in self._write_positions
         ]
@@ -99,6 +106,7 @@ class ShellSessionLog:
         return "", False
 
     def _record_writes(self, writes: tuple[str, ...], position: Any) -> None:
+        """Remember the log position at which these items were written, to detect stale reads."""
         for item in writes:
             self._write_positions[item] = max(position, self._write_positions.get(item, position))
             self._latest_position = (
@@ -108,9 +116,9 @@ class ShellSessionLog:
     def _explain_failure(
         self, command: str, invocation: Op, completion: Op, reason: str
     ) -> list[str]:
-        """Return lines that explain why an operation got no response.
+        """Return lines that explain why an operation timed out or found its node unavailable.
 
-        They give the state of the cluster, and any earlier request that still blocks the session.
+        They give `reason`, and name any earlier request of the same client that is still pending.
         """
         process = invocation.process
         is_unavailable = completion.type != OK and completion.code in AVAILABILITY_ERRORS
@@ -134,7 +142,7 @@ class ShellSessionLog:
         return lines
 
     def format_history(self) -> str:
-        """Format all entries as a table, in order of time."""
+        """Format the commands and events of this shell session as a table, in order of time."""
         if not self.entries:
             return "no commands yet"
         rows = [("time", "node", "command", "response", "at")]
@@ -175,9 +183,10 @@ class ShellClientState(Struct, frozen=True):
     last_position: Any = None
 
     def updated_by(self, op: Op, ended_sessions: Container[Any] = ()) -> ShellClientState:
-        """Return the state after a completion or session event.
+        """Return a copy with the node, session ID and log position that `op` reports.
 
-        The session is cleared if it is in `ended_sessions`.
+        `op` is a completion or a session event. The session ID is cleared if it is in
+        `ended_sessions`.
         """
         node = self.node if op.node is UNSET else op.node
         session = self.session if op.session is UNSET else op.session
@@ -240,6 +249,7 @@ def format_node_table(
 
 
 def _node_status(node: NodeId, view: ClusterView) -> str:
+    """Return "up", "paused" or "down" for a node."""
     if node not in view.up:
         return "down"
     return "paused" if node in view.paused else "up"

@@ -197,10 +197,10 @@ def parse_check_options(
 def _resolve_model_options(
     model: str, initial_value: str | None, allowed_anomalies: str
 ) -> tuple[str, dict[str, Any]]:
-    """Return the model name and the checker's keyword arguments for these flags.
+    """Apply `--initial-value` and `--allow-anomalies` to the value of `--model`.
 
-    The initial value is appended to the model name after a colon, except for rw-register, which
-    takes it as a keyword argument.
+    Return the model name and keyword arguments for its checker. The initial value is appended to
+    the model name after a colon, except for rw-register, which takes it as a keyword argument.
 
     Raises:
         UserError: If a flag does not apply to the model.
@@ -224,6 +224,7 @@ def _resolve_model_options(
 
 
 def _parse_memory_limit(text: str | None) -> int:
+    """Convert the value of `--memory-limit` to bytes. None selects the default limit."""
     from weaklink.checker.base.budget import parse_size
 
     try:
@@ -334,7 +335,10 @@ def _print_result(checked: _CheckedFile, as_json: bool, plot_dir: Path | None) -
 
 
 def reject_without_model(options: Mapping[str, object]) -> None:
-    """Raise UserError if any of these options, which need --model, has a value."""
+    """Reject command-line flags that are only valid together with `--model`.
+
+    `options` maps each such flag to its value. Raise UserError if any value is not None or "".
+    """
     if given := [name for name, value in options.items() if value not in (None, "")]:
         advice = (
             "A run directory is checked according to its plan; use `weaklink report RUN` to plot it"
@@ -444,6 +448,7 @@ class _CheckedFile(Struct):
 
 
 def _check_file(file: str, options: CheckOptions) -> _CheckedFile:
+    """Load and check one history file. If it is unreadable, print and return the error."""
     from weaklink.checker.base.budget import default_budget
     from weaklink.checker.linearizability.initial_state import initial_value_hints
     from weaklink.harness.store.history_loader import load
@@ -509,9 +514,9 @@ def _check_file(file: str, options: CheckOptions) -> _CheckedFile:
 
 
 def _check_node_reports(history: History, options: CheckOptions) -> dict[str, CheckResult]:
-    """Check the events that nodes reported, and return the invalid results by checker name.
+    """Check the history for failures that the nodes themselves reported, such as crashes.
 
-    These failures, such as a crash, are violations under every model.
+    Return the invalid results by checker name. Such failures count under every consistency model.
     """
     from weaklink.checker.base.budget import default_budget
     from weaklink.checker.run.node_reports import add_node_report_checkers
@@ -550,6 +555,7 @@ def _resolve_history_path(file: str) -> Path:
 
 
 def _require_zookeeper_fields(history: History, path: Path) -> None:
+    """Raise an error if the history lacks fields that the ZooKeeper checker needs."""
     from weaklink.checker.zookeeper.committed_log import validate_history_fields
 
     validate_history_fields(history, path / "history.jsonl" if path.is_dir() else path)
@@ -558,6 +564,7 @@ def _require_zookeeper_fields(history: History, path: Path) -> None:
 def _build_checker(
     options: CheckOptions, value_format: str, on_progress: KeyProgressCallback
 ) -> Checker:
+    """Build the checker for the model that `--model` selected."""
     if options.model == STALENESS_MODEL:
         from weaklink.checker.bounded_staleness import BoundedStalenessChecker
 
@@ -648,11 +655,15 @@ def _describe_model_error(error: Exception, model: str) -> str | None:
 
 
 def _elapsed_ms(start: float) -> float:
+    """Return the milliseconds since `start`, a value of `time.perf_counter()`."""
     return round((time.perf_counter() - start) * 1000, 3)
 
 
 def _print_summary(report: HistoryReport, lines: Sequence[str], counts: Sequence[str] = ()) -> None:
-    """Print the status line of a history, with `counts` among its details, and then `lines`."""
+    """Print the pass or fail heading for a checked history, followed by `lines`.
+
+    `counts` are extra details for the heading, such as "12 revisions".
+    """
     exit_code = _EXIT_CODES[report.verdict]
     heading = summary.format_status_line(
         exit_code,
@@ -692,7 +703,10 @@ def _format_staleness(report: HistoryReport) -> list[str]:
 
 
 def _format_unchecked_rules(data: Mapping[str, Any]) -> list[str]:
-    """List the rules that could not be checked, with one line for each reason."""
+    """Return a line for each reason why some consistency rules could not be checked.
+
+    `data` is the `data` field of a check result.
+    """
     by_reason: dict[str, list[str]] = {}
     for rule, reason in data.get("not_checked", {}).items():
         by_reason.setdefault(reason, []).append(rule)
@@ -700,6 +714,7 @@ def _format_unchecked_rules(data: Mapping[str, Any]) -> list[str]:
 
 
 def _format_verdict_counts(exit_codes: Sequence[int]) -> str:
+    """Summarize how many histories passed, failed, had no verdict or were unreadable."""
     unreadable = exit_codes.count(EXIT_USAGE)
     counts = [summary.format_exit_counts(exit_codes)] if unreadable < len(exit_codes) else []
     return ", ".join([*counts, f"{unreadable} unreadable"] if unreadable else counts)

@@ -96,6 +96,7 @@ def _list_demos(plans: Mapping[str, Plan]) -> None:
 
 
 def _probe_features() -> Mapping[str, host_capabilities.FeatureStatus]:
+    """Return the status of each optional Weaklink feature on this machine, by feature name."""
     return {feature.name: feature for feature in host_capabilities.evaluate_features(probe_host())}
 
 
@@ -113,6 +114,7 @@ def _missing_dependency_hints(
 def _required_features(
     plan: Plan, features: Mapping[str, host_capabilities.FeatureStatus]
 ) -> list[host_capabilities.FeatureStatus]:
+    """Return the host features that the plan's system, hosts and faults need."""
     names = [f"system: {plan.system.name}"]
     names += [f"hosts: {plan.hosts}"] if plan.hosts == "namespaces" else []
     names += [FEATURE_BY_FAULT.get(fault.name, "") for fault in plan.nemesis]
@@ -120,7 +122,10 @@ def _required_features(
 
 
 def _run_install_command(command_line: str) -> None:
-    """Announce and run an install command. System packages are only installed as root."""
+    """Print and run a command that installs a dependency.
+
+    An `apt-get` command is skipped unless this process runs as root.
+    """
     argv = shlex.split(command_line)
     if argv[0] == "apt-get":
         if os.geteuid():

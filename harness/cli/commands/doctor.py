@@ -26,7 +26,7 @@ PROBE_NODE, PROBE_SYSTEM = ("n1", "toy")
 def report_host_capabilities(
     hosts: Sequence[str], *, set_options: Sequence[str], as_json: bool
 ) -> int:
-    """Print the features of each host, or of this machine if `hosts` is empty.
+    """Print which Weaklink features each host supports. No `hosts` means this machine.
 
     Return EXIT_ERROR if any host is unusable, and EXIT_OK otherwise.
     """
@@ -56,7 +56,9 @@ def report_host_capabilities(
 
 
 def probe_remote_host(address: str, ssh_options: SshOptions) -> Mapping[str, list[str]]:
-    """Probe a host's capabilities through a temporary SSH agent, as a run would see them.
+    """Connect to a host over SSH, and detect which programs and OS features it has.
+
+    Return the raw probe results by probe name, as `probe_host` does for this machine.
 
     Raises:
         InfrastructureError: If the host is unusable.
@@ -69,6 +71,7 @@ def probe_remote_host(address: str, ssh_options: SshOptions) -> Mapping[str, lis
 async def _probe_over_ssh(
     address: str, ssh_options: SshOptions, scratch_dir: Path
 ) -> Mapping[str, list[str]]:
+    """Start a temporary Weaklink agent on a remote host, and run `probe_host` there."""
     failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     reaper = RunReaper()
     try:

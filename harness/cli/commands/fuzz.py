@@ -91,10 +91,10 @@ class RunTask(Struct, frozen=True):
 
     @property
     def is_shrunk_example(self) -> bool:
-        """Whether the plan is a saved example with a fixed number of operations.
+        """Whether this task retries the shrunk plan of an earlier failure.
 
-        Once the bug is fixed, so few operations may leave a check without a verdict. Such an
-        unknown run is not counted.
+        Such a plan has very few operations. Once the bug is fixed, they may be too few for a check
+        to reach a verdict, so an unknown result is not counted.
         """
         return bool(self.retried_signature) and self.plan.ops is not None
 
@@ -161,7 +161,8 @@ def run_fuzz(
         name for plan in plans for name in list_fuzzable_settings(plan)
     ):
         echo_progress(
-            f"randomized settings, unless they are in `overrides`: {', '.join(setting_names)}"
+            "these settings are randomized, unless the plan's `overrides` key sets them: "
+            f"{', '.join(setting_names)}"
         )
     first_seed = _first_seed(overrides)
     if overrides.seed is None:
@@ -175,7 +176,11 @@ def run_fuzz(
 
 
 def _load_base_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:
-    """Load plans by plan or system name, except those that expect a failure."""
+    """Load the plans from which `fuzz` generates random variations.
+
+    Each name refers to a plan, or to a system and thus all its plans. Plans that expect a failure
+    are left out.
+    """
     plans: list[Plan] = []
     for name in names:
         system_plans = [
@@ -192,6 +197,7 @@ def _load_base_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Pla
 
 
 def _first_seed(overrides: PlanOverrides) -> int:
+    """Return the value of `--seed`, or a random seed if it was not given."""
     return overrides.seed if overrides.seed is not None else secrets.randbelow(1_000_000_000)
 
 
@@ -236,9 +242,10 @@ class _Campaign:
         executor: ExecutorConfig,
         junit_path: Path | None,
     ) -> int:
-        """Execute tasks until the deadline, and return the combined exit code.
+        """Run `new_plans` and shrink failures until time is up, and return the combined exit code.
 
-        The summary and the reports are written even if the campaign is interrupted.
+        `plans` are the plans that the user named, and `command` is the subcommand's name for the
+        statistics. The summary and the reports are written even after an interrupt.
         """
         if junit_path is not None:
             # Report an unwritable path now, and not at the end of the campaign.
@@ -300,6 +307,7 @@ class _Campaign:
         )
 
     def _save_failures(self) -> None:
+        """Write the failures found so far to the failure database, and save the run statistics."""
         if self._failures:
             failure_db.save_failures(
                 self._failures, self._overrides.results_dir, self._resolved_signatures()
@@ -307,7 +315,7 @@ class _Campaign:
         self._save_stats()
 
     def _save_stats(self) -> None:
-        """Save the statistics so far, in case the campaign is killed."""
+        """Write the run statistics to disk, so that they survive if this process is killed."""
         self._stats.ended = datetime.now().astimezone()
         if self._outcomes:
             with suppress(OSError, UserError):  # The summary reports this failure.
@@ -331,16 +339,16 @@ class _Campaign:
             paragraph.print_totals(self._outcomes, paragraphs)
 
     def _tolerated_exit_codes(self) -> tuple[int, ...]:
-        """Return the nonzero exit codes of runs that do not fail the campaign.
+        """Return the nonzero exit codes that single runs may have without failing the command.
 
-        A fuzzing campaign tolerates unknown runs, unless every run is unknown.
+        `fuzz` tolerates runs with an unknown verdict, unless every run is unknown.
         """
         may_be_unknown = EXIT_UNKNOWN in self._retention.passing_exit_codes
         has_verdict = any(outcome.exit_code != EXIT_UNKNOWN for outcome in self._outcomes)
         return (EXIT_UNKNOWN,) if may_be_unknown and has_verdict else ()
 
     def _resolved_signatures(self) -> set[str]:
-        """Return the signatures of earlier failures whose retried examples all passed."""
+        """Return the signatures of earlier failures whose saved plans now pass."""
         return {
             signature
             for signature, exit_codes in self._stats.retried.items()
@@ -421,11 +429,16 @@ class _Campaign:
                 yield self._make_run_task(next(new_plans), self._overrides)
 
     def _make_run_task(self, plan: Plan, overrides: PlanOverrides) -> RunTask:
+        """Create the task that runs `plan`, and record it as in progress."""
         task = RunTask(plan, format_repro_command(plan, overrides), frozenset(self._failures))
         self._in_flight[task.command] = task
         return task
 
     def _record_run(self, task: RunTask, outcome: RunResult, settings: RandomizedSettings) -> None:
+        """Add a finished run to the statistics and the coverage.
+
+        If it shows a new failure, also print and save that failure, and queue it for shrinking.
+        """
         self._in_flight.pop(task.command, None)
         if task.is_shrunk_example and outcome.exit_code == EXIT_UNKNOWN:
             return
@@ -472,7 +485,7 @@ class _Campaign:
             echo_progress(f"runs so far: {counts}", err=True)
 
     def _record_shrink(self, signature: str, shrink_result: ShrinkResult) -> None:
-        """Make the shrunk plan the example of its failure. The shrinker's runs are not counted."""
+        """Save a shrunk plan as the way to reproduce the failure with this signature."""
         self._failures[signature].shrink_result = shrink_result
         run_dir = self._register_run_dir(shrink_result.outcome.directory)
         if shrink_result.reproductions:
@@ -485,9 +498,9 @@ class _Campaign:
         self._save_failures()
 
     def _register_run_dir(self, run_dir: Path | None) -> str:
-        """Record a run directory, and return its path within the results directory.
+        """Add a run directory to the statistics, so that it can be pruned later.
 
-        Return "" if `run_dir` is None.
+        Return its path relative to the results directory, or "" if `run_dir` is None.
         """
         if run_dir is None:
             return ""
@@ -496,7 +509,7 @@ class _Campaign:
 
 
 def _format_common_settings(runs: Sequence[RandomizedSettings]) -> str:
-    """Format the settings that were randomized in all of these runs, with their values.
+    """Format the randomized settings that all `runs` have in common, with the values they took.
 
     >>> runs = [{"--batch": 8, "nodes": 2, "ping": "9ms"}, {"--batch": 2, "nodes": 2}]
     >>> _format_common_settings(runs)
@@ -513,10 +526,11 @@ def _format_common_settings(runs: Sequence[RandomizedSettings]) -> str:
 def _excuse_rejected_settings(
     plan: Plan, settings: RandomizedSettings, outcome: RunResult
 ) -> RunResult:
-    """Turn the outcome into unknown if an external system rejected its randomized settings.
+    """Change an error result to unknown if the program under test rejected random settings.
 
     A program may fail to start or to serve requests with unusual settings. That is not a bug: the
-    runs with the base plan's values show whether the program works at all.
+    runs with the base plan's values show whether the program works at all. Any other result is
+    returned unchanged.
     """
     if (
         outcome.error is None
@@ -539,7 +553,7 @@ def _excuse_rejected_settings(
 def _execute_task(
     results_dir: Path, retention: Retention, task: RunTask | ShrinkTask
 ) -> RunResult | ShrinkResult | None:
-    """Execute a task in a worker. Return None if shrinking fails."""
+    """Run or shrink a plan in a worker process. Return None if shrinking fails."""
     if isinstance(task, RunTask):
         retention = Retention.FAILURES if task.is_shrunk_example else retention
         return run_catching_errors(
@@ -561,15 +575,17 @@ def _execute_task(
 
 
 def _task_timeout(task: RunTask | ShrinkTask) -> float:
+    """Return the seconds after which the worker that executes `task` is killed."""
     return (
         run_timeout(task.plan) if isinstance(task, RunTask) else 600 + 2 * task.time_limit / SECOND
     )
 
 
 def _format_state_coverage(coverage: Mapping[CoveragePoint, int], run_count: int) -> list[str]:
-    """Summarize the state coverage, and how much of it the last runs added.
+    """Return lines that say how many combinations of node roles and faults the runs reached.
 
-    Return no lines if the nodes do not report their roles.
+    `coverage` maps each combination to the index of the first run that reached it. The result is
+    empty if the nodes do not report their roles.
     """
     states = {state for state, _ in coverage} - {NO_ROLES}
     if not states:

@@ -96,6 +96,7 @@ def publish_to_github(results_dir: Path, *, upload_images: bool, file_issues: bo
 
 
 def _links_from_environment() -> GitHubLinks:
+    """Return the URLs of the repository and the workflow run, from GitHub Actions variables."""
     if not (name := os.environ.get("GITHUB_REPOSITORY")):
         return GitHubLinks()
     repository_url = f"{os.environ.get('GITHUB_SERVER_URL', 'https://github.com')}/{name}"
@@ -104,6 +105,7 @@ def _links_from_environment() -> GitHubLinks:
 
 
 def _append_job_summary(summary: str) -> None:
+    """Append Markdown to the GitHub Actions job summary, or print it outside GitHub Actions."""
     if not (path := os.environ.get("GITHUB_STEP_SUMMARY")):
         echo(summary)
         return

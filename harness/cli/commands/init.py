@@ -184,7 +184,8 @@ def init_plan(command: Sequence[str], results_dir: Path) -> int:
         echo(f"fix {system_path} (docs/reference/programs.md), and try again: {retry_command}")
     else:
         echo(
-            f"it works. Would the plan detect anomalies in {name}? One short run for each mutation:"
+            f"the run passed. Checking that the plan would detect anomalies in {name}, with one "
+            "short run for each kind of injected anomaly:"
         )
         mutate.run_quick_mutation_test(
             str(plan_path), plan_loader.PlanOverrides(results_dir=results_dir)
@@ -233,7 +234,10 @@ def _validate_command(command: Sequence[str], node_count: int) -> System:
 
 
 def _options_from_command(command: Sequence[str]) -> dict[str, Any]:
-    """Return the system options for a command. Each unknown placeholder becomes a port."""
+    """Convert the command line of the user's program to the options of a `program` system.
+
+    Each `{placeholder}` that is not built in is declared as an additional port.
+    """
     placeholders = re.findall(r"\{(?:public_)?(\w+)\}", " ".join(command))
     extra_ports = [
         name for name in dict.fromkeys(placeholders) if not BUILTIN_PLACEHOLDER.fullmatch(name)
@@ -245,13 +249,18 @@ def _options_from_command(command: Sequence[str]) -> dict[str, Any]:
 
 
 def _build_probe_system(options: Mapping[str, Any], node_count: int) -> System:
-    """Build a system that only starts the program. Its client is a stub that is never used."""
+    """Build a system that starts the user's program, so that its protocol can be detected.
+
+    The system's client is a stub that is never used.
+    """
     client = {"http": {"read": {"get": "/"}}}
     return components.build_system(SystemSpec("program", node_count, {**options, "client": client}))
 
 
 def _detect_configuration(command: Sequence[str], node_count: int) -> ProgramProfile:
-    """Try candidate configurations of the program, and return the best profile.
+    """Start the user's program in several ways to find one in which its nodes form a cluster.
+
+    Return the options that worked best, with the detected client protocol and behavior.
 
     Raises:
         InfrastructureError: If no configuration starts, or the nodes do not replicate. The error
@@ -309,17 +318,18 @@ def _detect_configuration(command: Sequence[str], node_count: int) -> ProgramPro
 
 
 def _format_peer_placeholders(command: Sequence[str]) -> str:
-    """List the peer placeholders that the command contains, joined by "and"."""
+    """List the placeholders for other nodes' addresses in a command, as in "{peers} and {n1}"."""
     return " and ".join(
         dict.fromkeys(match[0] for match in PEER_PLACEHOLDER.finditer(" ".join(command)))
     )
 
 
 def _candidate_options(command: Sequence[str], node_count: int) -> Iterator[Mapping[str, Any]]:
-    """Yield system options to try, starting with the command as given.
+    """Yield alternative system options for starting the user's program as a cluster.
 
-    If the command refers to `{n1}`, the next candidate starts n1 first. The rest use peer formats
-    guessed from the program's help text.
+    The first uses the command unchanged. If the command contains `{n1}`, the next starts node n1
+    before the others. The rest try different formats for peer addresses, guessed from the program's
+    help text.
     """
     options = _options_from_command(command)
     yield options
@@ -341,7 +351,7 @@ def _candidate_options(command: Sequence[str], node_count: int) -> Iterator[Mapp
 
 
 def _probe_with_non_root_fallback(options: Mapping[str, Any], node_count: int) -> ProgramProfile:
-    """Probe a cluster, and retry as an unprivileged user if the program refuses to run as root."""
+    """Start the user's program and detect its protocol, as a non-root user if it refuses root."""
     try:
         return _probe_cluster(options, node_count)
     except InfrastructureError as error:
@@ -351,6 +361,7 @@ def _probe_with_non_root_fallback(options: Mapping[str, Any], node_count: int) -
 
 
 def _probe_cluster(options: Mapping[str, Any], node_count: int) -> ProgramProfile:
+    """Start the user's program, and detect its protocol, replication and durability."""
     system = _build_probe_system(options, node_count)
     config = DriverConfig(
         spec=SystemSpec("program", node_count),
@@ -428,7 +439,7 @@ def _format_command(argv: Sequence[str]) -> str:
 
 
 def _adapter_hints(executable: str) -> Iterator[str]:
-    """Yield a hint if Weaklink has a bundled adapter for this program."""
+    """Yield a pointer to `weaklink demo` if Weaklink has bundled tests for this program."""
     for system, requirements in DATABASE_PROGRAMS.items():
         if executable in {requirement.name for requirement in requirements} - {"java"}:
             yield f"Weaklink has bundled tests for {executable}: {executable_name()} demo {system}"
@@ -447,6 +458,7 @@ def _format_client_hint(name: str, system_path: Path, profile: ProgramProfile) -
 
 
 def _write_system_file(system_path: Path, name: str, profile: ProgramProfile) -> None:
+    """Write the YAML file that describes how to start the user's program and send it requests."""
     options = {**profile.options, **(profile.protocol.options if profile.protocol else {})}
     options.pop("startup_timeout", None)
     client = options.pop("client", None)
@@ -464,7 +476,7 @@ def _write_system_file(system_path: Path, name: str, profile: ProgramProfile) ->
 
 
 def _format_client_section(key: str, value: Any) -> list[str]:
-    """Format one key of the `client` section as YAML lines, one per operation."""
+    """Format one entry of a system file's `client` section as indented YAML lines."""
     if not isinstance(value, dict):
         return [f"  {key}: {_format_inline_yaml(value)}"]
     return [
@@ -481,6 +493,7 @@ def _write_plan_file(
     profile: ProgramProfile | None,
     driver: str,
 ) -> None:
+    """Write a starter plan with faults that suit the detected behavior of the user's program."""
     workload = profile.protocol.workload if profile and profile.protocol else "register"
     loses_data = profile is not None and profile.loses_data
     faults = (
@@ -525,6 +538,7 @@ class _InlineDumper(yaml.SafeDumper):
 
 
 def _represent_string(dumper: _InlineDumper, text: str) -> yaml.ScalarNode:
+    """Represent a string in YAML, double-quoted if it contains a newline."""
     style = '"' if "\n" in text else None
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
 

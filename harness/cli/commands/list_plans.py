@@ -52,6 +52,7 @@ def _list_plans(directory: Path) -> None:
 
 
 def _describe_plan(path: Path) -> str:
+    """Return a plan file's title and expected failures in one line, or why it is invalid."""
     try:
         plan = read_plan(path)
     except PlanError as error:
@@ -68,6 +69,7 @@ def _format_expectations(plan: Plan) -> str:
 
 
 def _component_names() -> Iterable[tuple[str, list[str]]]:
+    """Yield a category, such as "systems" or "faults", with the names available in it."""
     from weaklink import checker, nemesis, systems, workloads
     from weaklink.checker.models import MODELS
 

@@ -101,7 +101,7 @@ def run_maelstrom_test(flags: MaelstromFlags, *, as_json: bool) -> int:
 
 
 def plan_from_flags(flags: MaelstromFlags) -> Plan:
-    """Translate the flags into a validated plan.
+    """Translate Maelstrom's command-line flags into a validated Weaklink plan.
 
     Raises:
         PlanError: If a flag is invalid. The error names the flag.
@@ -184,6 +184,7 @@ def plan_from_flags(flags: MaelstromFlags) -> Plan:
 
 
 def _parse_float_or_keep(text: str | None) -> float | str | None:
+    """Convert `text` to a float if it is a number, and otherwise return it unchanged."""
     try:
         return None if text is None else float(text)
     except ValueError:
@@ -198,6 +199,7 @@ def _parse_concurrency(text: str, flags: MaelstromFlags) -> int:
 
 
 def _parse_nemesis(name: str, node_count: int) -> ComponentSpec:
+    """Convert one value of Maelstrom's `--nemesis` flag to a fault entry of a plan."""
     if name not in FAULT_BY_NEMESIS:
         raise ValueError(f"unknown fault: {suggest_spelling(name, set(FAULT_BY_NEMESIS))}")
     options = dict(FAULT_BY_NEMESIS[name])
@@ -207,6 +209,7 @@ def _parse_nemesis(name: str, node_count: int) -> ComponentSpec:
 
 
 def _flag_for_field(field: str) -> str:
+    """Return the Maelstrom flag that sets a plan field, or `field` itself if there is none."""
     name = FLAG_BY_PLAN_FIELD.get(field, field.rpartition(".")[2].replace("_", "-"))
     known_flags = {field.name.replace("_", "-") for field in fields(MaelstromFlags)}
     return f"--{name}" if name in known_flags else field

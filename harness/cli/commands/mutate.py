@@ -87,6 +87,8 @@ class PlanSuggestion(Struct, frozen=True):
 
 
 def _suggest_workload_options(**options: Any) -> PlanSuggestion:
+    """Return a suggestion to set these options in the plan's `workload` section."""
+
     def apply(plan: Plan) -> Plan:
         workload = plan.workload
         return replace(plan, workload=ComponentSpec(workload.name, {**workload.options, **options}))
@@ -96,6 +98,7 @@ def _suggest_workload_options(**options: Any) -> PlanSuggestion:
 
 
 def _with_kill_all(plan: Plan) -> Plan:
+    """Return a copy of the plan whose only fault repeatedly kills all nodes together."""
     fault = ComponentSpec("kill", {"targets": "all", "interval": "4s"})
     return replace(
         plan, nemesis=(fault,), thresholds=replace(plan.thresholds, min_ok_ops_during_faults=0)
@@ -130,10 +133,10 @@ def run_mutation_tests(
     runs_per_mutation: int,
     executor: ExecutorConfig,
 ) -> int:
-    """Apply each mutation in several runs of each plan, and print which were detected.
+    """Inject each kind of anomaly (mutation) into runs of each plan, and print which are detected.
 
-    Return the exit code, which is EXIT_FAILED if a mutation that violates the plan's guarantees
-    survived.
+    Return the exit code, which is EXIT_FAILED if a plan missed an anomaly that violates its
+    guarantees.
 
     Raises:
         UserError: If a plan expects a failure, or fails without any mutation.
@@ -145,7 +148,7 @@ def run_mutation_tests(
 
 
 def run_quick_mutation_test(name: str, overrides: PlanOverrides) -> None:
-    """Apply each mutation in one short run, and print which were detected.
+    """Inject each kind of anomaly into one short run of a plan, and print which are detected.
 
     This takes about a minute at most.
     """
@@ -180,7 +183,7 @@ class _MutationTester:
         self._baseline_failure = ""  # The headline of a failed run without mutations.
 
     def run_full(self, runs_per_mutation: int) -> int:
-        """Test every mutation with `runs_per_mutation` seeds, and return the exit code."""
+        """Inject each kind of anomaly into `runs_per_mutation` runs, and return the exit code."""
         start = time.monotonic()
         echo(f"{self._plan.name}: does the plan detect one injected anomaly per run?")
         plans = [replace(self._plan, seed=self._plan.seed + i) for i in range(runs_per_mutation)]
@@ -203,7 +206,11 @@ class _MutationTester:
         )
 
     def run_quick(self) -> None:
-        """Test each mutation once until time runs out, with faults only if it needs them."""
+        """Inject each kind of anomaly into one run, and print whether the plan detects it.
+
+        The plan's faults are enabled only for anomalies that need them. No run starts after
+        QUICK_TEST_TIMEOUT_S.
+        """
         start = time.monotonic()
         for mutation, mutation_type in MUTATIONS.items():
             if time.monotonic() - start > QUICK_TEST_TIMEOUT_S:
@@ -223,13 +230,19 @@ class _MutationTester:
                 )
 
     def _run_mutation(self, mutation: str, plans: Sequence[Plan]) -> list[MutationOutcome]:
-        """Run each plan with the mutation. Return no outcomes if it is not applicable."""
+        """Run each plan with the named anomaly injected.
+
+        Return an empty list if that anomaly cannot occur with the plan's operations and faults.
+        """
         if not MUTATIONS[mutation].is_applicable(self._operations, self._actions):
             return []
         return self._run_tasks([MutationTask(plan, mutation) for plan in plans])
 
     def _test_mutation(self, mutation: str, plans: Sequence[Plan]) -> int:
-        """Test one mutation, print the result and any suggestion, and return the exit code."""
+        """Test whether the plans detect the named injected anomaly, and return the exit code.
+
+        Print the result, and a suggested change to the plan if detection is unreliable.
+        """
         outcomes = self._run_mutation(mutation, plans[:TRIAL_RUNS])
         if any(outcome.effect for outcome in outcomes):
             outcomes += self._run_mutation(mutation, plans[TRIAL_RUNS:])
@@ -285,9 +298,9 @@ class _MutationTester:
         return _MutationSummary(EXIT_UNKNOWN, f"unknown: {_unknown_reason(mutated[0])}")
 
     def _find_suggestion(self, mutation: str, plans: Sequence[Plan]) -> Sequence[str]:
-        """Find a change with which most of these plans detect the mutation.
+        """Find a change to the plans that makes most of them detect the named injected anomaly.
 
-        Return the lines that describe it, or no lines if no suggestion helps.
+        Return lines that describe the change to the user, or no lines if no known change helps.
         """
         for suggestion in SUGGESTIONS_BY_MUTATION[mutation]:
             changed_plans = [suggestion.apply(plan) for plan in plans]
@@ -335,7 +348,7 @@ class _MutationTester:
 
 
 def _execute_task(overrides: PlanOverrides, task: MutationTask) -> MutationOutcome:
-    """Run a task without saving any results."""
+    """Run a plan with the task's anomaly injected, if it has one, without saving any files."""
     plan, hook = task.plan, None
     if task.mutation:
         system = plan_info.build_plan_system(plan)
@@ -355,11 +368,12 @@ def _execute_task(overrides: PlanOverrides, task: MutationTask) -> MutationOutco
 
 
 def _task_timeout(task: MutationTask) -> float:
+    """Return the seconds after which the worker that executes `task` is killed."""
     return run_timeout(task.plan)
 
 
 def _format_fraction(count: int, mutated_runs: Sequence[RunResult]) -> str:
-    """Return " N of M", or "" if only one run was mutated."""
+    """Return " N of M" for `count` out of all `mutated_runs`, or "" if there is only one run."""
     return f" {count} of {len(mutated_runs)}" if len(mutated_runs) > 1 else ""
 
 

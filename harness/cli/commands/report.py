@@ -113,6 +113,6 @@ def check_saved_run(name: str, time_limit: Nanos, *, as_json: bool) -> int:
 
 
 def _saved_driver_kind(run: StoredRun) -> DriverKind:
-    """Return the driver in a saved run's results, or the likely one if the run did not finish."""
+    """Return the driver that a saved run used. If it did not finish, infer that from its plan."""
     saved = run.results.get("driver")
     return DriverKind(saved) if saved in list(DriverKind) else guess_driver_kind(run.plan)

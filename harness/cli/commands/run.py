@@ -142,6 +142,7 @@ def run_and_print(
 def _run_with_progress(
     overrides: PlanOverrides, command: str | None, runnable: Plan | BuiltPlan
 ) -> RunResult:
+    """Run a plan once while showing a progress line on the terminal."""
     plan = as_plan(runnable)
     with show_run_progress(plan, f"{plan.name} (seed {plan.seed})") as progress_display:
         return _run_silently(overrides, runnable, command, progress_display.update)
@@ -234,7 +235,9 @@ def replay_run(
 
 
 def _parse_breakpoint(plan: Plan, node: str, time_text: str) -> tuple[str, Nanos]:
-    """Validate `--debug` and `--at`, and return the node and the time at which to stop it.
+    """Parse the flags `--debug NODE` and `--at TIME` of `weaklink replay`.
+
+    Return the node to stop in the debugger, and the simulated time at which to stop it.
 
     Raises:
         UserError: If a flag is invalid or the run cannot be debugged.
@@ -286,6 +289,7 @@ def _compare_histories(run_dir: Path, outcome: RunResult) -> tuple[int, str]:
 
 
 def _first_difference(old: Sequence[bytes], new: Sequence[bytes]) -> int:
+    """Return the 1-based number of the first line at which two histories differ."""
     pairs = enumerate(zip(old, new, strict=False), 1)
     return next((i for i, (x, y) in pairs if x != y), min(len(old), len(new)) + 1)
 

@@ -110,7 +110,7 @@ def _is_plan_path(name: str) -> bool:
 def _target_from_plan(
     path: str, node_count: int | None, set_options: Sequence[str], hosts: str | None
 ) -> _ShellTarget:
-    """Return the system and hosts that a run of the plan would use."""
+    """Return the system and hosts for a shell to start, as configured in a plan file."""
     nodes_override = () if node_count is None else (f"nodes={node_count}",)
     plans = plan_loader.load_runnable_plans(
         [path], plan_loader.PlanOverrides(set_options=(*set_options, *nodes_override), hosts=hosts)
@@ -130,6 +130,7 @@ def _target_from_plan(
 def _target_from_name(
     name: str, node_count: int | None, set_options: Sequence[str], hosts: str | None
 ) -> _ShellTarget:
+    """Return the system and hosts for a shell to start, given a system name and the flags."""
     options = plan_loader.options_from_flags(set_options, "system", name)
     if name in USAGE_BY_SYSTEM and not options:
         raise UserError(
@@ -194,7 +195,10 @@ class InteractiveShell:
         return EXIT_USAGE if had_error and not self._terminal.is_interactive else EXIT_OK
 
     def on_event(self, op: Op) -> None:
-        """Record and print an asynchronous event. The user may be typing a line meanwhile."""
+        """Log and print an event that a client received unprompted, such as a watch notification.
+
+        This may be called while the user is typing a command.
+        """
         for index, client in enumerate(self._clients):
             if client.session and client.session == op.session:
                 self._update_client(index, op)
@@ -212,7 +216,7 @@ class InteractiveShell:
         self._terminal.write_line(f"* {error}")
 
     def _start_sessions(self) -> None:
-        """Wait for a leader, open a session at each node, and print the greeting."""
+        """Wait for a leader, connect one client to each node, and print the shell's greeting."""
         leader_roles = {"leader", "head"} & self._system.roles
         self._cluster.wait_until(
             lambda view: all(view.nodes_with_role(role) for role in leader_roles)
@@ -258,6 +262,7 @@ class InteractiveShell:
         return self._format_node_table()
 
     def _send_request(self, index: int, request: ShellRequest) -> tuple[Op, Op]:
+        """Send a request through client `index`, and return its invocation and completion."""
         node = UNSET if self._command_set.has_sessions else self._clients[index].home_node
         invocation, completion = self._cluster.invoke(
             index, request.f, request.value, request.key, node
@@ -267,19 +272,20 @@ class InteractiveShell:
         return invocation, completion
 
     def _update_client(self, index: int, op: Op) -> None:
-        """Update a client's state from a completion or an event.
+        """Update the stored connection state of client `index` from a completion or an event.
 
-        Ended sessions are remembered, because the event that ends a session may be handled before
-        an earlier completion of that session.
+        The IDs of ended client sessions are remembered, because the event that ends a session may
+        be handled before an earlier completion of that session.
         """
         if op.f == "session" and op.value in ENDED_SESSION_STATES:
             self._ended_sessions.add(op.session)
         self._clients[index] = self._clients[index].updated_by(op, self._ended_sessions)
 
     def _switch_node(self, node: NodeId) -> str:
-        """Make the node's client the current one, and return a status message.
+        """Direct the user's next requests to `node`, and return a status message.
 
-        If that client had failed over to another node, reconnect it to this one.
+        Each node has a dedicated client. If this node's client had failed over to another node, it
+        is reconnected.
         """
         self._current = self._system.nodes.index(node)
         view = self._cluster.view()
@@ -299,6 +305,7 @@ class InteractiveShell:
     def _apply_fault(
         self, command: parser.NodeFaultCommand | parser.PartitionCommand | parser.HealCommand
     ) -> str:
+        """Apply or heal the fault that the user typed, and return the text to print."""
         view = self._cluster.view()
         if isinstance(command, parser.HealCommand):
             self._partition = ""
@@ -332,6 +339,7 @@ class InteractiveShell:
         return f"{self._partition or outcome.reason}: clients still reach every node"
 
     def _target_resolver(self, view: ClusterView) -> fault_commands.TargetResolver:
+        """Return a function that turns a fault target, such as "leader", into node IDs."""
         return lambda target: resolve_nodes(target, view, Random())
 
     def _fail_over_clients(self, node: NodeId) -> list[str]:

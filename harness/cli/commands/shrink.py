@@ -257,6 +257,10 @@ def _make_failing_run(
     metrics: Mapping[str, Any],
     signature: FailureSignature,
 ) -> FailingRun:
+    """Convert a run's history and check results into the form that the shrinker works with.
+
+    `signature` identifies the failure that shrinking must preserve.
+    """
     result = results.get(signature.check)
     stop_time = metrics.get("simulated_end") if signature.check == "invariants" else None
     return make_failing_run(plan, history, result, stop_time)
@@ -265,10 +269,13 @@ def _make_failing_run(
 def _select_target_failure(
     run_dir: Path, plan: Plan, outcomes: Mapping[str, CheckOutcome]
 ) -> tuple[Plan, FailureSignature]:
-    """Choose the failure to preserve, and return a plan that does not expect it, and its signature.
+    """Choose which failure of a saved run the shrinker must preserve.
 
-    An unexpected failure is preferred. If all failures are expected, the plan is returned without
-    its `expect`.
+    An unexpected failure is preferred over one that the plan's `expect` key lists.
+
+    Returns:
+        The plan to shrink, and the signature of the chosen failure. If every failure was expected,
+            the returned plan has an empty `expect`, so that the chosen one counts as a failure.
 
     Raises:
         UserError: If no check is invalid.
@@ -285,7 +292,7 @@ def _select_target_failure(
 def _unexpected_signatures(
     results: Mapping[str, CheckOutcome], expect: Mapping[str, str]
 ) -> tuple[FailureSignature, ...]:
-    """Return the signatures of the results that differ from the verdicts in `expect`."""
+    """Return the failure signatures of the checks whose verdicts differ from those in `expect`."""
     return failure_signatures(
         {
             name: replace(outcome, expected=get_expected_verdict(name, expect))
@@ -297,10 +304,14 @@ def _unexpected_signatures(
 def _confirm_shrunk_plan(
     plan: Plan, repro_command: str, results_dir: Path, trials: _TrialRunner
 ) -> tuple[RunResult, int]:
-    """Run the shrunk plan, and return its result and how often the failure recurred.
+    """Rerun a shrunk plan to confirm that it still shows the original failure.
 
-    The first run is in a new process, so that no state from the trials affects it. A live plan runs
-    CONFIRMATION_RUNS times, and the first run that reproduces the failure is saved.
+    The first run is in a new process, so that no state left by the shrinker affects it. A live plan
+    runs CONFIRMATION_RUNS times.
+
+    Returns:
+        The result of the first run that reproduced the failure (or else of the last run), and the
+            number of runs that reproduced it.
     """
     execute = partial(
         run_catching_errors, options=RunOptions(results_dir=results_dir, command=repro_command)
@@ -330,7 +341,10 @@ def _discard_shrunk_plan(path: Path, outcome: RunResult, results_dir: Path) -> N
 
 
 def _record_schedule_choices(plan: Plan) -> dict[str, int]:
-    """Run a plan of simulated programs, and return the scheduling choices that were made."""
+    """Run a simulated plan, and return the random delays and thread switches that it chose.
+
+    The result has the format of the driver option `schedule_choices`, which replays them.
+    """
     test = build.assemble_test(plan)
     with ScratchDirectory() as scratch_dir:
         interpreter = Interpreter(test.generator, plan.concurrency, lambda op: None)
@@ -372,9 +386,10 @@ class _TrialRunner:
         self.run_count = 0
 
     def __call__(self, plan: Plan) -> FailingRun | None:
-        """Return the plan's run if it reproduces the failure, and None otherwise.
+        """Run a candidate plan, and return the run if it reproduces the failure being shrunk.
 
-        A live plan must fail in its first run and in one of the next two, to rule out a fluke.
+        Return None otherwise, or if the run is larger than the original. A live plan must fail in
+        its first run and in one of the next two, to rule out a fluke.
         """
         run = (
             self._run_skipping_recovery(plan)
@@ -393,16 +408,20 @@ class _TrialRunner:
         return run
 
     def _fails_before_recovery(self) -> bool:
-        """Return whether the best run uses the `sim` driver and fails before the recovery phase."""
+        """Return whether the smallest failing run so far is simulated and fails early.
+
+        Early means within the plan's time limit, before the final phase in which faults are healed.
+        """
         best = self.best
         is_early = best.failure_time is not None and best.failure_time <= best.plan.time_limit
         return is_early and plan_info.driver_kind(best.plan) is DriverKind.SIM
 
     def _run_skipping_recovery(self, plan: Plan) -> FailingRun | None:
-        """Run the plan without its recovery phase first, and in full only if that run fails.
+        """Return a candidate plan's run if it reproduces the failure being shrunk, or else None.
 
-        This saves time because most candidates pass. A run that an invariant violation stops before
-        recovery is already complete, and is not repeated.
+        To save time, the plan first runs without its final recovery phase, and runs in full only if
+        the failure appears. A run that an invariant violation stops before recovery is already
+        complete, and is not repeated.
         """
         run = self.run_once(
             replace(plan, recovery_time=0, driver_options={**plan.driver_options, "cooldown": 0})
@@ -416,7 +435,7 @@ class _TrialRunner:
         return run and self.run_once(plan)
 
     def run_once(self, plan: Plan) -> FailingRun | None:
-        """Run the plan without saving files. Return None unless it reproduces the failure."""
+        """Run a plan without saving files. Return None unless it shows the failure being shrunk."""
         self.run_count += 1
         captured: list[tuple[History, Mapping[str, CheckResult]]] = []
         try:
@@ -437,7 +456,7 @@ class _TrialRunner:
         return _make_failing_run(plan, *captured[0], outcome.metrics, self._signature)
 
     def reproduces_failure(self, outcome: RunResult) -> bool:
-        """Return whether a run has the original failure, even if its plan expects that failure."""
+        """Return whether a run shows the failure being shrunk, even if its plan expects it."""
         return self._signature in _unexpected_signatures(
             outcome.results, self._original.plan.expect
         )

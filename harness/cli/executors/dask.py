@@ -116,6 +116,10 @@ def _distribute_tasks(
     jobs: int,
     timeout_s: Callable[[T], float],
 ) -> Iterator[tuple[int, T, R | InfrastructureError]]:
+    """Submit `fn(item)` for each item to Dask, and yield `(index, item, result)` as each ends.
+
+    At most `jobs` tasks are in flight; 0 means two for each worker thread.
+    """
     running: dict[Future, tuple[int, T]] = {}
     pending, known_workers = enumerate(items), set[str]()
     try:
@@ -178,6 +182,7 @@ def find_version_mismatches(
 
 
 def _pickle_task(fn: Callable[[Any], Any], item: Any) -> bytes:
+    """Serialize the call `fn(item)`, with the input files that a remote worker needs for it."""
     run_dir = getattr(item, "run_dir", None)
     out = BytesIO()
     task = RemoteTask(
@@ -209,6 +214,10 @@ class _RelativePathPickler(pickle.Pickler):
         self.runs_project_files = False
 
     def reducer_override(self, value: Any) -> Any:
+        """Pickle directory paths as relative paths, and note whether a plan needs project files.
+
+        Return NotImplemented for any other value, which makes pickle handle it as usual.
+        """
         self.runs_project_files |= (
             isinstance(value, Plan) and effective_traits(value).runs_project_files
         )
@@ -219,10 +228,10 @@ class _RelativePathPickler(pickle.Pickler):
 
 
 def _collect_result(future: Future) -> Any:
-    """Return a task's result, and write its output files locally.
+    """Return the result of a finished Dask task, and write its output files on this machine.
 
-    Return an InfrastructureError if the task's subprocess or several workers were lost. An
-    exception from the task is raised again.
+    Return an InfrastructureError if the task's subprocess died, or if several workers died while
+    executing it. An exception from the task is raised again.
     """
     try:
         payload = future.result()
@@ -240,10 +249,10 @@ def _collect_result(future: Future) -> Any:
 
 
 def _store_remote_files(result: Any, files: FileContents) -> Any:
-    """Write a task's output files, and return its result with the local run directory.
+    """Write the files that a remote task created to this machine, and return the task's result.
 
-    Runs that start in the same millisecond on two machines have the same directory name, so the
-    second one is renamed.
+    The result is updated to refer to the local run directory. Its name may differ, because runs
+    that start in the same millisecond on two machines get the same name.
     """
     outcome = getattr(result, "outcome", result)  # A ShrinkResult contains a RunResult.
     if isinstance(outcome, RunResult) and outcome.directory:
@@ -273,7 +282,7 @@ class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]
         self._archive_name, self._archive_data = archive.name, archive.to_zip_bytes()
 
     def setup(self, worker: Any) -> None:
-        """Unpack the client's code into the worker's cache."""
+        """Unpack the submitting machine's Weaklink code into this Dask worker's cache."""
         self._code_dir, token = os.path.join(cache_directory(), self._archive_name), uuid4().hex
         with open(f"{self._code_dir}.{token}.zip", "wb") as file:
             file.write(self._archive_data)
@@ -325,6 +334,7 @@ class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]
         return InfrastructureError("the run was cancelled", code=ErrorCode.RUN_CLOSED)
 
     def _start_subprocess(self) -> Any:
+        """Start a subprocess that executes tasks, and return its Popen object and a pipe to it."""
         parent_end, child_end = Pipe()
         paths = self._code_dir, os.environ.get("PYTHONPATH", "")
         with child_end:

@@ -58,6 +58,7 @@ def main() -> None:
 
 
 def _exit_with_worker() -> None:
+    """Wait until the parent Dask worker closes standard input, then terminate this process."""
     os.read(0, 1)
     os.kill(os.getpid(), signal.SIGTERM)
 
@@ -82,10 +83,10 @@ def execute_remote_task(task: RemoteTask) -> tuple[Any, FileContents]:
 
 
 def _project_symlinks(task: RemoteTask) -> FileContents:
-    """Return symlinks to the entries of this machine's copy of the user's project.
+    """Return the symlinks that make the user's project files visible to a remote task.
 
-    The project is at the client's path if that exists, and otherwise in the directory where the
-    worker was started.
+    The result maps each link's name to its target in this machine's copy of the project. That copy
+    is at the same path as on the submitting machine, or else in the Dask worker's start directory.
     """
     if task.excluded_dirs is None:
         return {}
@@ -97,7 +98,7 @@ def _project_symlinks(task: RemoteTask) -> FileContents:
 
 
 def read_files(directory: Path) -> FileContents:
-    """Read all files and symlinks under a directory, recursively."""
+    """Read a directory tree into a map from relative path to file content or symlink target."""
     return {
         os.path.relpath(path): os.readlink(path) if path.is_symlink() else path.read_bytes()
         for path in sorted(directory.rglob("*"))
