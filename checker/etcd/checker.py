@@ -44,7 +44,11 @@ class EtcdChecker:
     name = "etcd"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Run `check_report`, and add the locations of the first violation to the message."""
+        """Check the etcd robustness report that `history` contains, using `check_report`.
+
+        For an invalid history, the message also lists the files and lines that show the first
+        violation.
+        """
         try:
             result = check_report(report_from_history(history), budget)
         except UserError as error:
@@ -93,7 +97,10 @@ def check_report(report: EtcdReport, budget: CheckBudget) -> CheckResult:
 
 
 def format_locations(violation: dict[str, Any]) -> list[str]:
-    """Return one line for each location in the report that shows a serialized violation."""
+    """Format the places in an etcd report that show a violation, one `file:line` entry each.
+
+    `violation` is a result of `serialize_discrepancy`.
+    """
     return [
         f"{location['file']}:{location['line']}: client {location['client']}"
         + (f", member {location['member']}" if location["member"] else "")
@@ -118,6 +125,7 @@ class _DiscrepancyCollector:
         self.counts: Counter[str] = Counter()
 
     def add(self, discrepancies: Iterable[EtcdDiscrepancy]) -> None:
+        """Count the discrepancies, and keep the one with the lowest revision per guarantee."""
         for found in discrepancies:
             if found.revision < self.earliest.setdefault(found.guarantee, found).revision:
                 self.earliest[found.guarantee] = found
@@ -134,7 +142,11 @@ class _ReportAnalysis:
         self.gaps: RevisionGapFiller | None = None
 
     def run(self) -> Finding | None:
-        """Collect discrepancies, and return the reason if the check is inconclusive."""
+        """Run all checks on the etcd report, and store what they find in `self.discrepancies`.
+
+        Returns:
+            The reason why the report cannot be checked completely, or None if it was.
+        """
         report, discrepancies = self._report, self.discrepancies
         timeline = RevisionTimeline(report, self._tick)
         discrepancies.add([*timeline.discrepancies, *timeline.check_real_time_order()])
@@ -172,6 +184,7 @@ class _ReportAnalysis:
         return None
 
     def _tick(self) -> None:
+        """Count one unit of work, and periodically raise if the check has exceeded its budget."""
         self._steps += 1
         if self._steps % BUDGET_CHECK_INTERVAL == 0 and (limit := self._budget.exceeded_limit()):
             raise _BudgetExpiredError(limit)
@@ -204,7 +217,11 @@ class _RevisionReplay:
         self._tick = tick
 
     def run(self) -> None:
-        """Try assignments of the gaps until one fits or a discrepancy is certain."""
+        """Replay all revisions on the model of the store, and record the discrepancies found.
+
+        If no response shows which request created a revision, each candidate is tried until the
+        replay succeeds or fails regardless of the choice.
+        """
         furthest: EtcdDiscrepancy | None = None
         self._check_reads(1)
         while True:
@@ -225,7 +242,12 @@ class _RevisionReplay:
                 return
 
     def _advance(self) -> EtcdDiscrepancy | None:
-        """Replay up to the last revision or the first discrepancy; return it if tentative."""
+        """Replay revisions on the model until the last one, or until a check fails.
+
+        Returns:
+            The discrepancy, if it may be due to a wrong guess about which request created a
+                revision. Otherwise None; a certain discrepancy is recorded instead.
+        """
         for revision in range(self._store.revision + 1, self._last_revision + 1):
             self._tick()
             writer = self._timeline.writer_of.get(revision)
@@ -247,7 +269,10 @@ class _RevisionReplay:
         return None
 
     def _check_timing(self) -> Iterator[EtcdDiscrepancy]:
-        """Yield violations of real-time order, given the current assignment of the gaps."""
+        """Yield the compactions and persisted writes whose timing contradicts the replayed order.
+
+        The result depends on the current guess about which unanswered requests created revisions.
+        """
         timeline = self._timeline
         earliest = timeline.earliest_times(self._gaps.creators)
         yield from timeline.check_compactions(earliest, self._last_revision)
@@ -263,7 +288,12 @@ class _RevisionReplay:
                     yield EtcdDiscrepancy("durable", self._last_revision, message, (op_id,))
 
     def _check_reads(self, revision: int) -> EtcdDiscrepancy | None:
-        """Check the operations that read `revision`; return the first tentative discrepancy."""
+        """Compare the responses of all operations that read `revision` with the model.
+
+        Returns:
+            The first discrepancy that may be due to a wrong guess about which request created a
+                revision, or None. Certain discrepancies are recorded instead.
+        """
         timeline = self._timeline
         op_ids = timeline.readers.get(revision, [])
         if revision in timeline.possible_writers:
@@ -279,7 +309,11 @@ class _RevisionReplay:
         return None
 
     def _add_if_certain(self, discrepancy: EtcdDiscrepancy) -> bool:
-        """Record a discrepancy if it holds however the gaps are filled; return whether it does."""
+        """Record a discrepancy if it holds no matter which unanswered requests took effect.
+
+        Returns:
+            Whether the discrepancy was recorded.
+        """
         is_certain = discrepancy.is_certain
         if is_certain is None:
             is_certain = discrepancy.revision < self._gaps.first_ambiguous

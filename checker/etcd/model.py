@@ -127,6 +127,11 @@ class EtcdModel:
                 self._set_key(change.key, change.old, change.old_lease)
 
     def _set_key(self, key: str, new: EtcdKeyValue | None, lease: int) -> KeyChange:
+        """Store `new` under `key` and attach it to `lease`, or delete the key if `new` is None.
+
+        A lease of 0 means no lease. The returned change has the old state, so that it can be
+        undone.
+        """
         old, old_lease = self.kvs.pop(key, None), self.lease_by_key.pop(key, 0)
         if new is None:
             del self._sorted_keys[bisect_left(self._sorted_keys, key)]

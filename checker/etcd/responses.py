@@ -41,7 +41,11 @@ class EtcdResponseChecker:
         self._assigned = assigned
 
     def replay_op(self, op_id: int, revision: int) -> EtcdDiscrepancy | None:
-        """Apply an operation that was answered at `revision`, and return any mismatch."""
+        """Apply an operation to the model, and compare the model's response with the recorded one.
+
+        `revision` is the revision that the operation read or created. The result is None if the
+        responses agree.
+        """
         op, store = self._report.read_operation(op_id), self._store
         request, output = op.input.request, op.output
         if isinstance(request, RangeRequest):
@@ -78,6 +82,7 @@ class EtcdResponseChecker:
     def _compare_txn(
         self, op_id: int, revision: int, txn: TxnRequest, expected: TxnResponse, actual: TxnResponse
     ) -> EtcdDiscrepancy | None:
+        """Return how a transaction's recorded response differs from the model's, or None."""
         if expected == actual:
             return None
         results = expected.results or (), actual.results or ()
@@ -106,7 +111,11 @@ class EtcdResponseChecker:
         expected: RangeResponse,
         actual: RangeResponse | None,
     ) -> EtcdDiscrepancy | None:
-        """Compare the response to a range request or transaction step with the model's."""
+        """Return how the recorded result of a read or transaction step differs from the model's.
+
+        The result is None if they agree. `guarantee` names the etcd guarantee that a difference
+        violates.
+        """
         if expected == actual:
             return None
         actual = actual or RangeResponse()
@@ -140,7 +149,7 @@ class EtcdResponseChecker:
         for name in ("count", "deleted"):
             texts = [str(getattr(result, name)) for result in (expected, actual)]
             if texts[0] != texts[1]:
-                message = f"{name.title()} is wrong in a response at revision {revision}"
+                message = f"the {name!r} field is wrong in a response at revision {revision}"
                 return EtcdDiscrepancy(
                     guarantee, revision, message, (op_id,), None, texts[0], texts[1]
                 )
@@ -149,10 +158,11 @@ class EtcdResponseChecker:
     def find_missing_lease(
         self, request: RequestBody, revision: int
     ) -> tuple[int, list[int]] | None:
-        """Find a lease that a transaction needs at `revision` but that does not exist then.
+        """Find a lease that a transaction attaches to a key but that does not exist at `revision`.
 
         Returns:
-            The lease and the operations that revoked it, or None if no lease is missing.
+            The lease id, and a list with the id of the operation that last revoked it (empty if
+                none did). None if no lease is missing.
         """
         if not isinstance(request, TxnRequest):
             return None

@@ -59,7 +59,11 @@ class RevisionGapFiller:
         self._build_indexes()
 
     def _build_indexes(self) -> None:
-        """Index the unanswered writes by their possible effects, and the reads by gap."""
+        """Build the lookup tables that narrow down which request can have created a revision.
+
+        Writes without a response are indexed by the changes that they could make, and reads by the
+        revisions that they saw.
+        """
         timeline = self._timeline
         self._unanswered = sorted(timeline.unanswered, key=timeline.call_time.__getitem__)
         self._by_effect: dict[KeyEffect, list[int]] = defaultdict(list)
@@ -110,7 +114,11 @@ class RevisionGapFiller:
                         self._puts_read[kv.mod_revision].add((kv.key, hash_if_long(kv.value)))
 
     def explains_first_revision(self) -> bool:
-        """Return whether a client saw the empty store, or a request can have created revision 2."""
+        """Return whether the report is consistent with a store that was empty at the start.
+
+        It is if a client saw revision 1 (the empty store), or if a recorded request can have
+        created revision 2.
+        """
         timeline = self._timeline
         # The lowest revision that a client saw.
         lowest = (min(filter(None, timeline.slot), default=3) - 1) // 2
@@ -120,7 +128,11 @@ class RevisionGapFiller:
         )
 
     def backtrack(self, discrepancy: EtcdDiscrepancy) -> bool:
-        """Reassign the last gap before a discrepancy. Return False if no alternative is left."""
+        """Revise the latest guess about which request created a revision, to avoid `discrepancy`.
+
+        The model is rewound to just before that revision. Returns False if all alternatives have
+        been tried.
+        """
         # A compaction or a lost write is not wrong at one revision: any gap may be to blame.
         max_revision = (
             INFINITY if discrepancy.guarantee in ("compaction", "durable") else discrepancy.revision
@@ -141,7 +153,11 @@ class RevisionGapFiller:
         )
 
     def fill(self, revision: int) -> EtcdDiscrepancy | None:
-        """Apply a request that creates the gap `revision`. Return a discrepancy if none can."""
+        """Choose a request that can have created `revision`, and apply it to the model.
+
+        This is for revisions that no transaction's response accounts for. Returns a discrepancy if
+        no request fits, and None otherwise.
+        """
         if revision not in self.creators:
             candidates = self._iter_candidates(revision)
             if not self._assign_next_candidate(revision, candidates):
@@ -159,9 +175,10 @@ class RevisionGapFiller:
         return None
 
     def _assign_next_candidate(self, revision: int, candidates: Iterator[int]) -> bool:
-        """Assign a gap to the next candidate that fits.
+        """Choose the next of `candidates` that can have created `revision` as its creator.
 
-        Among identical requests, the earliest free one is used: it fits wherever a later one does.
+        Returns False if none can. Among identical requests, the earliest unassigned one is used,
+        because it fits wherever a later one does.
         """
         timeline = self._timeline
         for candidate in candidates:
@@ -182,7 +199,7 @@ class RevisionGapFiller:
         return False
 
     def _iter_candidates(self, revision: int) -> Iterator[int]:
-        """Yield one operation for each distinct request that may have created a gap.
+        """Yield the id of one operation for each distinct request that may have created `revision`.
 
         The likeliest come first: those answered with this revision, then the most recently sent.
         """
@@ -215,14 +232,14 @@ class RevisionGapFiller:
                 yield op_id
 
     def _observed_effects(self, revision: int) -> set[KeyEffect]:
-        """Return the changes of a gap that a watch or a read has shown."""
+        """Return the `(key, new value)` changes that watches and reads saw at `revision`."""
         observations = self._watches.observations.get(revision, ())
         return set().union(
             self._puts_read.get(revision, ()), *(effects for _, effects in observations)
         )
 
     def _preview_changes(self, op_id: int) -> tuple[KeyChange, ...]:
-        """Return what an operation would change in the current state."""
+        """Return the changes that an operation would make to the model, without keeping them."""
         store, saved_revision = self._store, self._store.revision
         store.apply(self._get_request(op_id))
         changes = store.log[-1] if store.revision > saved_revision else ()
@@ -230,7 +247,11 @@ class RevisionGapFiller:
         return changes
 
     def _matches_observations(self, revision: int, op_id: int) -> bool:
-        """Return whether applying an operation now agrees with all observations of `revision`."""
+        """Return whether an operation would make the changes that clients saw at `revision`.
+
+        The operation is tried on the current state of the model, and compared with watch events and
+        reads.
+        """
         changes = self._preview_changes(op_id)
         effects = {change.effect for change in changes}
         if not effects or any(
@@ -285,7 +306,11 @@ class RevisionGapFiller:
 
 
 def _possible_effects(request: TxnRequest | LeaseRevokeRequest) -> set[tuple[KeyEffect, int]]:
-    """Return the effects of both branches, each with the lease that it would give its key."""
+    """Return `((key, new value), lease)` for each put or delete that a transaction may perform.
+
+    Both branches are included. A delete has the value None and lease 0. The result is empty for a
+    lease revocation.
+    """
     steps = (
         (*request.branch(False), *request.branch(True)) if isinstance(request, TxnRequest) else ()
     )

@@ -84,7 +84,7 @@ class RevisionTimeline:
         self.deadline = array("q", np.minimum.accumulate(first_return[::-1])[::-1].tobytes())
 
     def check_real_time_order(self) -> list[EtcdDiscrepancy]:
-        """Find operations that were called after an operation in a later slot had returned.
+        """Find stale operations: those called after another had returned a later store state.
 
         Only the first is described. Its discrepancy is repeated once per stale operation, so that
         the caller can count them.
@@ -97,10 +97,14 @@ class RevisionTimeline:
         return [self._explain_stale_response(min(late)[2])] * len(late) if late else []
 
     def earliest_times(self, creators: Mapping[int, int]) -> array[int]:
-        """Return a lower bound on the time of each slot: the last call in it or before it.
+        """Return the earliest time at which each slot of the revision order can have been reached.
+
+        Slot 2r is the write of revision r, and slot 2r + 1 holds its reads. The bound is the latest
+        call time of any operation in that slot or an earlier one.
 
         Args:
-            creators: The operation that is assumed to have created each gap revision.
+            creators: Maps a revision to the unanswered operation that is assumed to have created
+                it.
         """
         latest = self._last_call_by_slot.copy()
         for revision, op_id in creators.items():
@@ -108,10 +112,11 @@ class RevisionTimeline:
         return array("q", np.maximum.accumulate(latest).tobytes())
 
     def resolve_compactions(self, watched_revision: int) -> list[EtcdDiscrepancy]:
-        """Return the compaction discrepancies that hold whichever requests created the gaps.
+        """Return the compaction violations that hold no matter which unanswered writes took effect.
 
-        A "compacted" error may be explained only by an unanswered compaction of a revision that no
-        client saw. The store must then have reached that revision, so it becomes `newest`.
+        If a "compacted" error can only be explained by an unanswered compaction of a revision that
+        no client saw, the store must have reached that revision. `self.newest` is then raised to
+        it.
 
         Args:
             watched_revision: The highest revision that a watch saw.
@@ -162,7 +167,8 @@ class RevisionTimeline:
                     yield EtcdDiscrepancy("compaction", revision, message, (op_id, previous[1]))
                 elif latest > self.return_time[op_id]:
                     message = (
-                        f"an older revision was served or compacted after compaction {revision}"
+                        f"an older revision was served or compacted after revision {revision} had "
+                        "been compacted"
                     )
                     yield EtcdDiscrepancy("compaction", revision, message, (latest_op, op_id))
                 elif time > self.return_time[op_id]:
@@ -185,6 +191,7 @@ class RevisionTimeline:
                 yield EtcdDiscrepancy("compaction", revision, message, (op_id,))
 
     def _add_op(self, op_id: int, op: EtcdOperation) -> None:
+        """Record an operation's call and return times, and index it by request type and outcome."""
         request, output = op.input.request, op.output
         # The request took effect, but its response was lost.
         is_response_lost = output.persisted or output.partial_response
@@ -221,6 +228,7 @@ class RevisionTimeline:
             self.unanswered[op_id] = request
 
     def _add_rejected(self, op_id: int, request: RangeRequest | CompactRequest, error: str) -> None:
+        """Index a read or compaction that etcd rejected for a compacted or future revision."""
         if COMPACTED_ERROR in error:
             self._compacted_errors.append(
                 (request.revision + isinstance(request, RangeRequest), op_id)
@@ -271,19 +279,27 @@ class RevisionTimeline:
             self.possible_writers[revision].append(op_id)
 
     def _add_discrepancy(self, revision: int, message: str, *op_ids: int) -> None:
+        """Record that the operations `op_ids` show an inconsistent use of `revision`."""
         self.discrepancies.append(EtcdDiscrepancy("revision", revision, message, op_ids))
 
     def _read_slot(self, revision: int) -> int:
-        """Return the slot of the operations that saw `revision` and changed nothing."""
+        """Return the position in the revision order of reads at `revision`: `2 * revision + 1`.
+
+        The revision is first clamped to the range that the report can reach.
+        """
         return 2 * max(1, min(revision, self.revision_limit)) + 1
 
     def _find_op_returned_at(self, time: int, after_slot: int) -> int:
-        """Return the id of an operation that returned at `time`, in a slot after `after_slot`."""
+        """Return the id of an operation that returned at `time` and is ordered after `after_slot`.
+
+        A slot is a position in the revision order.
+        """
         later = [n for revision, n in self._compactions if self._read_slot(revision) > after_slot]
         later += [n for n, slot in enumerate(self.slot) if slot > after_slot]
         return next(n for n in later if self.return_time[n] == time)
 
     def _explain_stale_response(self, op_id: int) -> EtcdDiscrepancy:
+        """Describe a stale response, citing an operation that had already seen a later revision."""
         slot = self.slot[op_id]
         revision, other = slot // 2, self._find_op_returned_at(self.deadline[slot + 1], slot)
         op, earlier_op = self._report.read_operation(op_id), self._report.read_operation(other)

@@ -68,10 +68,11 @@ def _value_after(call: Call) -> object:
 
 
 def _explain_reused_revision(first: Call, second: Call) -> Violation:
+    """Build the violation for two operations that saw different values at the same revision."""
     revision, key = format_zxid(second.position), second.invoke.key
     message = (
-        f"revision {revision} of key {key} was {_value_after(first)} to {format_process(first)}, "
-        f"and is {_value_after(second)} to {format_process(second)}"
+        f"revision {revision} of key {key} had the value {_value_after(first)} for "
+        f"{format_process(first)}, but {_value_after(second)} for {format_process(second)}"
     )
     edges = [make_edge(first, second, "ww", f"revision {revision}")]
     return Violation(REVISION_REUSED, message, second, (first,), edges)

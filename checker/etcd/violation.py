@@ -34,7 +34,7 @@ HEADLINES = {
     "revision": "The revisions of the store are inconsistent",
     "range": "A read did not return what the store held",
     "transaction": "A transaction's result does not match its conditions and steps",
-    "lease": "A lease and its keys did not end together",
+    "lease": "A lease and its keys were not removed together",
     "compaction": "A revision was compacted too early, too late or not at all",
     "durable": "A write that was persisted is lost",
     "ordered": "A watch got events out of order",
@@ -135,7 +135,7 @@ def format_kv(kv: EtcdKeyValue | None) -> str:
 
 
 def format_change(key: str, value: ValueOrHash | None) -> str:
-    """Format a put, or a delete if `value` is None."""
+    """Format a change to a key as `put KEY = VALUE`, or as `delete KEY` if `value` is None."""
     return (
         f"delete {quote_text(key)}"
         if value is None

@@ -57,7 +57,10 @@ class EtcdWatchChecker:
         self._has_is_create = False
 
     def check_responses(self) -> Iterator[EtcdDiscrepancy]:
-        """Yield the first discrepancy of each watch that is evident from its responses alone."""
+        """Yield each watch's first violation that needs no model of the store to detect.
+
+        Examples are events that are out of order, repeated, or outside the watched keys.
+        """
         for watch_id in range(len(self._report.watches)):
             if discrepancy := self._check_watch(watch_id):
                 yield discrepancy
@@ -65,15 +68,21 @@ class EtcdWatchChecker:
                 self._consistent_watches.append(watch_id)
 
     def compare_with_log(self, log: ChangeLog) -> Iterator[EtcdDiscrepancy]:
-        """Yield the first difference between each self-consistent watch and `log`.
+        """Yield the first mismatch between each watch's events and the store's actual changes.
 
-        Events beyond the end of the log are not checked.
+        `log[r]` has the changes of revision r; later events are not checked. Watches that already
+        failed `check_responses` are skipped.
         """
         return filter(
             None, (self._compare_watch(watch_id, log) for watch_id in self._consistent_watches)
         )
 
     def _check_watch(self, watch_id: int) -> EtcdDiscrepancy | None:
+        """Check the order, uniqueness and key range of one watch's events.
+
+        Returns the first discrepancy, or None. A watch that passes adds its events to
+        `self.observations`, as evidence of what unanswered requests changed.
+        """
         request, responses = self._report.read_watch(watch_id)
         last = progress = 0  # Revisions of the last event and the last notification.
         keys: set[str] = set()  # Keys of the last revision in this response.
@@ -103,7 +112,11 @@ class EtcdWatchChecker:
                     message = (
                         f"a progress notification for revision {response.revision} came after "
                     )
-                    message += f"an event of {last}" if last > progress else f"one for {progress}"
+                    message += (
+                        f"an event of revision {last}"
+                        if last > progress
+                        else f"one for revision {progress}"
+                    )
                     return EtcdDiscrepancy(
                         "bookmarkable", response.revision, message, watch=(watch_id, response_no)
                     )
@@ -125,7 +138,11 @@ class EtcdWatchChecker:
         last: int,
         progress: int,
     ) -> EtcdDiscrepancy:
-        """Determine which guarantee an event violates by appearing in this response."""
+        """Describe which watch guarantee an out-of-place event violates.
+
+        `last` and `progress` are the revisions of the watch's previous event and progress
+        notification.
+        """
         revision = event.revision
         responses = islice(self._report.read_watch(watch_id)[1], response_no)
         delivered = (other for response in responses for other in response.events or ())
@@ -145,7 +162,7 @@ class EtcdWatchChecker:
         else:
             guarantee, problem = (
                 "bookmarkable",
-                f"came after a progress notification for {progress}",
+                f"came after a progress notification for revision {progress}",
             )
         message = f"{format_change(*_event_effect(event))} of revision {revision} {problem}"
         return EtcdDiscrepancy(
@@ -153,6 +170,7 @@ class EtcdWatchChecker:
         )
 
     def _compare_watch(self, watch_id: int, log: ChangeLog) -> EtcdDiscrepancy | None:
+        """Return the first mismatch between a watch's events and the changes in `log`, if any."""
         request, responses = self._report.read_watch(watch_id)
         # The next revision that the watch must report, or 0 if it may start at any.
         next_revision = max(request.revision, 0)
@@ -186,7 +204,10 @@ class EtcdWatchChecker:
     def _compare_revision(
         self, request: WatchRequest, events: Iterable[EtcdWatchEvent], log: ChangeLog, revision: int
     ) -> EtcdDiscrepancy | None:
-        """Compare the events of one revision with its changes, ignoring their order."""
+        """Compare a watch's events for one revision with the changes in `log[revision]`.
+
+        Returns the first wrong or missing event as a discrepancy, or None. Order is ignored.
+        """
         remaining = {entry.key: entry for entry in log[revision]}
         for event in events:
             key, entry = event.key, remaining.pop(event.key, None)
@@ -243,7 +264,10 @@ class EtcdWatchChecker:
 def _find_missed_change(
     request: WatchRequest, log: ChangeLog, start: int, end: int
 ) -> EtcdDiscrepancy | None:
-    """Report the first change to a watch's keys in revisions `[start, end)` as missed."""
+    """Return a discrepancy if a watched key changed in revisions `[start, end)`, or None.
+
+    The caller knows that the watch received no event for those revisions.
+    """
     for revision in range(start, min(end, len(log))):
         for entry in log[revision]:
             if request.covers_key(entry.key):
@@ -260,4 +284,5 @@ def _find_missed_change(
 
 
 def _event_effect(event: EtcdWatchEvent) -> KeyEffect:
+    """Return a watch event's key and new value (hashed if long, None for a delete)."""
     return event.key, hash_if_long(event.value) if event.type == PUT else None

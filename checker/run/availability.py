@@ -101,6 +101,10 @@ class AvailabilityChecker:
 
 
 def _recovery_metrics(stall: FaultImpact, ok_times: Sequence[Nanos]) -> dict[str, Any]:
+    """Return one fault's times and the outages around its start and end, as JSON data.
+
+    `ok_times` has the sorted completion times of all successful operations.
+    """
     fault = stall.fault
     return {
         "fault": fault.label,
@@ -115,11 +119,16 @@ def _recovery_metrics(stall: FaultImpact, ok_times: Sequence[Nanos]) -> dict[str
 
 
 def _outage_durations(outages: Mapping[str, Outage]) -> dict[str, Nanos]:
+    """Map "<operation>_ns" to the length of that operation's outage, in nanoseconds."""
     return {f"{f}_ns": outage.length for f, outage in outages.items()}
 
 
 def _summarize_stalls(fault_stalls: Sequence[FaultImpact]) -> dict[str, Any]:
-    """Count the faults, and compute the median and longest outage at their start for each `f`."""
+    """Summarize the outages that began when the given faults started.
+
+    The result has the number of faults (`times`), and the median and longest outage of each
+    operation type, in nanoseconds.
+    """
     metrics: dict[str, Any] = {"times": len(fault_stalls)}
     for f in fault_stalls[0].at_start:
         lengths = [stall.at_start[f].length for stall in fault_stalls]

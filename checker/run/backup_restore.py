@@ -47,9 +47,10 @@ def find_restores(history: History) -> list[BackupRestoreSpans]:
 
 
 def split_at_restores(history: History) -> Iterator[History]:
-    """Yield the branches of a history: one that ends at each restore, then the final one.
+    """Yield the linear histories into which restoring backups splits a run.
 
-    Each branch omits the operations that earlier restores undid.
+    There is one that ends at each restore, and one that ends with the run. Each omits the
+    operations that earlier restores undid.
     """
     rollbacks = find_restores(history)
     for i, (_, (restore_start, _)) in enumerate(rollbacks):
@@ -82,11 +83,11 @@ def _build_branch(history: History, rollbacks: Sequence[BackupRestoreSpans], end
 def _branch_membership(
     invoke_time: Nanos, completion: Op | None, rollbacks: Sequence[BackupRestoreSpans], end: Nanos
 ) -> str:
-    """Return whether an operation is INCLUDED in a branch, EXCLUDED or UNCERTAIN.
+    """Return whether an operation survives `rollbacks` and takes effect before `end`.
 
-    A backup contains every operation that completed before it, and none that started after it. An
-    operation that started after the backup and completed before the restore was served by the state
-    that the restore discarded.
+    The result is INCLUDED, EXCLUDED or UNCERTAIN. A backup contains every operation that completed
+    before it, and none that started after it. An operation that started after the backup and
+    completed before the restore was served by the state that the restore discarded.
     """
     if invoke_time >= end:
         return EXCLUDED
@@ -115,7 +116,10 @@ class RestoreAwareChecker:
         self._checker, self._last_branch_only = checker, last_branch_only
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Return the first result with the worst verdict, or the last one if all are valid."""
+        """Run the wrapped checker on each branch that restoring a backup created in the history.
+
+        Returns the first result with the worst verdict, or the last result if all are valid.
+        """
         if not find_restores(history):
             return self._checker.check(history, budget)
         to_check = [*split_at_restores(history)][-1 if self._last_branch_only else 0 :]

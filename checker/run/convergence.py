@@ -122,7 +122,10 @@ def _log_by_index(state: NodeState) -> dict[int, Any]:
 
 
 def _entries_match(entry: Any, other: Any) -> bool:
-    """Return whether two entries at one index agree. A snapshot marker matches any entry."""
+    """Return whether two nodes' log entries at the same index agree.
+
+    A snapshot marker matches any entry.
+    """
     snapshot_flags = (
         item.get("type") == "snapshot" for item in (entry, other) if isinstance(item, dict)
     )
@@ -130,6 +133,7 @@ def _entries_match(entry: Any, other: Any) -> bool:
 
 
 def _split_by_group(states: Mapping[NodeId, NodeState]) -> list[dict[NodeId, NodeState]]:
+    """Split the nodes' final states into one dictionary per replica group, such as a chain."""
     groups = group_by(states, lambda node: states[node].group).values()
     return [{node: states[node] for node in nodes} for nodes in groups]
 

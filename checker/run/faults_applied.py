@@ -53,7 +53,11 @@ class FaultsAppliedChecker:
         self._expected_kinds, self._required = tuple(expected_kinds), required
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check each package. `data` counts its attempts, applications and effects."""
+        """Check that each configured fault was applied at least once and had an effect.
+
+        For each fault, the result's `data` counts the attempts, the successful starts and the
+        effects.
+        """
         packages = sorted(_events_by_package(history).items())
         kinds = {kind for (kind, _), _ in packages}
         problems = [
@@ -70,9 +74,9 @@ class FaultsAppliedChecker:
 
 
 def _events_by_package(history: History) -> dict[tuple[str, str], list[NemesisEvent]]:
-    """Group the nemesis events by `(kind, package)`.
+    """Group the nemesis events by fault kind and by the name of their nemesis package.
 
-    An event without a report has no package name, so it joins the first package of its kind.
+    An event that reported no result has no package name, so it joins the first package of its kind.
     """
     packages: dict[tuple[str, str], list[NemesisEvent]] = {}
     for event in sorted(nemesis_events(history), key=_lacks_report):
@@ -85,14 +89,21 @@ def _events_by_package(history: History) -> dict[tuple[str, str], list[NemesisEv
 
 
 def _lacks_report(event: NemesisEvent) -> bool:
+    """Return whether a nemesis operation never completed, or completed without a result."""
     return event.completed_at is None or not event.state
 
 
 def _is_start(event: NemesisEvent) -> bool:
+    """Return whether a nemesis event starts a fault, as opposed to healing one."""
     return (kind := find_fault_kind(event.f)) is not None and event.f in kind.start_ops
 
 
 def _count_effects(fault_events: Sequence[NemesisEvent]) -> dict[str, int]:
+    """Count how often a fault was `scheduled` and `installed`, and sum its effect counters.
+
+    The effect counters come from the driver, such as `dropped` for the messages that a partition
+    dropped.
+    """
     reported = [event for event in fault_events if not _lacks_report(event)]
     counts: Counter[str] = Counter()
     for event in reported:
@@ -105,6 +116,7 @@ def _count_effects(fault_events: Sequence[NemesisEvent]) -> dict[str, int]:
 
 
 def _not_scheduled_finding(kind: str) -> Finding:
+    """Return the finding that the run ended before any fault of this kind started."""
     return FindingCode.FAULT_NOT_SCHEDULED.finding(
         f"the run ended before the first `{kind}` fault (increase --time-limit or schedule the "
         "fault earlier)",
@@ -115,7 +127,10 @@ def _not_scheduled_finding(kind: str) -> Finding:
 def _check_package(
     kind: str, fault_events: Sequence[NemesisEvent], counts: Counter[str]
 ) -> Finding | None:
-    """Return a finding if a package's faults were not applied or had no effect."""
+    """Return a finding if a fault was never applied or had no effect, and otherwise None.
+
+    `fault_events` are the events of one nemesis package, and `counts` is their `_count_effects`.
+    """
     starts = list(filter(_is_start, fault_events))
     if not starts:
         return _not_scheduled_finding(kind)  # The final heal ran, but no fault started.
@@ -142,6 +157,7 @@ def _check_package(
 
 
 def _failure_reason(start: NemesisEvent) -> str:
+    """Return why an attempt to start a fault did not succeed, as a phrase for a message."""
     if start.completed_at is None:
         return "it never completed"
     return start.reason if start.state else "it reported no result"

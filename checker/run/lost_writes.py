@@ -69,7 +69,10 @@ class LostWritesChecker:
         self._allow_duplicates = allow_duplicates
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the history. The verdict is unknown if a set has no final read."""
+        """Check that no acknowledged set element was lost, and none was duplicated or invented.
+
+        The verdict is unknown if a set was not read after its last add.
+        """
         adds = filter_calls(history.calls, "add")
         adds_end = max((call.end_time for call in adds), default=0)
         reads = group_by(
@@ -177,7 +180,10 @@ def _find_duplicates(reads: Sequence[Call]) -> Iterable[tuple[Any, Call]]:
 def _explain_missing(
     code: FindingCode, count_text: str, status: str, element: _AnomalousElement
 ) -> Violation:
-    """Build the violation for an acknowledged element that final reads lack."""
+    """Build the violation for an acknowledged set element that the final reads did not return.
+
+    `count_text` says how many elements are affected, and `status` is "lost" or "missing at NODE".
+    """
     add, text = element.add, formatting.format_value(element.value)
     assert add is not None
     rule = ConsistencyRule(code, f"{text} is missing", f"{count_text} {status}")
@@ -189,6 +195,7 @@ def _explain_missing(
 
 
 def _explain_duplicate(headline: str, element: _AnomalousElement) -> Violation:
+    """Build the violation for a set element that one read returned more than once."""
     text, (read,) = formatting.format_value(element.value), element.reads
     rule = ConsistencyRule(FindingCode.ELEMENT_DUPLICATED, f"{text} is there twice", headline)
     adds = [element.add] if element.add else []
@@ -204,4 +211,6 @@ def _format_elements(elements: Sequence[_AnomalousElement]) -> str:
     text = formatting.join_truncated(
         formatting.format_value(e.value) + f" of set {e.key}" * has_many_sets for e in ordered
     )
-    return text if acked_at < 0 else f"{text}, acknowledged from {format_duration(acked_at)} on"
+    return (
+        text if acked_at < 0 else f"{text}, the first acknowledged at {format_duration(acked_at)}"
+    )

@@ -64,9 +64,10 @@ class _NodeFinding(NamedTuple):
 def add_node_report_checkers(
     checkers: Mapping[str, Checker], history: History, *, has_patterns: bool = False
 ) -> dict[str, Checker]:
-    """Return `checkers` plus the node report checkers for which the history has data.
+    """Return `checkers` plus the single-leader, log and assertion checkers that apply.
 
-    If `has_patterns` is true, the log checker is added even if no log line matched.
+    Each applies if the history has data for it. If `has_patterns` is true (the plan forbids some
+    log lines), the log checker is added even if no line matched.
     """
     candidates: list[tuple[Checker, object]] = [
         (SingleLeaderChecker(), _leadership_claims(history)),
@@ -92,7 +93,7 @@ class SingleLeaderChecker:
     name = SINGLE_LEADER
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the history, and report the first term that had two leaders."""
+        """Check that no two nodes claimed to lead the same term, and report the first such term."""
         resets = [
             (
                 event.invoked_at,
@@ -125,6 +126,8 @@ def _leadership_claims(history: History) -> list[Op]:
 
 
 def _explain_two_leaders(history: History, term: int, first: Op, second: Op) -> _NodeFinding:
+    """Build the finding and excerpt for two nodes that both claimed to lead `term`."""
+
     def format_claim(op: Op) -> str:
         when = f"at {format_duration(op.time)}, " * history.is_timed
         return f"{when}{op.node} reported that it leads term {term}"
@@ -156,7 +159,10 @@ class ForbiddenLogChecker:
     name = LOGS
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Report the first match of each pattern. An unreadable log gives an unknown verdict."""
+        """Report the first log line that matches each forbidden pattern.
+
+        If there is none but a node's log could not be read, the verdict is unknown.
+        """
         ops = history.observations(LOGGED_F)
         reports = [
             _explain_log_match(str(op.node), match) for op, match in _decode_values(ops, _LogMatch)
@@ -165,6 +171,7 @@ class ForbiddenLogChecker:
 
 
 def _explain_log_match(node: str, match: _LogMatch) -> _NodeFinding:
+    """Build the finding for a forbidden log line, with an excerpt of the surrounding lines."""
     first_line_no = match.number - len(match.before)
     lines = [
         f"{'>' if line_no == match.number else ' '} {line_no:>4}  {text}"
@@ -198,7 +205,7 @@ class AssertionChecker:
     name = ASSERTIONS
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Report the first failure of each assertion."""
+        """Report the first failure of each assertion that the nodes evaluated during the run."""
         ops = history.observations(ASSERTION_F)
         decoded = _decode_values(ops, _TimedAssertion)
         reports = [
@@ -247,9 +254,9 @@ def assertion_coverage(history: History) -> dict[str, AssertionCoverage]:
 
 
 def _decode_values(ops: Iterable[Op], value_type: type[T]) -> list[tuple[Op, T]]:
-    """Pair each op with its value as a `value_type`, skipping values that do not convert.
+    """Pair each op with its value converted to `value_type`, skipping those that do not convert.
 
-    A third-party history may use the same `f` for something else.
+    A third-party history may use the same operation name for something else.
     """
     decoded = []
     for op in ops:
@@ -261,9 +268,11 @@ def _decode_values(ops: Iterable[Op], value_type: type[T]) -> list[tuple[Op, T]]
 def _build_result(
     history: History, reports: Iterable[_NodeFinding], data: dict[str, Any], ops: Iterable[Op] = ()
 ) -> CheckResult:
-    """Return an invalid result with the earliest report of each failure.
+    """Combine the failures that nodes reported into a check result.
 
-    Without reports, the verdict is unknown if one of `ops` records a read error.
+    With any failure, the result is invalid and has the earliest report of each distinct one.
+    Otherwise it is valid, or unknown if one of `ops` records that a node's output could not be
+    read.
     """
     by_failure = group_by(
         sorted(reports, key=lambda report: report.excerpt.time),
@@ -290,11 +299,16 @@ def _build_result(
 
 
 def _add_excerpt_context(history: History, excerpt: LogExcerpt, *repeats: LogExcerpt) -> LogExcerpt:
-    """Add the time, the active faults, and the other nodes that reported the same failure."""
+    """Return a log excerpt whose sentence also gives the time and the faults active then.
+
+    `repeats` are other reports of the same failure; their nodes are listed in an extra line.
+    """
     when = f" at {format_duration(excerpt.time)}" if excerpt.time else " while the nodes started"
     when += format_fault_context(
         find_fault_intervals(history), excerpt.time, excerpt.time, node=excerpt.node
     )
-    others = [f"the same on {', '.join(repeat.node for repeat in repeats)}"] * bool(repeats)
+    others = [
+        f"the same failure occurred on {', '.join(repeat.node for repeat in repeats)}"
+    ] * bool(repeats)
     sentence = excerpt.sentence + when * history.is_timed
     return replace(excerpt, sentence=sentence, lines=(*excerpt.lines, *others))

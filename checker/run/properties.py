@@ -40,7 +40,10 @@ class QueryPropertyChecker:
         self._property = prop
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Report the first result that violates the property, or unknown if there is no result."""
+        """Check the recorded results of the property's query, and report the first violation.
+
+        The verdict is unknown if the query never returned a result.
+        """
         evaluated = failed = 0
         last_error = ""
         for evaluation, acked in self._iter_evaluations(history):
@@ -96,7 +99,11 @@ class QueryPropertyChecker:
         failure: PropertyViolation,
         data: dict[str, Any],
     ) -> CheckResult:
-        """Build the invalid result, with a plot of the related operations if there are any."""
+        """Build the invalid result for a query result that violates the property.
+
+        It includes a plot of the client operations that involve the offending values, if there are
+        any.
+        """
         time = int(evaluation["at"])
         is_eventual = self._property.kind is PropertyKind.EVENTUALLY
         when = (
@@ -145,6 +152,7 @@ class FunctionPropertyChecker:
         self.name, self._function = name, function
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
+        """Call the user's function on the history, and report any problem that it returns."""
         if self._function is None:
             message = "the property is a user-defined function, which is imported only during a run"
             return CheckResult.unknown(FindingCode.PROPERTY_NOT_EVALUATED.finding(message))
@@ -159,6 +167,7 @@ class FunctionPropertyChecker:
 
 
 def _record_completion(acked: AcknowledgedOps, call: Call) -> None:
+    """Mark a successful call as acknowledged in `acked`, or remove a failed call from it."""
     if call.is_failed:
         acked.discard(call.invoke.f, call.invoke.index)
     elif call.is_ok:

@@ -61,7 +61,11 @@ class ClientPlacement(Struct, frozen=True):
     threads: int = 0
 
     def group_calls_by_node(self, history: History) -> dict[NodeId, list[Call]]:
-        """Group calls by the node that they name, or else by their client's node."""
+        """Group the history's calls by the node that they were sent to.
+
+        That is the node in the invocation or, if there is none, the node assigned to the client's
+        thread.
+        """
         calls: dict[NodeId, list[Call]] = {node: [] for node in self.nodes}
         for call in history.calls:
             process = call.invoke.process
@@ -113,7 +117,10 @@ def find_recovery_failure(
 def _explain_permanent_outage(
     code: FindingCode, message: str, faults_end: Nanos, fields: Mapping[str, Any]
 ) -> Violation:
-    """Build the violation. `faults_end` is when the last fault ended, or 0 without faults."""
+    """Build the violation for a system or node that stopped serving and never resumed.
+
+    `faults_end` is when the last fault ended, or 0 if there were no faults.
+    """
     name = "never recovered" if faults_end else "stopped working"
     context = (
         f"the last fault ended at {format_duration(faults_end)}"
@@ -127,7 +134,7 @@ def _explain_permanent_outage(
 
 
 def _group_sent_calls(calls: Iterable[Call]) -> dict[str, list[Call]]:
-    """Group the calls by `f`, omitting those that the client never sent."""
+    """Group the calls by operation name, omitting those that the client never sent."""
     sent = (call for call in calls if call.last_op.code != NOT_SENT_ERROR)
     return group_by(sent, lambda call: call.invoke.f)
 
@@ -135,10 +142,11 @@ def _group_sent_calls(calls: Iterable[Call]) -> dict[str, list[Call]]:
 def _find_unserved_groups(
     groups: Mapping[str, Sequence[Call]], faults_end: Nanos, recovery_time: Nanos
 ) -> dict[str, Nanos]:
-    """Return the groups of calls that stopped being served, with the time of their last response.
+    """Map each group of calls that stopped being served to the time of its last response.
 
-    A group qualifies if it was served at least once, and enough attempts failed that started
-    `recovery_time` after both that last response and `faults_end`.
+    A group counts as stopped if it was served at least once, and `MIN_FAILED_ATTEMPTS` later calls
+    all failed. Those calls must start at least `recovery_time` after both the last response and
+    `faults_end`.
     """
     unserved = {}
     for name, calls in groups.items():

@@ -57,7 +57,7 @@ class ThresholdChecker:
         self._nodes = tuple(nodes)
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Return the inner checker's result, or unknown if it is valid but a threshold is unmet."""
+        """Run the wrapped checker; valid becomes unknown if too few operations succeeded."""
         result = self.checker.check(history, budget)
         if result.verdict != Verdict.VALID:
             return result
@@ -71,7 +71,7 @@ class ThresholdChecker:
         return CheckResult.unknown(finding, result.data)
 
     def find_shortfalls(self, history: History) -> list[str]:
-        """Return a description of each threshold that the history does not meet."""
+        """Describe each minimum number of successful operations that the history does not reach."""
         ok_ops = [call.last_op for call in history.calls if call.is_ok]
         by_f = Counter(op.f for op in ok_ops)
         by_node = Counter(op.node for op in ok_ops if op.f in READ_OPS)

@@ -121,10 +121,11 @@ class TransactionChecker:
     def _check_with_initial_values(
         self, txns: TransactionTable, budget: CheckBudget
     ) -> CheckResult:
-        """Check registers that have an initial value.
+        """Check the isolation levels of register transactions whose keys have initial values.
 
-        If the initial value is written again, a read of it is ambiguous. The history is invalid if
-        it is invalid without those reads, or under every interpretation of them.
+        If a transaction writes the initial value again, a read of that value is ambiguous. The
+        history is invalid if it is invalid without those reads, or under every interpretation of
+        them.
         """
         likely, ambiguous = apply_initial_values(txns, self._initial)
         certain = self._check_transactions(likely.without_reads(list(ambiguous)), budget)
@@ -152,6 +153,10 @@ class TransactionChecker:
         return replace(results[0], data={**results[0].data, "assumed": [note]})
 
     def _check_transactions(self, txns: TransactionTable, budget: CheckBudget) -> CheckResult:
+        """Check parsed transactions against the requested isolation levels.
+
+        An invalid result explains the anomalous reads and dependency cycles.
+        """
         txns, counts = drop_allowed_elements(txns, self._allowed)
         reads_from = build_reads_from(txns)
         consistent = _drop_inconsistent_reads(txns, reads_from.anomalies)
@@ -194,7 +199,7 @@ class TransactionChecker:
 
 
 def _parse_allowed_anomaly(name: str) -> str:
-    """Return the canonical spelling of an anomaly's name.
+    """Return the canonical spelling of an anomaly name that the user asked to tolerate.
 
     Raises:
         ValueError: If the anomaly is unknown, or is a cycle and so cannot be allowed.
@@ -216,13 +221,14 @@ def _parse_allowed_anomaly(name: str) -> str:
 def _drop_inconsistent_reads(
     txns: TransactionTable, anomalies: Sequence[ReadAnomaly]
 ) -> TransactionTable:
+    """Exclude from checking the reads that `anomalies` shows to match no single version."""
     return txns.without_reads(
         [anomaly.read for anomaly in anomalies if anomaly.name in INCONSISTENT_READ_ANOMALIES]
     )
 
 
 def _reads_from_without_anomalies(txns: TransactionTable) -> ReadsFrom:
-    """Build the reads-from relation, discarding the single-read anomalies."""
+    """Find the writer behind each read, and ignore any reads that are anomalous in themselves."""
     return replace(build_reads_from(txns), anomalies=())
 
 
@@ -233,7 +239,10 @@ def _explain_cycles(
     levels: Collection[IsolationLevel],
     budget: CheckBudget,
 ) -> list[Violation]:
-    """Explain one cycle for each weakest violated level in `levels`, without duplicates."""
+    """Return violations that describe the dependency cycles found for `levels`.
+
+    A level is skipped if a weaker one is violated too, and each distinct cycle is described once.
+    """
     cycles = [
         AnomalyExplainer(txns).explain_cycle(
             _minimize_proof(reads_from, result.proof, level, budget), level
@@ -263,7 +272,7 @@ def _check_per_key(
 def _minimize_proof(
     reads_from: ReadsFrom, proof: CycleProof, level: IsolationLevel, budget: CheckBudget
 ) -> CycleProof:
-    """Shrink a proof until every transaction in it is necessary.
+    """Shrink the proof of a dependency cycle until every transaction in it is necessary.
 
     The result may not be minimal if the budget runs out, or the proof exceeds MAX_TXNS_TO_MINIMIZE.
     """
@@ -335,7 +344,7 @@ def _suggest_options(
 
 
 def _count_transactions(txns: TransactionTable, reads_from: ReadsFrom) -> dict[str, Any]:
-    """Count the transactions by outcome, and the keys, for the result's `data`."""
+    """Return the number of transactions with each outcome and the number of keys, for reports."""
     counts = np.bincount(txns.outcome, minlength=len(OP_TYPES)).tolist()
     ok, failed = counts[OP_TYPES.index(OK)], counts[OP_TYPES.index(FAIL)]
     return {
@@ -352,7 +361,11 @@ def _count_transactions(txns: TransactionTable, reads_from: ReadsFrom) -> dict[s
 def _summarize_levels(
     results: Mapping[IsolationLevel, LevelResult], requested: Sequence[IsolationLevel]
 ) -> dict[str, Any]:
-    """Build the `strongest`, `statement` and `models` fields described in `TransactionChecker`."""
+    """Summarize which isolation levels hold, for the `data` of the check result.
+
+    `strongest` names the strongest level that holds, `statement` is a one-line summary, and
+    `models` has the verdict for each level that was decided.
+    """
     held = [level for level in LEVELS if results[level].verdict == Verdict.VALID]
     below = {weaker for level in held for weaker in implied_levels(level)[1:]}
     strongest = next((level.name for level in held if level not in below), "none")

@@ -82,7 +82,11 @@ class CycleProof(Struct, frozen=True):
     steps: tuple[ProofStep, ...]
 
     def open_guesses(self) -> set[tuple[int, int]]:
-        """Return the `(source, target)` write orders that are assumed and not refuted."""
+        """Return the guessed write orders that this proof still depends on.
+
+        Each is a pair `(earlier writer, later writer)` of transactions. Guesses that a nested proof
+        refutes are not included.
+        """
         guesses = set()
         for step in self.steps:
             if step.rule == "guess":
@@ -142,6 +146,7 @@ class _CycleProver:
         self._step_by_edge: dict[int, ProofStep] = {}
 
     def build_proof(self) -> CycleProof:
+        """Find a cycle in the dependency graph, and return it with a reason for each edge."""
         graph = self._graph
         closing = self._find_closing_edge()
         source, target, kind, row = self._edge_fields(closing)
@@ -172,10 +177,11 @@ class _CycleProver:
         return CycleProof(steps, tuple(self._steps))
 
     def _edge_fields(self, edge: int) -> list[int]:
+        """Return the `[source, target, kind, cause]` of an edge of the dependency graph."""
         return [int(column[edge]) for column in self._graph.edges]
 
     def _find_closing_edge(self) -> int:
-        """Return an edge that closes a cycle with lower-numbered edges."""
+        """Return the number of an edge that forms a cycle together with edges added before it."""
         graph, source = self._graph, self._graph.edges.source
         if graph.has_cycle:
             return graph.edge_count - 1
@@ -193,7 +199,10 @@ class _CycleProver:
         return max([*edges.values()][[*edges].index(v) :])
 
     def _shortest_path(self, start: int, end: int, limit: int) -> list[int]:
-        """Return the edges of a shortest path between two events, using edges below `limit`."""
+        """Return the edges of a shortest path from graph node `start` to `end`.
+
+        Only edges numbered below `limit` are used.
+        """
         graph, edges = self._graph, self._graph.edges
         parent_edge = graph.select_kernel(graph_kernels.breadth_first_search)(
             *self._out_edges, edges.target, start, end, limit
@@ -237,7 +246,11 @@ class _CycleProver:
                 yield self._step_by_edge[edge]
 
     def _visibility_step(self, writer: int, row: int) -> ProofStep:
-        """Add the step that makes `writer` directly visible to the reader of read `row`."""
+        """Add and return a proof step that shows why a reader must have seen `writer`'s writes.
+
+        The reader is the transaction that performed read number `row`. The step is another read
+        from `writer`, session order or real-time order.
+        """
         reads_from = self._graph.reads_from
         reader = int(reads_from.reads[0][row])
         end = (
@@ -257,7 +270,11 @@ class _CycleProver:
         cause: int = -1,
         premises: tuple[ProofStep, ...] = (),
     ) -> ProofStep:
-        """Append the step for an edge between two events to the proof, and return it."""
+        """Append the proof step for the graph edge from `source` to `target`, and return it.
+
+        Depending on the edge's `kind`, `cause` is the row of a read, a key, or the index of a
+        refutation.
+        """
         reads_from, per_txn = self._graph.reads_from, self._graph.events_per_txn
         key, reader, writer = (
             cause if kind in (NO_CONFLICT, dependency_graph.VERSION_ORDER) else -1,

@@ -127,18 +127,22 @@ class DependencyGraph:
         self.base_edge_count = self.edge_count  # the edges that do not depend on write order
 
     def select_kernel(self, kernel: Kernel) -> Kernel:
-        """Return `kernel`, compiled if the graph is large enough to justify that."""
+        """Return the function `kernel`, JIT-compiled if the graph is large enough to benefit."""
         rows = self.txn_count + len(self.reads_from.reads[0]) + len(self.reads_from.writes[0])
         return maybe_compile(kernel, PYTHON_US_PER_ROW * rows)
 
     def end_event(self, txn: Any) -> Any:
-        """Return the end event of a transaction, or of an array of them.
+        """Return the graph node for the end of a transaction, or of each one in an array.
 
-        The start event is `events_per_txn * txn`.
+        The node for its start is `events_per_txn * txn`.
         """
         return self.events_per_txn * txn + self.events_per_txn - 1
 
     def _add_edges(self, source: Any, target: Any, kind: int, cause: Any = -1) -> None:
+        """Append edges of one kind from the nodes `source` to `target`, given as scalars or arrays.
+
+        Depending on `kind`, `cause` is the row of a read, a key, or the index of a refutation.
+        """
         count = self.edge_count + np.size(source)
         if count > len(self.edges.source):
             self._grow(count)
@@ -193,11 +197,12 @@ class DependencyGraph:
         )
 
     def add_direct_visibility_edges(self) -> None:
-        """Add the write orders implied by what each reader saw directly.
+        """Add edges that order a key's writers, based on which writers each reader saw directly.
 
-        Under monotonic atomic view, that is what its earlier reads saw. Under read atomic, it is
-        what all its reads saw, and its session and real-time predecessors if the level includes
-        them.
+        A reader that saw writer W2 but read W1's value shows that W2 precedes W1. Under monotonic
+        atomic view, a reader has seen the writers behind its earlier reads. Under read atomic, it
+        has seen those behind all its reads, and its session and real-time predecessors if the level
+        includes them.
         """
         reads_from, order = self.reads_from, self.level.order
         is_atomic = self.level.isolation == isolation_levels.READ_ATOMIC
@@ -252,7 +257,11 @@ class DependencyGraph:
             )
 
     def adjacency(self, endpoints: Column, values: Column) -> Any:
-        """Group the edges' `values` by `endpoints`; see `graph_kernels.build_adjacency`."""
+        """Build adjacency lists: for each node, the `values` of the edges that have it as endpoint.
+
+        Both arguments have one entry per edge. The result is `(offsets, values)`, where node v has
+        `values[offsets[v]:offsets[v + 1]]`.
+        """
         return self.select_kernel(graph_kernels.build_adjacency)(
             self.node_count, endpoints, values, self.edge_count
         )
@@ -274,7 +283,10 @@ class DependencyGraph:
         )
 
     def predecessors(self) -> Any:
-        """Return each node's predecessors, as the `(offsets, values)` of `build_adjacency`."""
+        """Return the predecessor lists of all graph nodes, as `(offsets, nodes)`.
+
+        The nodes with an edge to node v are `nodes[offsets[v]:offsets[v + 1]]`.
+        """
         return self.adjacency(self.edges.target, self.edges.source)
 
     # Vector clocks: for each event and chain, the last position known to precede the event, and the
@@ -287,7 +299,7 @@ class DependencyGraph:
     first_after: Column
 
     def saturate(self, *, reset: bool = True) -> bool:
-        """Apply the inference rules to a fixed point, and return False if a cycle appears.
+        """Add all edges that the isolation level forces, and return False if they form a cycle.
 
         Pass `reset=False` if exactly one edge was added since the last call. Only its consequences
         are then examined.
@@ -321,7 +333,10 @@ class DependencyGraph:
         return False
 
     def update_clocks(self, *, reset: bool) -> bool:
-        """Propagate the vector clocks (recompute them if `reset`); return False on a cycle."""
+        """Update the vector clocks that record which nodes precede and follow each graph node.
+
+        With `reset`, they are recomputed from scratch. Returns False if the graph has a cycle.
+        """
         offsets, successors, order, count = self.topological_sort()
         self.has_cycle = False
         if count < self.node_count:
@@ -340,9 +355,10 @@ class DependencyGraph:
         return True
 
     def apply_rule(self, rule: int, clocks: Any, changed: Any) -> bool:
-        """Apply one inference rule at the events flagged in `changed`, with premises from `clocks`.
+        """Add the edges that one inference rule of `graph_kernels.infer_edges` forces.
 
-        Returns False if the last edge added closes a cycle.
+        Only nodes flagged in `changed` are examined, and the vector clocks in `clocks` say which
+        nodes are known to precede them. Returns False if a new edge closes a cycle.
         """
         txn, key = self.writers.txn, self.writers.key
         rows = (txn, key, txn) if rule == NO_CONFLICT else self.reads_from.reads
@@ -355,10 +371,11 @@ class DependencyGraph:
         return not self.has_cycle
 
     def _assign_chains(self, order: Any) -> None:
-        """Partition the events into chains, and initialize the vector clocks.
+        """Partition the graph's nodes into ordered chains, and initialize the vector clocks.
 
-        The chains are the sessions. If the level ignores sessions or there are too many, a greedy
-        cover along the topological `order` is used instead.
+        Each clock has one entry per chain. The chains are the client sessions. If the level ignores
+        sessions or there are too many, a greedy cover along the topological `order` is used
+        instead.
 
         Raises:
             ClocksTooLargeError: If the clocks would exceed MAX_CLOCK_ENTRIES.
@@ -438,6 +455,11 @@ def _session_chains(
 
 
 def _index_writers(reads_from: ReadsFrom, chain: Column, position: Column) -> WriterIndex:
+    """Index the writing transactions by key, then by chain, then by position in the chain.
+
+    A chain is a totally ordered sequence of transactions. `chain` and `position` are indexed by
+    transaction.
+    """
     txn, key = reads_from.writes
     order = np.lexsort((position[txn], chain[txn], key))
     txn, key = txn[order], key[order]

@@ -36,6 +36,7 @@ ORDER_SUFFIXES = {"-realtime": " by real time", "-process": " by process order"}
 
 
 def _make_rule(name: str, headline: str) -> ConsistencyRule:
+    """Return the rule for a transaction anomaly, with its short name and report headline."""
     return ConsistencyRule(FindingCode.TRANSACTION_ANOMALY, name, headline)
 
 
@@ -50,7 +51,7 @@ ANOMALY_RULES = {  # keyed by anomaly name, or by a more specific pattern of cyc
         "a read from the future", "a transaction read its own write before it made it"
     ),
     "partial-append": _make_rule(
-        "an append without one before it in its transaction",
+        "an append is visible without an earlier one from its transaction",
         "a transaction saw only part of another's appends",
     ),
     "incompatible-order": _make_rule(
@@ -76,7 +77,7 @@ ANOMALY_RULES = {  # keyed by anomaly name, or by a more specific pattern of cyc
     ),
     "G-single": _make_rule("read skew", "a transaction missed a write that it should have seen"),
     "G-nonadjacent": _make_rule(
-        "snapshots that do not fit", "transactions saw snapshots that contradict each other"
+        "inconsistent snapshots", "transactions saw snapshots that contradict each other"
     ),
     "G2-item": _make_rule("write skew", "write skew: transactions each missed what another wrote"),
     "long-fork": _make_rule(
@@ -86,7 +87,7 @@ ANOMALY_RULES = {  # keyed by anomaly name, or by a more specific pattern of cyc
         "stale read", "stale read: a transaction missed a write committed before it began"
     ),
     "own-write-missed": _make_rule(
-        "a process does not see what it did", "a client did not see its own earlier write"
+        "a client missed its own write", "a client did not see its own earlier write"
     ),
     "lost-write": _make_rule("a lost write", "a committed write was lost"),
 }
@@ -188,7 +189,10 @@ class AnomalyExplainer:
         return "G0" + suffix, "lost-write" if is_lost else ""
 
     def _explain_overwrite(self, step: ProofStep) -> str:
-        """Explain why the target of an rw step wrote the key after the version that was read."""
+        """Explain why the version that a read-write dependency's reader saw was overwritten later.
+
+        The text lists the dependencies that order that version's writer before `step.target`.
+        """
         label_count = len(self._labels)
         writer, target = self._label(step.writer), self._label(step.target)
         text = f"{writer} wrote {self._format_key(step.key)} before {target}: "
@@ -196,7 +200,10 @@ class AnomalyExplainer:
         return text + self._format_legend(label_count)
 
     def _format_legend(self, skip: int = 0) -> str:
-        """Format the process and time of each labeled transaction, except the first `skip`."""
+        """Format a legend such as " (T1 is process 3 at 2 s)" for the transactions named so far.
+
+        The first `skip` transactions are left out.
+        """
         entries = []
         for txn, label in list(self._labels.items())[skip:]:
             op = self._call(txn).invoke
@@ -213,7 +220,7 @@ class AnomalyExplainer:
         suspects: Sequence[int],
         pattern: str = "",
     ) -> Violation:
-        """Build a violation from the transactions labeled so far.
+        """Build the violation for an anomaly, involving all transactions that `text` has named.
 
         `steps` pairs each edge to plot with its label. Of the `suspects`, the last to complete is
         highlighted, because the others may only be observers.
@@ -243,7 +250,7 @@ class AnomalyExplainer:
         return Violation(rule, message, marked, others, edges, kind=anomaly, fields=fields)
 
     def _describe_step(self, step: ProofStep) -> tuple[str, str]:
-        """Describe a step, as a clause for the message and a label for its arrow in the plot."""
+        """Describe one dependency of a cycle, as `(clause for the message, label for the plot)`."""
         a, b = self._label(step.source), self._label(step.target)
         if step.kind == "session":
             return f"{a} ran before {b} in the same process", ""
@@ -295,12 +302,12 @@ class AnomalyExplainer:
         )
 
     def _find_ordering_read(self, step: ProofStep) -> tuple[int, int, int]:
-        """Find the first list read that shows the write order of a ww step.
+        """Find the first list read that shows `step.source` appending before `step.target`.
 
         Returns:
-            The read, and the indices of the source's and the target's elements in it. If no read
-                has the target's element, this is the last read with the source's element, and the
-                target's index is -1.
+            `(read, i, j)`: the read's micro-operation index, and the positions of the two
+                transactions' elements in the list. If no read has the target's element, this is the
+                last read with the source's element, and `j` is -1.
         """
         txns, key = self._txns, step.key
         a, b = (
@@ -325,9 +332,10 @@ class AnomalyExplainer:
     # Looking up the reads and writes of a key.
 
     def _format_read(self, reader: int, key: int, writer: int) -> tuple[str, str]:
-        """Format the value that `reader` read at `key`, and the element that `writer` wrote.
+        """Format the read in which transaction `reader` saw `writer`'s write to `key`.
 
-        For a register, the two are the same.
+        Returns the whole value that was read, and the list element that `writer` appended. For a
+        register, the two are the same.
         """
         txns = self._txns
         initial = txns.initial_values[key] if txns.initial_values else None
@@ -353,7 +361,10 @@ class AnomalyExplainer:
         )
 
     def _elements_from_others(self, read: int) -> Sequence[Any]:
-        """Return the checked elements of a list read, without the reader's earlier appends."""
+        """Return the elements that a list read returned, except the reader's own earlier appends.
+
+        Elements that the check ignores because of `--allow-anomalies` are also left out.
+        """
         txns = self._txns
         own = set(map(value_key, self._written_values(txns.txn[read], txns.key[read], read)))
         elements = txns.raw_value(read)
@@ -368,15 +379,17 @@ class AnomalyExplainer:
         return [txns.raw_value(i) for i in writes if i < before]
 
     def _format_shared_key(self, step: ProofStep) -> str:
-        """Format a key that both transactions of a step wrote."""
+        """Format the name of a key that both `step.source` and `step.target` wrote."""
         txns = self._txns
         keys = (int(txns.key[i]) for i in txns.micro_ops(step.source) if txns.is_write[i])
         return self._format_key(min(key for key in keys if self._written_values(step.target, key)))
 
     def _format_key(self, key: int) -> str:
+        """Format the original name of the key with this integer ID."""
         return formatting.format_value(self._txns.key_names[key])
 
     def _label(self, txn: int) -> str:
+        """Return a transaction's name in messages (T1, T2, ...), assigning one on first use."""
         return self._labels.setdefault(txn, f"T{len(self._labels) + 1}")
 
 

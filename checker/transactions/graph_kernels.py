@@ -68,6 +68,7 @@ class EdgeColumns(NamedTuple):
 
 
 def _add_edge(edges: Any, count: int, source: int, target: int, kind: int, cause: int) -> int:
+    """Store an edge at index `count` of the `edges` arrays, and return the new edge count."""
     edges.source[count], edges.target[count] = source, target
     edges.kind[count], edges.cause[count] = kind, cause
     return count + 1
@@ -125,9 +126,11 @@ def topological_sort(node_count: int, offsets: Any, succs: Any) -> tuple[Any, in
 def greedy_chain_cover(
     order: Any, txn_count: int, per_txn: int, offsets: Any, preds: Any
 ) -> tuple[Any, Any, int]:
-    """Cover the transactions with few chains, appending each after a direct predecessor.
+    """Partition the transactions into a small number of totally ordered chains, greedily.
 
-    `order` is a topological order of the events, and `offsets` and `preds` list their predecessors.
+    Each transaction extends a chain that ends in one of its direct predecessors, if there is one.
+    `order` is a topological order of the graph's nodes, and `offsets` and `preds` list their
+    predecessors.
 
     Returns:
         Each transaction's chain, its position in that chain, and the number of chains.
@@ -306,11 +309,12 @@ def schedule_events(
     preds: Any,
     versions: Any,
 ) -> tuple[Any, int, int, int]:
-    """Schedule the events in the `preferred` order, first running whatever each one waits for.
+    """Order the starts and ends of transactions so that every read sees the right version.
 
-    An event waits for its predecessors (`offsets`, `preds`). A transaction's end also waits for the
-    starts of the remaining readers of the versions that it overwrites. With `no_conflict`, its
-    start waits for the end of any running writer of its keys.
+    These events are taken in the `preferred` order, but each first waits for its predecessors in
+    the graph (`offsets`, `preds`). A transaction's end also waits for the starts of the remaining
+    readers of the versions that it overwrites. With `no_conflict`, its start waits for the end of
+    any running writer of its keys.
 
     Returns:
         `(order, count, a, b)`, where `order[:count]` are the scheduled events. On a deadlock, `a`
@@ -403,7 +407,7 @@ def schedule_events(
 def verify_schedule(
     order: Any, per_txn: int, key_count: int, no_conflict: int, versions: Any, reads: Any
 ) -> bool:
-    """Replay the events in `order` on a store, and return whether that explains every read.
+    """Return whether running transactions' starts and ends in `order` explains every read.
 
     Each transaction must find the versions that it read when it starts. With `no_conflict`, no two
     writers of a key may overlap.

@@ -108,7 +108,10 @@ class TransactionTable(Struct, frozen=True):
         return self.history.ops[int(indices[txn])].value[self.position[micro_op]][2]
 
     def checked_indices(self, read: int) -> Sequence[int]:
-        """Return the indices of the checked elements within the list that `read` returned."""
+        """Return the positions in the list that `read` returned whose elements are checked.
+
+        These are all positions, unless elements with an allowed anomaly were dropped.
+        """
         size = self.size[read]
         return (
             range(size)
@@ -234,7 +237,10 @@ def apply_initial_values(
 
 
 def positions_in_group(group: Column) -> Column:
-    """Return the index of each row within its group. `group` must be sorted."""
+    """Return each row's index within its run of equal values in the sorted array `group`.
+
+    For example, `[5, 5, 8]` gives `[0, 1, 0]`.
+    """
     return np.arange(len(group)) - np.searchsorted(group, group)
 
 
@@ -289,9 +295,10 @@ def _parse_columns(
 
 
 def _parse_ops(history: History, invokes: Column, sources: Column) -> tuple[Any, ...]:
-    """Parse the micro-operations into the `TransactionTable` fields from `txn` to `is_list_append`.
+    """Parse the reads and writes of all transactions into the columns of a `TransactionTable`.
 
-    `sources` has the index of the history entry to parse for each transaction.
+    `sources` has the index of the history entry to parse for each transaction. The result is `(txn,
+    key, is_write, value, size, elements, value_count, key_names, is_list_append)`.
 
     Raises:
         MalformedHistoryError: If a transaction is malformed.

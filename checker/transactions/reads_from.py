@@ -98,9 +98,10 @@ class ReadsFrom(Struct, frozen=True, dict=True):
     anomalies: Sequence[ReadAnomaly] = ()
 
     def restrict_to(self, txns: list[int]) -> ReadsFrom:
-        """Return the relation among only `txns`, renumbered by their index in that list.
+        """Return the reads and writes of only `txns`, renumbered by their index in that list.
 
-        Reads from other transactions are dropped, so every level that held before still holds.
+        Reads of values that other transactions wrote are dropped, so every isolation level that
+        held before still holds.
         """
         new_id = np.full(len(self.committed) + 1, INITIAL_WRITER - 1)
         new_id[txns], new_id[INITIAL_WRITER] = np.arange(len(txns)), INITIAL_WRITER
@@ -125,7 +126,7 @@ class ReadsFrom(Struct, frozen=True, dict=True):
 
     @cached_property
     def versions(self) -> VersionIndex:
-        """The writer and the readers of each version."""
+        """An index of the transaction that wrote each version of a key, and those that read it."""
         order = np.lexsort(self.writes[::-1])
         txn, key = (column[order] for column in self.writes)
         reader, read_key, writer = self.reads
@@ -138,7 +139,10 @@ class ReadsFrom(Struct, frozen=True, dict=True):
 
 
 def build_reads_from(txns: TransactionTable) -> ReadsFrom:
-    """Find the writer behind each read, and the single-read anomalies.
+    """Match each read with the transaction that wrote its value.
+
+    The result also lists the reads that are anomalous in any transaction order, such as aborted
+    reads.
 
     Raises:
         MalformedHistoryError: If a value that was read has several possible writers.
@@ -150,9 +154,11 @@ def build_reads_from(txns: TransactionTable) -> ReadsFrom:
 def drop_allowed_elements(
     txns: TransactionTable, allowed: Collection[str]
 ) -> tuple[TransactionTable, Counter[str]]:
-    """Remove the elements behind `allowed` STRAY_ELEMENT_ANOMALIES from all list reads.
+    """Remove from list reads the elements whose anomaly the user chose to tolerate.
 
-    An element that occurs twice in its list is kept, because that is a separate anomaly.
+    This applies to elements that were never written, were aborted, or were written later by the
+    reader, if `allowed` names that anomaly. An element that occurs twice in its list is kept,
+    because that is a separate anomaly.
 
     Returns:
         The new table, and the number of affected reads for each anomaly name.
@@ -216,6 +222,7 @@ class _ReadsFromBuilder:
         self.ambiguous = possible.keys[1:][is_duplicate]
 
     def build(self) -> ReadsFrom:
+        """Match every read with its writer, and return the relation with any anomalous reads."""
         txns = self.txns
         external_reads = (
             self._external_list_reads if txns.is_list_append else self._external_register_reads
@@ -229,9 +236,10 @@ class _ReadsFromBuilder:
         )  # fmt: skip
 
     def _reads_from_rows(self, reads: Column, values: Column) -> tuple[Column, Column, Column]:
-        """Return the (reader, key, writer) columns for reads of initial or external values.
+        """Find the transaction that wrote each value in `values`, which `reads` returned.
 
-        Also records anomalies, and marks the writers as committed.
+        Returns the columns `(reader, key, writer)` for the reads of an initial value or of another
+        transaction's write. Also records anomalous reads, and marks the writers as committed.
         """
         txn = self.txns.txn
         writes = self.find_writes(reads, values, report=values != 0)
@@ -276,6 +284,7 @@ class _ReadsFromBuilder:
         return writes
 
     def _ambiguous_read_error(self, read: int) -> MalformedHistoryError:
+        """Return the error for a read whose value does not identify a single writer."""
         txns = self.txns
         value = formatting.format_value(txns.raw_value(read))
         if txns.is_list_append and None in (txns.raw_value(read) or ()):
@@ -298,16 +307,17 @@ class _ReadsFromBuilder:
         self.anomalies += map(ReadAnomaly, *(column[mask].tolist() for column in columns))
 
     def _earlier_writes(self, micro_op: int) -> list[int]:
-        """Return the earlier values that a micro-operation's transaction wrote to its key."""
+        """Return the values that the same transaction wrote to the same key before `micro_op`."""
         values = []
         while (micro_op := self.prev_write[micro_op]) >= 0:
             values.append(int(self.txns.value[micro_op]))
         return values[::-1]
 
     def _external_register_reads(self, reads: Column) -> tuple[Column, Column]:
-        """Return `(reads, values)` without the reads that saw their transaction's latest write.
+        """Select the register reads that did not return their own transaction's latest write.
 
-        A read that missed such a write is recorded as an internal anomaly.
+        Returns those reads and their values. A read that missed such a write is also recorded as an
+        `internal` anomaly.
         """
         own, value = self.prev_write[reads], self.txns.value
         is_other = (own < 0) | (value[own] != value[reads])
@@ -315,9 +325,10 @@ class _ReadsFromBuilder:
         return reads[is_other], value[reads[is_other]]
 
     def _external_list_reads(self, reads: Column) -> tuple[Column, Column]:
-        """Check the list reads, and return them with the last external element of each.
+        """Check the list reads for anomalies, and find the version that each one saw.
 
-        That element is 0 if there is none. Reads that mix their own and others' appends are
+        Returns `(reads, elements)`: for each read, the last element that another transaction
+        appended, or 0 if there is none. Reads that interleave their own and others' appends are
         dropped.
         """
         txns, size = self.txns, self.txns.size.copy()
@@ -344,8 +355,8 @@ class _ReadsFromBuilder:
     def _count_external_elements(self, read: int) -> int:
         """Return the number of elements in a list read that other transactions appended.
 
-        Returns -1 if they are mixed with the reader's appends. Records any anomalies that involve
-        those.
+        Returns -1 if they are interleaved with the reader's own appends. Also records an anomaly if
+        the reader's own appends are missing, repeated or seen too early.
         """
         txns, own = self.txns, self._earlier_writes(read)
         seen = txns.elements[txns.value[read] :][: txns.size[read]].tolist()
@@ -368,11 +379,13 @@ class _ReadsFromBuilder:
         return len(others)
 
     def _compare_lists(self, lists: Mapping[int, Sequence[int]]) -> dict[int, bool]:
-        """Check that one key's list reads, given shortest first, are prefixes of the longest.
+        """Record an anomaly for each list read of one key that is not a prefix of the longest.
+
+        `lists` maps each read to its elements, shortest list first.
 
         Returns:
-            The reads whose elements must all be checked, each mapped to whether it gives the key's
-                version order.
+            The reads whose elements must all be checked (the longest, and the anomalous ones), each
+                mapped to whether it reliably shows the order of the key's appends.
         """
         longest = next(
             (read for read in reversed([*lists]) if _first_duplicate_index(lists[read]) < 0), None
@@ -390,7 +403,11 @@ class _ReadsFromBuilder:
         return dict.fromkeys(divergent, False) | ({} if longest is None else {longest: is_ordered})
 
     def _check_full_lists(self, is_ordered: Mapping[int, bool], size: Column) -> None:
-        """Check all elements of the reads in `is_ordered`, and store their version order."""
+        """Check every element of some list reads for anomalies, and derive the order of appends.
+
+        `is_ordered` maps each read to check to whether it reliably shows that order, which is
+        stored in `self.version_order`. `size` has the number of elements to check, by read.
+        """
         txn = self.txns.txn
         reads, values, index = self.expand_elements(np.array(sorted(is_ordered), np.int64), size)
         # `_reads_from_rows` reports the last element, but treats null as an empty list.
@@ -411,7 +428,10 @@ class _ReadsFromBuilder:
         self.version_order = self.txns.key[reads[rows]], txn[writes[rows]]
 
     def expand_elements(self, reads: Column, size: Column) -> tuple[Column, Column, Column]:
-        """Return the columns (read, element, index) for each read's first `size` elements."""
+        """Flatten list reads into one row per element, as the columns `(read, element, index)`.
+
+        Only the first `size[read]` elements of each read are included.
+        """
         reads = np.repeat(reads, size[reads])
         index = positions_in_group(reads)
         return reads, self.txns.elements[self.txns.value[reads] + index], index

@@ -147,7 +147,10 @@ def _implied_result(
 
 
 def _check_by_inference(reads_from: ReadsFrom, level: IsolationLevel) -> LevelResult:
-    """Check a level up to causal consistency, which one round of inference decides."""
+    """Check an isolation level no stronger than causal consistency, without any search.
+
+    One round of inferring dependency edges decides these levels.
+    """
     # Try the session variant first: its clocks are smaller, and it usually holds.
     if level == IsolationLevel(CAUSAL):
         result = _check_by_inference(reads_from, IsolationLevel(CAUSAL, SESSION_ORDER))
@@ -167,7 +170,10 @@ def _check_by_inference(reads_from: ReadsFrom, level: IsolationLevel) -> LevelRe
 
 
 def _valid_result(graph: DependencyGraph, order: Any) -> LevelResult:
-    """Build a valid result, converting an order of graph nodes to committed starts and ends."""
+    """Return a valid result whose witness is `order`, a topological order of the graph's nodes.
+
+    The witness lists the start (2t) and end (2t + 1) of each committed transaction t.
+    """
     order = order[order < graph.events_per_txn * graph.txn_count]
     order = order[graph.reads_from.committed[order // graph.events_per_txn]]
     return LevelResult(
@@ -225,9 +231,10 @@ def _applies_to_level(result: LevelResult, stronger: IsolationLevel, level: Isol
 
 
 def _estimate_commit_times(reads_from: ReadsFrom) -> Any:
-    """Estimate each transaction's commit time, in doubled ranks, to guide the scheduler.
+    """Estimate when each transaction committed, so that the search tries a likely order first.
 
-    A transaction commits by its return and by those of its readers. It cannot commit inside the
+    Times are positions in the history, doubled so that a time can fall between two entries. A
+    transaction commits before it returns and before its readers return. It cannot commit inside the
     forward zone of another version of a key that it wrote, which runs from that version's first
     return to its last call (Gibbons and Korach 1997).
     """
@@ -276,10 +283,10 @@ class _WriteOrderSearch:
         self._guess_count = 0
 
     def solve(self, max_guesses: int | None = None) -> LevelResult:
-        """Decide the level by inference, scheduling and guessing write orders.
+        """Decide whether the isolation level holds, by searching for the order of writes.
 
-        The result is unknown if the budget runs out, or after `max_guesses` guesses (None for no
-        limit).
+        The search infers the forced orders, and guesses the others with backtracking. The result is
+        unknown if the budget runs out, or after `max_guesses` guesses (None for no limit).
         """
         graph, txn_id = self._graph, self._graph.reads_from.txn_id
         refutations: list[CycleProof] = []
@@ -321,18 +328,20 @@ class _WriteOrderSearch:
             is_acyclic = graph.saturate(reset=False)
 
     def try_schedule(self, swaps: int) -> LevelResult | None:
-        """Return a valid result if scheduling succeeds within `swaps` swaps, or else None.
+        """Try to quickly find a transaction order that explains every read, without inference.
 
-        Always returns None for parallel snapshot isolation, which needs the vector clocks first.
+        At most `swaps` pairs of writers are reordered. Returns a valid result on success, and
+        otherwise None. Always returns None for parallel snapshot isolation, which needs the vector
+        clocks first.
         """
         outcome = None if self._is_psi else self._schedule_with_swaps(swaps)
         return outcome if isinstance(outcome, LevelResult) else None
 
     def _schedule_with_swaps(self, max_swaps: int) -> LevelResult | tuple[int, int]:
-        """Schedule repeatedly, swapping the two writers behind each failure.
+        """Try to order the transactions; whenever two writers conflict, swap them and try again.
 
         Returns a valid result on success, and otherwise the first conflicting pair of writers. The
-        swaps are undone in either case.
+        edges added for the swaps are removed in either case.
         """
         graph = self._graph
         count = graph.edge_count
@@ -351,7 +360,11 @@ class _WriteOrderSearch:
         return outcome if isinstance(outcome, LevelResult) else first
 
     def _schedule_once(self) -> LevelResult | tuple[int, int]:
-        """Schedule all events, and return a valid result or the conflicting pair of writers."""
+        """Make one attempt to order the transactions so that every read is explained.
+
+        Returns a valid result on success. Otherwise returns two writers whose order caused the
+        failure, where -1 means that there is no such pair.
+        """
         graph = self._graph
         reads_from, versions = graph.reads_from, graph.reads_from.versions
         if self._is_psi:  # Ignore the writes: any topological order is a candidate.

@@ -96,7 +96,11 @@ class BankChecker(IndependentChecker):
         self._allow_negative = negative
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """Check each read. `data` counts errors by type, with the first, worst and last."""
+        """Check that every read of the accounts shows valid balances with the expected total.
+
+        The result's `data` counts the bad reads by type of error, with the first, worst and last of
+        each.
+        """
         reads = sort_by_completion(ok_calls(calls, "read"))
         balances = [_parse_balances(read) for read in reads]
         first = next(filter(None, balances), {})
@@ -165,7 +169,11 @@ def _check_read(
     total: int,
     allow_negative: bool,
 ) -> BadBankRead | None:
-    """Return the first error in a read, testing in the same order as Jepsen."""
+    """Return what is wrong with a read of all account balances, or None if it is valid.
+
+    As in Jepsen, the checks run in this order: unknown account, null balance, wrong total, negative
+    balance.
+    """
     unknown = [account for account in balances if account not in accounts]
     if unknown and accounts:
         description = f"accounts that do not exist: {', '.join(unknown)}"
@@ -198,6 +206,7 @@ def _check_read(
 
 
 def _summarize_errors(errors: Sequence[BadBankRead]) -> dict[str, Any]:
+    """Map each type of bad read to its count and its first, worst and last examples."""
     report: dict[str, Any] = {}
     for name, group in group_by(errors, lambda error: error.type).items():
         worst = max(group, key=lambda error: error.severity)
@@ -222,7 +231,11 @@ def _serialize_error(error: BadBankRead) -> dict[str, Any]:
 def _explain_first_error(
     errors: Sequence[BadBankRead], total: int, calls: Sequence[Call]
 ) -> Violation:
-    """Build the violation for the first error, with the transfers that it may have half seen."""
+    """Build the violation for the first bad read of the account balances.
+
+    If the total is wrong, the violation lists transfers of which the read may have seen only one
+    side.
+    """
     error, more = errors[0], len(errors) - 1
     read = error.read
     suspects = _find_suspect_transfers(error, total, calls) if error.type == WRONG_TOTAL else []
@@ -236,7 +249,9 @@ def _explain_first_error(
     if more:
         message += f" (and {formatting.pluralize(more, 'more read')})"
     edges = [make_edge(txn, read, "seen", "one account after the transfer") for txn in suspects]
-    edges += [make_edge(read, txn, "unseen", "the other before it") for txn in suspects]
+    edges += [
+        make_edge(read, txn, "unseen", "the other account before the transfer") for txn in suspects
+    ]
     rule = ConsistencyRule(
         ERROR_CODES[error.type],
         ERROR_LABELS[error.type][0],
@@ -251,7 +266,10 @@ def _explain_first_error(
 
 
 def _find_suspect_transfers(error: BadBankRead, total: int, calls: Sequence[Call]) -> list[Call]:
-    """Return the latest transfers before a read's end whose amount equals the discrepancy."""
+    """Return the latest transfers that could explain a read's wrong total.
+
+    These started before the read returned, and their amount equals the difference from `total`.
+    """
     amount, end = abs(error.detail - total), error.read.end_time
     return [
         call

@@ -40,7 +40,10 @@ class CounterBoundsChecker(IndependentChecker):
     operations = ("add", "read")
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """Check each read. `data` lists `reads` and `errors` as `[min, value, max]`."""
+        """Check that each read of a counter lies within the bounds that the adds allow.
+
+        The result's `data` lists all `reads`, and the `errors` among them, as `[min, value, max]`.
+        """
         adds = [call for call in calls if call.invoke.f == "add" and not call.is_failed]
         acked = ok_calls(adds, "add")
         inc_invoked = _cumulative_sum((parse_amount(add.invoke), add.invoke.time) for add in adds)
@@ -76,6 +79,10 @@ def _cumulative_sum(amounts: Iterable[tuple[int, int]]) -> Callable[[int], int]:
 def _explain_out_of_bounds(
     read: Call, bounds: Sequence[int], calls: Sequence[Call], count: int
 ) -> Violation:
+    """Build the violation for a counter read that is too high or too low.
+
+    `bounds` is `[min, value read, max]`, and `count` is the total number of such reads.
+    """
     lowest, value, highest = bounds
     fields = {"value": value, "lower_bound": lowest, "upper_bound": highest, "count": count}
     suffix = total_suffix(count, "such reads")

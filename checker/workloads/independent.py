@@ -60,7 +60,10 @@ class IndependentChecker:
         raise NotImplementedError
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check all keys. The verdict is unknown if an operation is not part of the workload."""
+        """Run `check_key` on the calls of each key, and merge the results.
+
+        The verdict is unknown if an operation is not part of the workload.
+        """
         calls = history.calls
         if not history.is_time_ordered:
             calls = sorted(calls, key=lambda call: call.invoke.time)
@@ -86,6 +89,7 @@ class IndependentChecker:
 
 
 def _merge_key_results(history: History, key_results: dict[Any, KeyResult]) -> CheckResult:
+    """Combine the results for individual keys into one result with the worst verdict."""
     if not key_results:
         message = "the history has no client operations"
         return CheckResult.unknown(FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message))
@@ -121,6 +125,7 @@ def _merge_key_results(history: History, key_results: dict[Any, KeyResult]) -> C
 
 
 def _prefix_with_key(key: Any, message: str) -> str:
+    """Prefix a message with "key K: ", unless `key` is UNSET because the workload has no keys."""
     return message if key is UNSET else f"key {formatting.format_value(key)}: {message}"
 
 

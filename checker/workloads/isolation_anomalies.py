@@ -59,7 +59,11 @@ class LongForkChecker(IndependentChecker):
     operations = ("read", "write", "txn")
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """Find forks. `data` also counts the reads that saw no key (early) or all keys (late)."""
+        """Check that no two reads saw two writes in opposite orders (a long fork).
+
+        The result's `data` also counts the reads that saw none of their keys (early) or all of them
+        (late).
+        """
         writers, groups, ambiguity = _index_txns(calls)
         reads = [(group, read) for group, group_reads in groups.items() for read in group_reads]
         data: dict[str, Any] = {
@@ -93,11 +97,12 @@ class _GroupRead(Struct, frozen=True):
 def _index_txns(
     calls: Sequence[Call],
 ) -> tuple[dict[Hashable, Call], dict[Any, list[_GroupRead]], str]:
-    """Index the transactions of the long-fork workload.
+    """Index the writes and reads of the long-fork workload.
 
     Returns:
-        The writer of each key; the reads of each group of keys; and a message if a key was written
-            more than once, which makes the reads ambiguous, or else "".
+        `(writers, reads, ambiguity)`: the call that wrote each key; the successful reads, by the
+            set of keys that they read; and a message if a key was written more than once, or else
+            "".
     """
     writers: dict[Hashable, Call] = {}
     groups: dict[frozenset[Hashable], list[_GroupRead]] = {}
@@ -124,6 +129,7 @@ def _index_txns(
 
 
 def _parse_micro_ops(op: Op) -> Sequence[Sequence[Any]]:
+    """Return a transaction's `[f, key, value]` triples, or raise MalformedHistoryError."""
     mops = op.value
     seq_types = (list, tuple)
     is_valid = isinstance(mops, seq_types) and all(
@@ -150,6 +156,10 @@ def _find_forks(reads: Sequence[_GroupRead]) -> list[tuple[_GroupRead, _GroupRea
 def _explain_fork(
     first: _GroupRead, second: _GroupRead, writers: Mapping[Hashable, Call], count: int
 ) -> Violation:
+    """Build the violation for two reads that each saw a write that the other missed.
+
+    `writers` has the call that wrote each key, and `count` is the total number of such pairs.
+    """
     key_a, key_b = (
         sort_values(first.present_keys - second.present_keys)[0],
         sort_values(second.present_keys - first.present_keys)[0],
@@ -159,7 +169,7 @@ def _explain_fork(
         f"{format_process(first.call)} saw the write of key {label_a} and not that of key "
         f"{label_b}, "
     )
-    message += f"{format_process(second.call)} the other way round"
+    message += f"but {format_process(second.call)} saw the opposite"
     edges: list[DependencyEdge] = []
     for key, label, has_key, lacks_key in (
         (key_a, label_a, first, second),
@@ -193,7 +203,10 @@ class CausalReverseChecker(IndependentChecker):
     operations = ("write", "read")
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """Check each read. `data["errors"]` lists the invalid reads and their missing values."""
+        """Check that a read that sees a write also sees all writes acknowledged before it began.
+
+        The result's `data["errors"]` lists the invalid reads and their missing values.
+        """
         writes: dict[Hashable, Call] = {}
         for call in filter_calls(calls, "write"):
             writes.setdefault(freeze_element(call.invoke.value), call)
@@ -232,6 +245,7 @@ class CommentsChecker(CausalReverseChecker):
 
 
 def _explain_missing_write(read: Call, latest: Call, write: Call) -> Violation:
+    """Build the violation for a read that saw the write `latest` but not the earlier `write`."""
     new, old = (
         formatting.format_value(latest.invoke.value),
         formatting.format_value(write.invoke.value),
@@ -271,7 +285,11 @@ class SequentialChecker(IndependentChecker):
     operations = ("write", "add", "insert", "read")
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """Check each read. `data` counts the reads that found all, some or none of the parts."""
+        """Check that no read found a client's later insert but missed its earlier one.
+
+        Each key consists of several parts, which are inserted in order. The result's `data` counts
+        the reads that found all, some or none of the parts.
+        """
         rows = [(call, *_split_key_value(call.last_op)) for call in ok_calls(calls, "read")]
         for call, _, parts in rows:
             if not isinstance(parts, (list, type(None))):
@@ -304,6 +322,7 @@ def _split_key_value(op: Op) -> tuple[Any, Any]:
 
 
 def _has_trailing_null(parts: Sequence[Any]) -> bool:
+    """Return whether a None appears anywhere after a value that is not None."""
     first = next((i for i, part in enumerate(parts) if part is not None), len(parts))
     return None in parts[first:]
 
@@ -311,18 +330,18 @@ def _has_trailing_null(parts: Sequence[Any]) -> bool:
 def _explain_missing_part(
     read: Call, key: Any, parts: Sequence[Any], calls: Sequence[Call]
 ) -> Violation:
-    """Build the violation for a read that missed an earlier part.
+    """Build the violation for a read that found a later insert of a key but not an earlier one.
 
-    The key may have been written by one operation for all parts, or by one for each part.
+    `parts` has what the read found for each insert, latest first, with None if it was absent. The
+    key may have been written by one operation for all parts, or by one for each part.
     """
     missing = max(i for i, part in enumerate(parts) if part is None)
     present = max(i for i, part in enumerate(parts[:missing]) if part is not None)
     later = formatting.format_value(parts[present])
     message = (
         f"{format_process(read)} found {later} of key {formatting.format_value(key)}, and then "
-        "not what had been "
+        "not what had been inserted before it"
     )
-    message += "inserted before it"
     rule = ConsistencyRule(
         FindingCode.EARLIER_WRITE_MISSING,
         "earlier part missing",
@@ -340,6 +359,7 @@ def _explain_missing_part(
 
 
 def _has_key(op: Op, key: Any) -> bool:
+    """Return whether `key` is an op's `key` field, its value, or the first item of its value."""
     return (
         op.key == key or op.value == key or (isinstance(op.value, list) and op.value[:1] == [key])
     )
@@ -361,7 +381,7 @@ class CausalChecker(IndependentChecker):
     operations = ("read-init", "read", "write")
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check all keys. The verdict is unknown if no operation succeeded."""
+        """Check causal order on each key. The verdict is unknown if no operation succeeded."""
         if not any(call.is_ok for call in history.calls):
             return CheckResult.unknown(
                 FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("no operation succeeded")
@@ -369,7 +389,10 @@ class CausalChecker(IndependentChecker):
         return super().check(history, budget)
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """Check the calls in order. `data["error"]` describes the first violation."""
+        """Check that each call on a key follows its predecessor, and that reads see the last write.
+
+        The result's `data["error"]` describes the first violation.
+        """
         value: Any = 0
         pending: list[Any] = []
         last: Call | None = None
@@ -417,8 +440,12 @@ class CausalChecker(IndependentChecker):
 def _causal_failure(
     call: Call, previous: Call | None, code: FindingCode, name: str, error: str
 ) -> KeyResult:
+    """Build the invalid result for a call that violates causal order after `previous`.
+
+    `name` is the short name of the violated rule, and `error` says what the call did wrong.
+    """
     related = () if previous is None else (previous,)
-    edges = tuple(make_edge(prior, call, "process", "the one before") for prior in related)
+    edges = tuple(make_edge(prior, call, "process", "previous operation") for prior in related)
     message = f"{format_process(call)}'s {call.invoke.f} {error}"
     rule = ConsistencyRule(code, name, f"causal order is broken: a {call.invoke.f} {error}")
     return KeyResult({"error": message}, Violation(rule, message, call, related, edges))
@@ -439,7 +466,10 @@ class WriteSkewChecker(IndependentChecker):
     operations = ("insert",)
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """Check the inserts. `data` counts the keys with one successful insert and with more."""
+        """Check that at most one of the conditional inserts for each key succeeded.
+
+        The result's `data` counts the keys with one successful insert, and those with more.
+        """
         by_key = group_by(calls, lambda call: freeze_element(_split_key_value(call.invoke)[0]))
         inserts = {key: ok_calls(key_calls, "insert") for key, key_calls in by_key.items()}
         illegal = {key: oks for key, oks in inserts.items() if len(oks) > 1}
@@ -460,7 +490,8 @@ class WriteSkewChecker(IndependentChecker):
             f"{format_process(first)} and {format_process(second)} both inserted a row of key "
             f"{formatting.format_value(key)}, "
         )
-        message += "which each does only if there is none" + total_suffix(len(illegal), "such keys")
+        message += "although each inserts only if the key has no row"
+        message += total_suffix(len(illegal), "such keys")
         edges = (
             make_edge(first, second, "rw", "found no row"),
             make_edge(second, first, "rw", "found no row"),

@@ -78,10 +78,11 @@ class KafkaChecker(IndependentChecker):
     operations = (*TXN_OPS, *ASSIGN_OPS, "crash", "debug-topic-partitions")
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """Find all anomalies.
+        """Check the sends and polls for lost, duplicated, reordered and aborted messages.
 
-        `data` has the count and the first examples of each type, and the worst real-time lag: the
-        longest time for which a poll missed a message that was already in the log.
+        The result's `data` has the count and the first examples of each type of anomaly, and the
+        worst real-time lag: the longest time for which a poll missed a message that was already in
+        the log.
         """
         all_txns = [_parse_txn(call, history) for call in calls]
         logs = KafkaLogIndex([txn for txn in all_txns if txn.call.invoke.f in TXN_OPS])
@@ -175,7 +176,7 @@ def _summarize_errors(
 def _make_anomaly(
     name: str, txns: Sequence[KafkaTxn], text: str, detail: dict[str, Any], *edge_kinds: str
 ) -> KafkaAnomaly:
-    """Build an anomaly that is attributed to the last of `txns`.
+    """Build a Kafka anomaly with Jepsen's `name`, and blame it on the last of `txns`.
 
     `edge_kinds` labels the edge from each transaction to the next, wrapping around to the first.
     The default is one edge in process order.
@@ -211,6 +212,11 @@ def _info_txn_causes(logs: KafkaLogIndex) -> list[Any]:
 
 
 def _parse_txn(call: Call, history: History) -> KafkaTxn:
+    """Extract the records that a Kafka operation sent and polled.
+
+    Raises:
+        MalformedHistoryError: If a micro-operation is neither a valid send nor a valid poll.
+    """
     if call.invoke.f not in TXN_OPS:
         return KafkaTxn(call, {}, {})
     op = call.invoke if call.result is None else call.last_op
@@ -242,6 +248,7 @@ def _parse_txn(call: Call, history: History) -> KafkaTxn:
 
 
 def _validate_records(records: Any, call: Call) -> Any:
+    """Return a poll's `records` if they are `[offset, value]` pairs, and raise otherwise."""
     if isinstance(records, (list, tuple)) and all(
         isinstance(pair, (list, tuple)) and len(pair) == 2 and isinstance(pair[0], int | None)
         for pair in records
@@ -254,6 +261,7 @@ def _validate_records(records: Any, call: Call) -> Any:
 
 
 def _list_messages(records: RecordsByKey) -> list[LogMessage]:
+    """Flatten records into `(log key, message value)` pairs, dropping the offsets."""
     return [(key, value) for key, key_records in records.items() for _, value in key_records]
 
 
@@ -304,6 +312,7 @@ class KafkaLogIndex:
 
 
 def _find_aborted_reads(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
+    """Yield an anomaly (G1a) for each polled message whose send had failed."""
     for (key, value), reader in logs.first_readers.items():
         writer = logs.writers.get((key, value))
         if writer is not None and writer.call.is_failed:
@@ -315,6 +324,7 @@ def _find_aborted_reads(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
 
 
 def _find_inconsistent_offsets(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
+    """Yield an anomaly for each log offset at which clients saw different messages."""
     for key, log in logs.entries.items():
         for index, (offset, values) in enumerate(log):
             if len(values) > 1:
@@ -341,6 +351,7 @@ def _find_reporting_txns(
 
 
 def _find_duplicates(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
+    """Yield an anomaly for each message that appears at more than one offset of its log."""
     for key, log in logs.entries.items():
         for value, indexes in logs.indexes[key].items():
             if len(indexes) > 1:
@@ -390,6 +401,7 @@ def _find_lost_writes(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
 
 
 def _find_precommitted_reads(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
+    """Yield an anomaly wherever a transaction polled a message that it had sent itself."""
     for txn in logs.txns:
         for key, sent in txn.sent.items():
             own = {value for _, value in sent} & {value for _, value in txn.polled.get(key, ())}
@@ -416,10 +428,11 @@ def _check_order_within_txns(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
 def _check_consecutive(
     logs: KafkaLogIndex, f: str, key: str, value: Hashable, next_value: Hashable, *txns: KafkaTxn
 ) -> Iterator[KafkaAnomaly]:
-    """Yield an anomaly unless `next_value` directly follows `value` in the log.
+    """Yield an anomaly unless message `next_value` directly follows `value` in log `key`.
 
-    `txns` is the one transaction that has both messages, or two consecutive ones. A producer may
-    skip offsets between transactions.
+    `f` ("poll" or "send") is how one client handled the two messages in succession. `txns` is the
+    one transaction that has both, or two consecutive ones. A producer may skip offsets between
+    transactions.
     """
     i, j = logs.position.get((key, value)), logs.position.get((key, next_value))
     prefix = "int-" if len(txns) == 1 else ""
@@ -481,9 +494,10 @@ def _find_unseen_messages(logs: KafkaLogIndex) -> UnseenMessages:
 
 
 def _find_empty_final_polls(all_txns: Sequence[KafkaTxn]) -> dict[str, KafkaTxn]:
-    """Return the last poll of each key by an assigned consumer, if it returned no records.
+    """Map each log key to its last poll, if that poll returned no records at all.
 
-    Polls by subscribers prove nothing, because the key may have moved to another consumer.
+    Only consumers that were explicitly assigned the key count. Polls by subscribers prove nothing,
+    because the key may have moved to another consumer.
     """
     assigned: dict[Any, list[str]] = {}
     last: dict[str, KafkaTxn] = {}
@@ -499,7 +513,11 @@ def _find_empty_final_polls(all_txns: Sequence[KafkaTxn]) -> dict[str, KafkaTxn]
 def _find_undelivered(
     logs: KafkaLogIndex, unseen: UnseenMessages, empty_polls: Mapping[str, KafkaTxn]
 ) -> Iterator[KafkaAnomaly]:
-    """Yield unseen messages that are lost: a consumer later polled to the end of their log."""
+    """Yield an anomaly for each acknowledged message that is certainly lost.
+
+    No client polled the message, although a consumer polled to the end of its log after it was
+    sent.
+    """
     for key, values in unseen.items():
         for value in values:
             send, poll = logs.writers[key, value], empty_polls.get(key)
@@ -554,6 +572,11 @@ def _find_cycles(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
 
 
 def _worst_realtime_lag(all_txns: Sequence[KafkaTxn]) -> dict[str, Any]:
+    """Find the poll that was furthest behind: the one that missed the oldest known message.
+
+    Returns the poll's `time`, `process` and `key`, and the age of that message as `lag`. Times are
+    in seconds.
+    """
     txns = sorted(
         (txn for txn in all_txns if not txn.call.is_failed), key=lambda txn: txn.call.end_time
     )

@@ -117,7 +117,7 @@ class BroadcastChecker(SetFullChecker):
     name = "broadcast"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the history, and report how long messages took to appear in every read."""
+        """Check that no broadcast message was lost, and report the time until all reads had it."""
         ops = [replace(op, f="add") if op.f == "broadcast" else op for op in history.ops]
         result = super().check(History(ops), budget)
         latencies = result.data.get("stable-latencies")
@@ -141,10 +141,10 @@ class FinalSumChecker(IndependentChecker):
     operations = ("add", "read")
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """Check the final reads.
+        """Check that each node's final read of the counter is a possible sum of the adds.
 
-        `data` has the `acceptable` sums as `[lowest, highest]` ranges, and the invalid reads as
-        `errors`.
+        The result's `data` has the `acceptable` sums as `[lowest, highest]` ranges, and the invalid
+        reads as `errors`.
         """
         adds = filter_calls(calls, "add")
         acked_sum = sum(parse_amount(call.invoke) for call in adds if call.is_ok)

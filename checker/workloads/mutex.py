@@ -61,7 +61,10 @@ class MutexChecker(IndependentChecker):
         self._lease, self._session_bound = lease, session_bound
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """Check one lock. `data` counts acquisitions, overlapping holds and stale tokens."""
+        """Check that one lock never had two holders, and that its fencing tokens increased.
+
+        The result's `data` counts acquisitions, overlapping holds and stale tokens.
+        """
         holds = sorted(self._find_holds(calls), key=lambda hold: hold.start)
         overlaps = _find_overlaps(holds)
         stale = _find_stale_tokens([hold.acquire for hold in holds])
@@ -81,6 +84,7 @@ class MutexChecker(IndependentChecker):
         )
 
     def _find_holds(self, calls: Sequence[Call]) -> list[LockHold]:
+        """Return the periods during which a process certainly held the lock, one per acquire."""
         holds: list[LockHold] = []
         holding: dict[Any, Call] = {}  # The acquire of each process that holds the lock.
         for call in calls:
@@ -95,10 +99,15 @@ class MutexChecker(IndependentChecker):
         return holds + [self._make_hold(acquire, FOREVER) for acquire in unreleased]
 
     def _make_hold(self, acquire: Call, end: Nanos) -> LockHold:
+        """Return the period in which `acquire` held the lock: until `end` or lease expiry."""
         lease_end = FOREVER if self._lease is None else acquire.invoke.time + self._lease
         return LockHold(acquire, min(end, lease_end))
 
     def _explain_two_holders(self, first: LockHold, second: LockHold, count: int) -> Violation:
+        """Build the violation for two processes that held the lock at the same time.
+
+        `count` is the total number of such overlaps.
+        """
         held_for = format_duration(second.start - first.start)
         message = (
             f"{format_process(second.acquire)} got the lock, which "
@@ -109,7 +118,7 @@ class MutexChecker(IndependentChecker):
             message += ". If the lock expires, set its duration, such as `lease: 10s`"
         edges = (
             make_edge(first.acquire, second.acquire, "rt", "held the lock"),
-            make_edge(second.acquire, first.acquire, "order", "held it, too"),
+            make_edge(second.acquire, first.acquire, "order", "also held the lock"),
         )
         rule = ConsistencyRule(
             FindingCode.TWO_LOCK_HOLDERS,
@@ -143,16 +152,16 @@ def _find_abandoned_lock(calls: Sequence[Call], holds: Sequence[LockHold]) -> Fi
 
 
 def _find_overlaps(holds: Sequence[LockHold]) -> list[tuple[LockHold, LockHold]]:
-    """Return `(earlier, later)` pairs of overlapping holds, which must be sorted by start.
+    """Return `(earlier, later)` pairs of periods in which two processes held the same lock.
 
-    Each hold is compared with the earlier hold that ends last.
+    `holds` must be sorted by start. Each is compared with the earlier hold that ends last.
     """
     pairs = zip(running_max(holds, lambda hold: hold.end), holds[1:], strict=False)
     return [(last, hold) for last, hold in pairs if hold.start < min(last.end, hold.end)]
 
 
 def _find_stale_tokens(acquires: Sequence[Call]) -> list[tuple[Call, Call]]:
-    """Return `(earlier, later)` pairs of acquires whose tokens did not increase."""
+    """Return `(earlier, later)` pairs of lock acquires whose fencing tokens did not increase."""
     with_token = [call for call in acquires if as_int(call.result) is not None]
     greatest = index_max_before(with_token, lambda call: call.result)
     first_by_token: dict[int, Call] = {}
@@ -168,6 +177,10 @@ def _find_stale_tokens(acquires: Sequence[Call]) -> list[tuple[Call, Call]]:
 
 
 def _explain_stale_token(earlier: Call, call: Call, count: int) -> Violation:
+    """Build the violation for an acquire whose fencing token is not above that of `earlier`.
+
+    `count` is the total number of such acquires.
+    """
     message = (
         f"{format_process(call)} got the lock with token {call.result}, after "
         f"{format_process(earlier)} had got it "

@@ -58,7 +58,11 @@ class TotalQueueChecker(IndependentChecker):
         self._allow_duplicates = duplicates
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """Check one queue. `data` has the lost, unexpected, duplicated and recovered values."""
+        """Check that every acknowledged value was dequeued, and that no unknown value was.
+
+        The result's `data` lists the lost, unexpected and duplicated values, and those that were
+        dequeued although their enqueue was not acknowledged (recovered).
+        """
         enqueues = filter_calls(calls, "enqueue")
         acked = ok_calls(enqueues, "enqueue")
         attempted = Counter(freeze_element(call.invoke.value) for call in enqueues)
@@ -141,6 +145,7 @@ def _explain_duplicate(
 
 
 def _unexpected_value_rule(name: str, value: Hashable) -> ConsistencyRule:
+    """Return the rule, called `name`, that a queue violates by delivering an unknown value."""
     return ConsistencyRule(
         FindingCode.ELEMENT_UNEXPECTED,
         name,
@@ -151,7 +156,11 @@ def _unexpected_value_rule(name: str, value: Hashable) -> ConsistencyRule:
 def _find_loss_ambiguity(
     lost_count: int, calls: Sequence[Call], last_enqueue_time: int
 ) -> Finding | None:
-    """Return the reason why values that were never dequeued may not be lost, if there is one."""
+    """Return why the history cannot prove that values that were never dequeued are lost.
+
+    Either a drain got no response, or no client found the queue empty after the last enqueue.
+    Returns None if the loss is certain.
+    """
     missing = f"{formatting.pluralize(lost_count, 'acknowledged value')} never left the queue"
     if any(call.invoke.f == "drain" and call.is_indeterminate for call in calls):
         return FindingCode.AMBIGUOUS_HISTORY.finding(
@@ -166,6 +175,7 @@ def _find_loss_ambiguity(
 
 
 def _shows_empty_queue(call: Call) -> bool:
+    """Return whether a call is a successful drain, or a dequeue that found the queue empty."""
     if call.is_failed:
         return call.invoke.f == "dequeue" and call.last_op.code in EMPTY_QUEUE_ERRORS
     is_empty = call.invoke.f == "dequeue" and call.result is None
@@ -175,6 +185,7 @@ def _shows_empty_queue(call: Call) -> bool:
 def _explain_lost_value(
     lost: Counter[Hashable], acked: Sequence[Call], calls: Sequence[Call]
 ) -> Violation:
+    """Build the violation for the first acknowledged value that was never dequeued."""
     enqueue = next(call for call in acked if freeze_element(call.invoke.value) in lost)
     empty_read = max(filter(_shows_empty_queue, calls), key=lambda call: call.invoke.time)
     value = formatting.format_value(enqueue.invoke.value)
@@ -206,7 +217,11 @@ class UnorderedQueueChecker(IndependentChecker):
     operations = TotalQueueChecker.operations
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """Check one queue. As in Jepsen, `data` has either the `final-queue` or the `error`."""
+        """Check that each dequeued value had been enqueued, and was not dequeued too often.
+
+        As in Jepsen, the result's `data` has either the remaining values (`final-queue`) or the
+        `error`.
+        """
         enqueues = [call for call in filter_calls(calls, "enqueue") if not call.is_failed]
         by_value = group_by(enqueues, lambda enqueue: freeze_element(enqueue.invoke.value))
         consumed: dict[Hashable, list[Call]] = {}
@@ -238,8 +253,8 @@ def _explain_impossible_dequeue(
     if earlier:
         message += f", which {format_process(earlier[0])} had already dequeued"
         edges = (
-            make_edge(earlier[0], dequeue, "order", "took it"),
-            make_edge(dequeue, earlier[0], "order", "took it"),
+            make_edge(earlier[0], dequeue, "order", "took the same value"),
+            make_edge(dequeue, earlier[0], "order", "took the same value"),
         )
         headline = (
             f"the queue delivered {formatting.format_value(value)} more often than it was enqueued"

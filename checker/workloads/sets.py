@@ -55,7 +55,10 @@ class SetChecker(IndependentChecker):
     operations = ("add", "read")
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """Check the final read. `data` has each class of elements as a count and as intervals."""
+        """Check that the last read of a set has every acknowledged element, and no unknown one.
+
+        The result's `data` lists and counts the ok, lost, unexpected and recovered elements.
+        """
         adds = {freeze_element(call.invoke.value) for call in calls if call.invoke.f == "add"}
         acked = {freeze_element(call.invoke.value): call for call in ok_calls(calls, "add")}
         reads = ok_calls(calls, "read")
@@ -147,7 +150,11 @@ class SetFullChecker(IndependentChecker):
         self._linearizable = bool(linearizable)
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """Classify each element as stable, lost, stale or never read. Latencies are in ms."""
+        """Check every read of a set for lost, stale and duplicated elements.
+
+        The result's `data` classifies each element as stable, lost, stale or never read, with
+        latencies in milliseconds.
+        """
         attempted = _track_elements(calls)
         by_outcome: dict[str, list[SetElementHistory]] = {
             "stable": [],
@@ -199,9 +206,10 @@ class SetElementHistory(Struct, frozen=True):
 
     @property
     def outcome(self) -> str:
-        """One of "stable", "lost" and "never-read".
+        """The element's fate: "stable" (it stayed in the set), "lost" or "never-read".
 
-        A read that was invoked before the element was known may legitimately lack it.
+        A read may legitimately lack the element if it began before any add or read of the element
+        completed.
         """
         if self.last_present is None:
             return "lost" if self.is_missed else "never-read"
@@ -212,7 +220,7 @@ class SetElementHistory(Struct, frozen=True):
 
     @property
     def is_missed(self) -> bool:
-        """Whether a read that was invoked after the element was known lacks it."""
+        """Whether a read lacks the element, although an add or read of it had completed earlier."""
         return bool(
             self.first_known
             and self.last_absent
@@ -221,7 +229,11 @@ class SetElementHistory(Struct, frozen=True):
 
     @property
     def latency_ms(self) -> int:
-        """The time from becoming known to the last read without it, or with it if it is lost."""
+        """How long the element took to become permanently visible, or to be lost.
+
+        The time runs from the first completed add or read of it. It ends at the last read that
+        lacks the element or, if the element was lost, at the last read that contains it.
+        """
         last = self.last_present if self.outcome == "lost" else self.last_absent
         if last is None or self.first_known is None:
             return 0
@@ -269,6 +281,7 @@ def _find_duplicates(calls: Sequence[Call]) -> Counter[Hashable]:
 
 
 def _latency_quantiles(items: Iterable[SetElementHistory]) -> dict[str, int]:
+    """Map each of `LATENCY_QUANTILES`, as a string, to that quantile of the latencies in ms."""
     latencies = sorted(item.latency_ms for item in items)
     top = len(latencies) - 1
     return {
@@ -292,7 +305,11 @@ def _serialize_stale_element(item: SetElementHistory) -> dict[str, Any]:
 def _explain_missed_elements(
     items: Sequence[SetElementHistory], attempted: Sequence[SetElementHistory]
 ) -> Violation:
-    """Build the violation for the first of `items`, which are either all lost or all stale."""
+    """Build the violation for set elements that a read missed, using the first as the example.
+
+    `items` are either all lost or all stale. `attempted` has every element that a client tried to
+    add.
+    """
     item, is_lost = items[0], items[0].outcome == "lost"
     assert item.first_known is not None and item.last_absent is not None
     status = "lost" if is_lost else "missing from a read after they had been added"
@@ -319,7 +336,11 @@ def _explain_missed_elements(
 def _explain_absent_value(
     rule: ConsistencyRule, read: Call, values: Sequence[Any], first_known: Call
 ) -> Violation:
-    """Build the violation for a read that lacks `values[0]`, which `first_known` had shown."""
+    """Build the violation for a read of a set that lacks the element `values[0]`.
+
+    `first_known` is an earlier call that added or read it. The other `values` are also missing, and
+    are only listed.
+    """
     value = formatting.format_value(values[0])
     verb = "had read it" if first_known.invoke.f == "read" else "had added it"
     message = (

@@ -129,8 +129,8 @@ class ZooKeeperChecker:
     `data` has these keys:
 
     - `violations`, `names`: the number of violations by clause and by rule name.
-    - `judged`: the clauses that were checked.
-    - `not_judged`: the other clauses, each with the reason.
+    - `checked`: the clauses that were checked.
+    - `not_checked`: the other clauses, each with the reason.
     - `strongest`, `statement`, `models`: see `consistency_levels`.
     """
 
@@ -154,7 +154,11 @@ class ZooKeeperChecker:
 def _check_by_zxid(
     index: ZooKeeperHistoryIndex, budget: CheckBudget, *, number_by_creates: bool = False
 ) -> CheckResult:
-    """Check as many rules as the budget allows. For `number_by_creates`, see `ReplayTree`."""
+    """Check ZooKeeper's guarantees by using the zxids in the replies to order the requests.
+
+    The verdict is unknown if the budget runs out before a violation is found. `number_by_creates`
+    selects Apache ZooKeeper's numbering of sequential znodes; see `ZnodeTreeModel`.
+    """
     log, replay = index.log, ReplayTree(number_by_creates=number_by_creates)
     watches, comparison = ZooKeeperWatchChecker(index, replay), LogReplayChecker(index, replay)
     violations: list[Violation] = []
@@ -195,7 +199,7 @@ def _check_by_zxid(
 
 
 def _find_unchecked_clauses(log: CommittedLog, watches: ZooKeeperWatchChecker) -> dict[str, str]:
-    """Return the clauses that the history has no data to check, each with the reason."""
+    """Map each guarantee (such as "Z7") that the history has no data to check to the reason."""
     reason = log.missing_reason
     if reason is None and not log.is_complete:
         spans = ", ".join(f"{first} to {last}" for first, last in log.spans)
@@ -207,7 +211,7 @@ def _find_unchecked_clauses(log: CommittedLog, watches: ZooKeeperWatchChecker) -
 
 
 def _violation_sort_key(violation: Violation) -> tuple[int, int]:
-    """Order violations by the history line at which they became evident, then by clause."""
+    """Return a key that sorts violations by the history line that revealed them, then by rule."""
     line, culprit = violation.detected_at, violation.culprit
     if line < 0 and isinstance(culprit, ZooKeeperCall):
         line = last_completion_line(culprit)
@@ -229,9 +233,10 @@ def _select_for_plotting(violations: Sequence[Violation]) -> list[Violation]:
 def check_ordering(
     index: ZooKeeperHistoryIndex, session_zxids: Mapping[str, int]
 ) -> Iterator[Violation]:
-    """Yield the violations of Z1, Z2, Z4, Z5 and Z6, in O(n log n) time.
+    """Yield violations of the real-time order of writes and syncs, and of each session's order.
 
-    `session_zxids` has the zxid that created each session, where it is known.
+    These are rules Z1, Z2, Z4, Z5 and Z6, checked in O(n log n) time. `session_zxids` has the zxid
+    that created each session, where it is known.
     """
     last_write = index_max_before(
         (req for req in index.writes if not req.is_indeterminate), call_zxid
@@ -266,6 +271,7 @@ def _group_by_session(index: ZooKeeperHistoryIndex) -> list[list[ZooKeeperCall]]
 
 
 def _find_reused_zxids(writes: Sequence[ZooKeeperCall]) -> Iterator[Violation]:
+    """Yield a violation for each pair of writes with the same zxid. `writes` is in zxid order."""
     for pair in pairwise(writes):
         if pair[0].position == pair[1].position:
             (a, b), shared = (
@@ -286,6 +292,7 @@ def _find_reused_zxids(writes: Sequence[ZooKeeperCall]) -> Iterator[Violation]:
 def _check_real_time_order(
     index: ZooKeeperHistoryIndex, last_write: LastWriteLookup
 ) -> Iterator[Violation]:
+    """Yield each write or sync whose zxid puts it before one that had already returned (Z1)."""
     syncs = [req for req in index.with_zxid if req.kind == SYNC and req.is_ok]
     last_sync = index_max_before(syncs, call_zxid)
     for req in (*index.writes, *syncs):
@@ -299,6 +306,7 @@ def _check_real_time_order(
 
 
 def _explain_reordering(first: ZooKeeperCall, later: ZooKeeperCall) -> Violation:
+    """Build the violation for a request whose zxid is too low, given that `first` preceded it."""
     first_at, later_at = format_zxid(first.position), format_zxid(later.position)
     ended = "had completed" if first.kind == SYNC else "had been acknowledged"
     gap, relation = (
@@ -357,6 +365,11 @@ def _find_future_reads(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
 def _check_session_order(
     chain: Sequence[ZooKeeperCall], last_write: LastWriteLookup, session_zxid: int
 ) -> Iterator[Violation]:
+    """Yield violations for requests of one session whose zxids are too old.
+
+    `chain` has the requests in session order. None may be older than the session's creation
+    (`session_zxid`), an earlier request, or a write that an earlier sync had to include.
+    """
     highest: ZooKeeperCall | None = None  # The request with the highest zxid so far.
     newest_non_sync: ZooKeeperCall | None = None  # The same, excluding syncs.
     sync: ZooKeeperCall | None = None  # The sync that must cover the latest write.
@@ -385,10 +398,12 @@ def _check_session_order(
 
 
 def _operation_class(req: ZooKeeperCall) -> str:
+    """Return "sync", "read" or "write", according to the type of the request."""
     return "sync" if req.kind == SYNC else "read" if req.kind == READ else "write"
 
 
 def _explain_older_than_session(req: ZooKeeperCall, session_zxid: int) -> Violation:
+    """Build the violation for a reply whose zxid is older than the creation of its session."""
     message = (
         f"{format_request_origin(req)} was answered from zxid {format_zxid(req.position)}, but "
         "its session was only created at "
@@ -407,6 +422,10 @@ def _explain_older_than_session(req: ZooKeeperCall, session_zxid: int) -> Violat
 
 
 def _is_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> bool:
+    """Return whether the zxid of `req` is too low to follow `newest` in the same session.
+
+    An equal zxid is too low only for a write, and only if `newest` is not a sync.
+    """
     position, newest_position = call_zxid(req), call_zxid(newest)
     return position < newest_position or (
         position == newest_position and req.kind == WRITE and newest.kind != SYNC
@@ -414,6 +433,7 @@ def _is_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> bool:
 
 
 def _explain_stale_read(req: ZooKeeperCall, sync: ZooKeeperCall, write: ZooKeeperCall) -> Violation:
+    """Build the violation for a request that missed `write`, despite an earlier `sync`."""
     read_at, write_at, gap = (
         format_zxid(req.position),
         format_zxid(write.position),
@@ -433,6 +453,10 @@ def _explain_stale_read(req: ZooKeeperCall, sync: ZooKeeperCall, write: ZooKeepe
 
 
 def _explain_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> Violation:
+    """Build the violation for a request whose zxid is older than what its session had seen.
+
+    `newest` is the earlier request of the same session with the highest zxid.
+    """
     at, newest_at = format_zxid(req.position), format_zxid(newest.position)
     verb = "was at" if newest.kind == WRITE else "had seen"
     contrast = (

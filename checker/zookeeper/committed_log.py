@@ -134,7 +134,11 @@ class CommittedLog:
         return first <= 1 and position & ZXID_INDEX_MASK <= last
 
     def find_request_entry(self, session: str | None, seq: int | None) -> CommittedEntry | None:
-        """Return a request's entry. If there are several, prefer the first that took effect."""
+        """Return the log entry for request number `seq` of a session, or None if there is none.
+
+        If the request was logged several times, this is the first entry that took effect, if any
+        did.
+        """
         return self._by_request.get((session, seq))
 
     def format_entries(self, *zxids: int) -> list[str]:
@@ -146,6 +150,7 @@ class CommittedLog:
         ]
 
     def _describe_position(self, position: int) -> str:
+        """Describe the log entry with the zxid `position`, or why the log does not have it."""
         entry = self._by_index.get(position & ZXID_INDEX_MASK)
         if entry is None:
             return "not held by any node"
@@ -239,6 +244,7 @@ def validate_history_fields(history: History, source: Path) -> None:
 
 
 def _validate_op(op: Op) -> str | None:
+    """Return why a history entry is not a valid ZooKeeper request or reply, or None if it is."""
     if op.type != INVOKE:
         position = op.position
         if not (position is UNSET or position is None or (type(position) is int and position >= 0)):

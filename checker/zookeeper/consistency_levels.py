@@ -130,7 +130,11 @@ def format_level_summary(verdicts: dict[str, Verdict]) -> str:
 def _check_levels(
     zk_result: CheckResult, index: ZooKeeperHistoryIndex, budget: CheckBudget
 ) -> tuple[CheckResult, CheckResult, CheckResult, CheckResult]:
-    """Return a result for each of `CONSISTENCY_LEVELS`. A valid model implies weaker ones."""
+    """Return the results for four consistency models, from strongest to weakest.
+
+    These are linearizability, ZooKeeper's guarantee (`zk_result` itself), sequential consistency
+    and the session guarantees.
+    """
     if zk_result.verdict == Verdict.VALID:
         return _check_linearizable(index, budget), zk_result, zk_result, zk_result
     session = check_session_guarantees(index, budget)
@@ -242,7 +246,11 @@ def find_real_time_conflict(index: ZooKeeperHistoryIndex) -> str | None:
 
 
 def _earliest_valid_zxid(req: ZooKeeperCall, lower_bound: int, replay: ReplayTree) -> int | None:
-    """Return the first zxid from `lower_bound` at which a read's result is correct, or None."""
+    """Return the lowest zxid, at least `lower_bound`, at which a read's result was correct.
+
+    Returns None if the result was already outdated at `lower_bound`. `replay` has replayed the
+    whole log.
+    """
     if req.f in REGISTER_OPS and req.observed_value is UNSET:
         return min(call_zxid(req), lower_bound)  # It observed no value.
     changes = replay.changes_for(
@@ -348,7 +356,12 @@ def _check_guarantee(
     write_pattern: tuple[bool, bool],
     budget: CheckBudget,
 ) -> Verdict:
-    """Check one session guarantee separately. Return unknown if that exceeds a limit."""
+    """Check one session guarantee, such as read your writes, on every register or znode.
+
+    `locations` has the versions accessed, by location and then by session. `write_pattern` selects
+    the pairs of accesses that the guarantee orders: `(earlier is a write, later is a write)`. The
+    verdict is unknown if there are too many pairs or the budget runs out.
+    """
 
     def select_pairs(accesses: list[VersionAccess]) -> set[tuple[VersionAccess, VersionAccess]]:
         return {(a, b) for a, b in combinations(accesses, 2) if (a[0], b[0]) == write_pattern}
@@ -366,7 +379,11 @@ def _check_guarantee(
 def _has_version_order(
     sessions: list[list[VersionAccess]], select_pairs: AccessPairSelector
 ) -> bool:
-    """Return whether one order of a location's versions agrees with all selected pairs."""
+    """Return whether some order of one register's or znode's versions fits all sessions.
+
+    `sessions` has each session's accesses in order. In each pair that `select_pairs` picks from
+    them, the second access must not have an older version than the first.
+    """
     sorter = TopologicalSorter[Any]()
     for accesses in sessions:
         for _, version in accesses:

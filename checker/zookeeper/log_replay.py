@@ -117,7 +117,10 @@ class LogReplayChecker:
         }
 
     def run(self) -> Iterator[Violation]:
-        """Yield a violation for each reply that differs from the tree, in zxid order."""
+        """Replay all updates in zxid order, and yield a violation for each wrong reply.
+
+        A reply is wrong if it differs from the model of the znode tree at its zxid.
+        """
         reads = [req for req in self._with_zxid if req.kind == READ]
         work: list[tuple[int, CommittedEntry | ZooKeeperCall]] = [
             (e.index, e) for e in self._iter_updates()
@@ -141,7 +144,10 @@ class LogReplayChecker:
                 )
 
     def _iter_updates(self) -> Iterator[CommittedEntry]:
-        """Yield the log's updates, then the clients' writes at zxids that no log covers."""
+        """Yield the updates to replay: those in the log, then the writes that only clients saw.
+
+        The latter have zxids for which no node reported a log entry.
+        """
         log = self._log
         yield from (entry for entry in log.entries if entry.type in UPDATE_TYPES)
         for z, req in self._write_by_zxid.items():
@@ -152,6 +158,7 @@ class LogReplayChecker:
                 )
 
     def _replay_update(self, entry: CommittedEntry) -> Iterator[Violation]:
+        """Apply a log entry to the znode tree, and yield any violations in the reply to it."""
         req, paths = self._find_request(entry), update_paths(entry.type, entry.value)
         self._uncertain.advance_to(entry.index)
         if entry.type == "multi":
@@ -188,6 +195,10 @@ class LogReplayChecker:
                 self._tree.last_modified[actual] = entry.position, entry.type
 
     def _check_read(self, req: ZooKeeperCall) -> Iterator[Violation]:
+        """Yield a violation if a read's reply differs from the znode tree or was never committed.
+
+        The tree must have been replayed up to the read's zxid.
+        """
         position, path = call_zxid(req), req.path
         if position & ZXID_INDEX_MASK and self._log.is_superseded(position):
             if position not in self._uncommitted:
@@ -228,7 +239,11 @@ class LogReplayChecker:
     def _check_reply(
         self, req: ZooKeeperCall, differences: Iterable[ReplyDifference]
     ) -> list[Violation]:
-        """Count a reply as compared, and explain its first difference that is certain."""
+        """Return a list with the violation for the first of a reply's `differences`, if any.
+
+        Differences in a znode's children are skipped if the replay is unsure of those children.
+        Also increments `compared_count`.
+        """
         self.compared_count += 1
         for difference in differences:
             if (
@@ -239,6 +254,7 @@ class LogReplayChecker:
         return []
 
     def _explain_difference(self, req: ZooKeeperCall, difference: ReplyDifference) -> Violation:
+        """Build the violation for a wrong reply, under the most specific rule that explains it."""
         position, touched = call_zxid(req), self._tree.last_modified
         changed = [touched[path][0] for path in difference.paths if path in touched]
         cited = {z for z in changed if self._log.entry_at(z)}
@@ -285,7 +301,10 @@ class LogReplayChecker:
         )
 
     def _find_outlived_ephemeral(self, difference: ReplyDifference) -> str | None:
-        """Return a path that the reply treats as present, although its session's end deleted it."""
+        """Return the path of an ephemeral znode that a reply shows after its session had ended.
+
+        Returns None if `difference` involves no such znode.
+        """
         if difference.is_about_absence:
             return None
         absent = (path for path in difference.paths if path not in self._tree.znodes)
@@ -295,9 +314,10 @@ class LogReplayChecker:
     def _find_partial_multi(
         self, req: ZooKeeperCall, difference: ReplyDifference
     ) -> CommittedEntry | None:
-        """Return the partly applied multi that explains a difference, if there is one.
+        """Return a multi (ZooKeeper transaction) whose partial application explains a wrong reply.
 
-        Every change of a multi carries its zxid, so a Stat reveals whether any of them took effect.
+        Returns None if there is none. Every change of a multi carries its zxid, so a Stat reveals
+        whether any of them took effect.
         """
         position, reported = call_zxid(req), difference.zxids
         for z in reported:
@@ -318,6 +338,7 @@ class LogReplayChecker:
 
 
 def _format_after_session_end(subject: str, position: int, close_zxid: int) -> str:
+    """Format "<subject> zxid X, though its session had ended at zxid Y"."""
     return (
         f"{subject} zxid {format_zxid(position)}, though its session had ended at zxid "
         f"{format_zxid(close_zxid)}"
@@ -377,7 +398,10 @@ class UncertainPaths:
         self._still_mutable: set[str] = set()  # Paths that they may still change within a gap.
 
     def advance_to(self, index: int) -> None:
-        """Update the uncertain paths before the replay checks log index `index`."""
+        """Mark the znodes whose state is unknown at log index `index`, because of gaps in the log.
+
+        Call this before checking the entry or the reads at that index.
+        """
         gap = self._log.last_gap(index)
         was_in_gap, self._in_gap = self._in_gap, gap == index
         if gap <= self._last_gap:
@@ -417,7 +441,11 @@ class UncertainPaths:
         )
 
     def adopt_result(self, entry: CommittedEntry, response: Any) -> None:
-        """Update the tree from the response to an update whose outcome is uncertain."""
+        """Copy an update's effects from the server's `response` into the replayed znode tree.
+
+        This is used when gaps in the log keep the model from predicting the outcome. Znodes whose
+        state is now known become checkable again.
+        """
         for type_, value, result in zip_sub_op_results(entry.type, entry.value, response):
             flags = create_flags(value) if type_ == "create" else ""
             path = created_path(result) if "s" in flags else value[0]
@@ -447,9 +475,10 @@ class UncertainPaths:
                 self.znodes.add(path)
 
     def _mark_possible_effects(self, req: ZooKeeperCall) -> None:
-        """Mark every path that an indeterminate write may change, now or later.
+        """Mark as uncertain every znode that a write with an unknown outcome may change.
 
-        A close marks nothing, because any session that is not heard from again may have ended.
+        Closing a session marks nothing, because any session that is not heard from again is already
+        assumed to have possibly ended.
         """
         for type_, value in list_sub_ops(*req.update):
             path, parent = value[0], split_path(value[0])[0]

@@ -112,11 +112,13 @@ class _OrderSearchLimitError(Exception):
 def _search_order(
     chains: SessionChains, budget: CheckBudget, max_configs: int = MAX_CONFIGS
 ) -> list[ZooKeeperCall]:
-    """Search for a legal order of all required steps and any subset of the optional ones.
+    """Search for an order of the requests that explains all replies.
+
+    It must include every request with a definite outcome, and may include indeterminate ones.
 
     Returns:
-        An empty list if an order exists. Otherwise, the next required requests in the deepest
-            configuration that was reached, sorted by return time.
+        An empty list if an order exists. Otherwise, the requests that could not be placed next at
+            the furthest point of the search, sorted by return time.
     """
     best: OrderConfig = (0,) * len(chains.chains), chains.initial
     if not chains.next_required(best[0]):
@@ -149,7 +151,12 @@ def _search_order(
 def _iter_successors(
     chains: SessionChains, fronts: tuple[int, ...], state: StoreSnapshot
 ) -> Iterator[OrderConfig]:
-    """Yield the successors of a configuration: required steps first, then by invocation time."""
+    """Yield the `(fronts, state)` that result from placing one more request in the order.
+
+    `fronts` has the number of requests already placed or skipped in each session, and `state` is
+    the contents of the store. Requests with a definite outcome are tried first, then the earliest
+    invoked.
+    """
     if any(
         _is_value_unreachable(chains, step, fronts, state) for step in chains.next_required(fronts)
     ):
@@ -174,7 +181,11 @@ def _iter_successors(
 def _is_value_unreachable(
     chains: SessionChains, step: SessionStep, fronts: tuple[int, ...], state: StoreSnapshot
 ) -> bool:
-    """Return whether the value that a step observed can never be in the store again."""
+    """Return whether the value that a request read can no longer appear in the store.
+
+    That is so if `state` lacks the value, and the search has already passed its only write.
+    `fronts` has the search's position in each session.
+    """
     seen = chains.observed_value(step)
     if seen is None or seen[1] is None or len(writers := chains.writers.get(seen, ())) > 1:
         return False
@@ -184,11 +195,11 @@ def _is_value_unreachable(
 def _find_first_violation(
     requests: Sequence[ZooKeeperCall], stuck: list[ZooKeeperCall], budget: CheckBudget
 ) -> list[ZooKeeperCall]:
-    """Find the request that completes the shortest prefix that has no legal order.
+    """Find the request at whose return the history first has no legal order.
 
     If a history has a legal order, so does each of its prefixes, because everything that has
     returned by a given time precedes every update that is invoked later. A binary search therefore
-    finds the prefix.
+    finds the shortest prefix without one.
 
     Returns:
         That request, its predecessor in its session, and the requests at which the search got
@@ -236,7 +247,7 @@ def _truncate_requests(requests: Sequence[ZooKeeperCall], time: int) -> list[Zoo
 
 
 def _format_outcome(req: ZooKeeperCall) -> str:
-    """Describe a request and its outcome, without the Stat."""
+    """Describe a request, its result (omitting znode metadata), and when it returned."""
     outcome = formatting.describe_call(req).outcome if req.f == "read" else "was acknowledged"
     if req.is_failed:
         outcome = f"was rejected with {req.code}"

@@ -52,7 +52,7 @@ class ReplyDifference(Struct, frozen=True):
 
 
 def diff_read(req: ZooKeeperCall, path: str, tree: ZnodeTreeModel) -> Iterator[ReplyDifference]:
-    """Yield the differences between the reply to a read and the current tree."""
+    """Yield the differences between the reply to a read of `path` and the znode tree model."""
     znode, result = tree.znodes.get(path), req.result
     if req.f in ("read", "cas"):
         if req.observed_value is not UNSET:
@@ -109,7 +109,10 @@ def diff_update(
 
 
 def zip_sub_op_results(type_: str, value: Any, result: Any) -> Iterator[tuple[str, Any, Any]]:
-    """Yield `(type, value, result)` for each operation of an update. A missing result is None."""
+    """Yield `(type, arguments, result)` for an update, or for each operation in a multi.
+
+    The result is None if the reply lacks it.
+    """
     results = iter([result] if type_ != "multi" else result if is_list(result) else ())
     return ((f, part, next(results, None)) for f, part in list_sub_ops(type_, value))
 
@@ -121,6 +124,7 @@ def created_path(result: Any) -> str | None:
 
 
 def _describe_wrong_error(req: ZooKeeperCall, outcome: TreeUpdateOutcome) -> str | None:
+    """Describe how a rejected update's error differs from the model's, or return None."""
     if outcome.code is None:
         return f"({req.code}), when it should have succeeded"
     if outcome.code != req.code and (outcome.code, req.code) != ("refused", "node-exists"):
@@ -134,6 +138,10 @@ def _describe_wrong_error(req: ZooKeeperCall, outcome: TreeUpdateOutcome) -> str
 
 
 def _diff_result(f: str, value: Any, result: Any, expected: Any) -> Iterator[ReplyDifference]:
+    """Yield the differences between a successful update's `result` and the model's `expected`.
+
+    `f` is the type of the update, and `value` has its arguments.
+    """
     if f == "setData":
         yield from _diff_stat(value[0], result, expected)
     elif f == "create":
@@ -161,6 +169,7 @@ def _diff_result(f: str, value: Any, result: Any, expected: Any) -> Iterator[Rep
 def _diff_data(
     path: str, actual: Any, expected: Any, stat: Any = None
 ) -> Iterator[ReplyDifference]:
+    """Yield a difference if the data that a read of `path` returned is not the expected data."""
     if not values_equal(actual, expected):
         message = (
             f"saw {formatting.format_value(actual)}, when it was "
@@ -172,6 +181,7 @@ def _diff_data(
 def _diff_children(
     path: str, actual: Any, expected: list[str], stat: Any
 ) -> Iterator[ReplyDifference]:
+    """Yield a difference if a getChildren reply is unsorted or lists the wrong children."""
     if not is_list(actual) or sorted(set(map(str, actual))) != list(actual):
         message = f"saw children {formatting.format_value(actual)}, which is not a sorted list"
         yield ReplyDifference(message, [path], kind=CHILDREN)
@@ -185,6 +195,7 @@ def _diff_children(
 
 
 def _diff_stat(path: str, actual: Any, expected: Mapping[str, Any]) -> Iterator[ReplyDifference]:
+    """Yield a difference for each wrong field in the Stat (znode metadata) of a reply."""
     if not isinstance(actual, dict):
         message = f"was answered {formatting.format_value(actual)} in place of a Stat"
         yield ReplyDifference(message, [path], kind=MALFORMED)
@@ -214,6 +225,7 @@ def _stat_field_matches(name: str, actual: Any, expected: Any) -> bool:
 
 
 def _format_stat_field(name: str, value: Any) -> str:
+    """Format the value of a field of a znode's Stat, using zxid notation if it is a zxid."""
     return (
         format_zxid(value)
         if name in ZXID_FIELDS and type(value) is int

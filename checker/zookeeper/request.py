@@ -72,7 +72,7 @@ class ZooKeeperCall(Call, frozen=True, gc=False):
 
     @property
     def key(self) -> Any:
-        """The key of the register, or None."""
+        """The key that a read, write or compare-and-set of a register names, or None."""
         return None if self.invoke.key is UNSET else self.invoke.key
 
     @property
@@ -99,7 +99,7 @@ class ZooKeeperCall(Call, frozen=True, gc=False):
 
     @property
     def update(self) -> tuple[str, Any]:
-        """The type and value of a write, as `ZnodeTreeModel.apply` takes them."""
+        """This write as `(type, arguments)`, in the form in which it appears in the log."""
         if self.f == "close":
             return "closeSession", self.session
         if self.f in ("write", "cas"):
@@ -147,6 +147,10 @@ def values_equal(a: Any, b: Any) -> bool:
 
 
 def _parse_request(ops: Sequence[Op], invoke_line: int, completion_line: int) -> ZooKeeperCall:
+    """Build a request from the invocation and completion at these indexes of `ops`.
+
+    `completion_line` is -1 if the request never completed.
+    """
     op, completion = ops[invoke_line], ops[completion_line] if completion_line >= 0 else None
     code = node = session = seq = position = None
     return_time = FOREVER
@@ -204,9 +208,10 @@ def format_request_origin(req: ZooKeeperCall) -> str:
 
 
 def prepare_for_plot(violation: Violation, requests: Sequence[ZooKeeperCall]) -> Violation:
-    """Label a violation with its rule and zxids, and have its plot show all znodes.
+    """Return a violation prepared for plotting: with its rule name, zxid labels and all znodes.
 
-    If the violation has no culprit, the last request before its detection is marked instead.
+    If the violation blames no request, the last one invoked before its detection is highlighted
+    instead.
     """
     culprit = (
         violation.culprit

@@ -67,7 +67,7 @@ class SessionStep(Struct, frozen=True, gc=False):
 
     @property
     def is_read_only(self) -> bool:
-        """Whether the step leaves the state unchanged."""
+        """Whether the request leaves the store unchanged: a read, a sync or a rejected write."""
         return self.update is None or self.request.is_failed
 
 
@@ -107,7 +107,11 @@ class SessionChains:
                     self.writers.setdefault(written, []).append((c, i))
 
     def next_required(self, fronts: Sequence[int]) -> list[SessionStep]:
-        """Return each chain's first required step at or after its position in `fronts`."""
+        """Return the next request in each session that the search must still place in the order.
+
+        `fronts` has the current position in each session's chain of requests. Indeterminate
+        requests are optional, and are skipped.
+        """
         return [
             step
             for required, i in zip(self._next_required, fronts, strict=True)
@@ -115,7 +119,7 @@ class SessionChains:
         ]
 
     def observed_value(self, step: SessionStep) -> LocatedValue | None:
-        """Return the value that a step certainly saw.
+        """Return the `(register or znode, value)` that a request certainly read.
 
         Returns None if there is none, or if a create with an unknown path may have written it.
         """
@@ -123,12 +127,15 @@ class SessionChains:
         return seen if seen and step.is_required and (None, seen[1]) not in self.writers else None
 
     def has_value(self, state: StoreSnapshot, expected: LocatedValue) -> bool:
-        """Return whether a location holds the given value. An absent location holds None."""
+        """Return whether, in `state`, the register or znode `expected[0]` holds `expected[1]`.
+
+        One that does not exist holds None.
+        """
         current = dict(state).get(expected[0])
         return bool(expected[1] == (current if self.registers_only else current and current.data))
 
     def apply_step(self, state: StoreSnapshot, step: SessionStep) -> StoreSnapshot | None:
-        """Return the state after a step, or None if the step is illegal in `state`."""
+        """Return the store's contents after a request, or None if its reply contradicts `state`."""
         req = step.request
         if step.expected and not self.has_value(state, step.expected):
             return None
@@ -161,12 +168,21 @@ def session_key(req: ZooKeeperCall) -> Hashable:
 
 
 def _chain_key(step: SessionStep) -> Hashable:
+    """Return a key that groups the requests whose relative order is known.
+
+    That is the session if the request has a sequence number, and otherwise the session and the
+    process.
+    """
     req = step.request
     return session_key(req), req.invoke.process if req.session is None or req.seq is None else None
 
 
 def _make_step(req: ZooKeeperCall, location: Hashable) -> SessionStep | None:
-    """Convert a request to a step. Return None if it neither observed nor changed anything."""
+    """Describe what a request requires of the store and writes to it, for the order search.
+
+    `location` is the register or znode that it accesses. Returns None if the request neither
+    observed nor changed anything.
+    """
     is_required = not req.is_indeterminate
     if req.f == "cas" and req.is_failed and req.code == "precondition-failed":
         if req.observed_value is UNSET:
@@ -203,6 +219,11 @@ def _make_step(req: ZooKeeperCall, location: Hashable) -> SessionStep | None:
 
 
 def _make_read_step(req: ZooKeeperCall, location: Hashable) -> SessionStep:
+    """Describe the value that a read or sync requires at `location`, for the order search.
+
+    Raises:
+        MalformedHistoryError: If the reply is malformed.
+    """
     if req.is_failed or req.f in ("exists", "sync"):
         return SessionStep(req, True)
     if req.f == "read":
@@ -218,10 +239,11 @@ def _make_read_step(req: ZooKeeperCall, location: Hashable) -> SessionStep:
 
 
 def _make_expiry_chains(chains: Sequence[Sequence[SessionStep]]) -> list[list[SessionStep]]:
-    """Return chains of optional steps that expire the sessions that own ephemeral znodes.
+    """Return optional session expirations for the order search to try, one list per session.
 
-    A known session may expire once. If the session is unknown, it may expire once for each
-    ephemeral create. An expiry is modeled as a close that is invoked after all other requests.
+    Only sessions that create ephemeral znodes are included. A known session may expire once. If the
+    session is unknown, it may expire once for each ephemeral create. An expiry is modeled as a
+    close that is invoked after all other requests.
     """
     updates = (step.request for steps in chains for step in steps if not step.is_read_only)
     expiries = []
@@ -238,11 +260,11 @@ def _make_expiry_chains(chains: Sequence[Sequence[SessionStep]]) -> list[list[Se
 def _add_dependencies(
     chains: Sequence[Sequence[SessionStep]], real_time: bool
 ) -> list[list[SessionStep]]:
-    """Return the chains with the dependencies of each step filled in.
+    """Annotate each request with the requests in other chains that must be ordered before it.
 
-    A step follows everything that returned before its invocation in the other chains of its
-    session, or in all chains for an update or sync with `real_time`. An expiry depends only on its
-    own session, if that is known.
+    A chain is a sequence of requests in session order. A request follows everything that returned
+    before its invocation in the other chains of its session, or in all chains for an update or sync
+    with `real_time`. An expiry depends only on its own session, if that is known.
     """
     rank = {
         step.request.invoke_line: i
@@ -274,7 +296,10 @@ def _add_dependencies(
 
 
 def _next_required_steps(chain: Sequence[SessionStep]) -> list[SessionStep | None]:
-    """Return the next required step, or None, for each position in a chain and for its end."""
+    """Return a list whose item i is the first request in `chain[i:]` with a definite outcome.
+
+    The item is None if there is none. The list has `len(chain) + 1` items.
+    """
     required: list[SessionStep | None] = [None]
     for step in reversed(chain):
         required.append(step if step.is_required else required[-1])

@@ -88,7 +88,7 @@ class ZnodeTreeModel:
 
     @cached_property
     def ephemerals(self) -> dict[Any, set[str]]:
-        """The paths that each session owns."""
+        """The paths of the ephemeral znodes, by the session that owns them."""
         paths: dict[Any, set[str]] = {}
         for path, znode in self.znodes.items():
             if znode.owner is not None:
@@ -136,6 +136,11 @@ class ZnodeTreeModel:
         return TreeUpdateOutcome(results)
 
     def _apply_op(self, type_: str, value: Any) -> Any:
+        """Apply one operation other than a multi to the tree, and return the client's result.
+
+        Raises:
+            _UpdateRejectedError: If ZooKeeper would reject the operation.
+        """
         if type_ == "create" or (type_ == "put" and value[0] not in self.znodes):
             return self._create(value[0], value[1], create_flags(value))
         if type_ in ("setData", "put"):
@@ -149,6 +154,10 @@ class ZnodeTreeModel:
         return None
 
     def _create(self, path: str, data: Any, flags: str) -> Any:
+        """Create a znode, and return `[actual path, Stat]`.
+
+        `flags` may contain "e" (ephemeral) and "s" (append a sequence number to the path).
+        """
         parent_path, _ = split_path(path)
         parent = self.znodes.get(parent_path)
         if parent is None:
@@ -168,6 +177,7 @@ class ZnodeTreeModel:
         return [path, self.stat(path)]
 
     def _set_data(self, path: str, data: Any, version: int = ANY_VERSION) -> Any:
+        """Replace a znode's data if it is at `version`, and return its new Stat."""
         old = self._check_version(path, version)
         new = replace(old, data=data, version=old.version + 1, mzxid=self._zxid, mtime=self._time)
         self.znodes[path] = new
@@ -175,12 +185,14 @@ class ZnodeTreeModel:
         return self.stat(path)
 
     def _delete(self, path: str, version: int) -> None:
+        """Delete a znode, rejecting the update if it is not at `version` or has children."""
         self._check_version(path, version)
         if self.children(path):
             raise _UpdateRejectedError("not-empty")
         self._remove(path)
 
     def _check_version(self, path: str, version: int) -> ModelZnode:
+        """Return the znode at `path`, rejecting the update if it is absent or not at `version`."""
         znode = self.znodes.get(path)
         if znode is None:
             raise _UpdateRejectedError("no-node")
@@ -189,10 +201,12 @@ class ZnodeTreeModel:
         return znode
 
     def _close_session(self, session: Any) -> None:
+        """Delete all ephemeral znodes that a session owns."""
         for path in sorted(self.ephemerals.pop(session, ())):
             self._remove(path)
 
     def _remove(self, path: str) -> None:
+        """Delete a znode without any checks, record the change, and update its parent's Stat."""
         self.last_changes.append((path, DELETED, self._unlink(path)))
         self._record_child_change(split_path(path)[0], created=0)
 
@@ -208,6 +222,7 @@ class ZnodeTreeModel:
             self.last_changes.append((path, CHILD, old))
 
     def _roll_back(self) -> None:
+        """Undo the changes that the current update has made so far."""
         while self.last_changes:
             path, change, old = self.last_changes.pop()
             if change == CREATED:
@@ -218,6 +233,7 @@ class ZnodeTreeModel:
                 self.znodes[path] = old
 
     def _link(self, path: str, znode: ModelZnode) -> None:
+        """Insert a znode into the tree and its indexes, without updating its parent's Stat."""
         self.znodes[path], self._children[path] = znode, []
         if znode.owner is not None:
             self.ephemerals.setdefault(znode.owner, set()).add(path)
@@ -225,6 +241,7 @@ class ZnodeTreeModel:
         insort(self._children.get(parent_path, []), name)
 
     def _unlink(self, path: str) -> ModelZnode:
+        """Remove and return a znode, updating the indexes but not its parent's Stat."""
         znode = self.znodes.pop(path)
         self._children.pop(path, None)
         if znode.owner is not None:
@@ -242,16 +259,19 @@ class PathChangeLog:
         self._zxids, self._kinds = [z for z, _ in changes], [kind for _, kind in changes]
 
     def kinds_between(self, after: int, through: int) -> list[str]:
-        """Return the kinds of the changes with zxids in `(after, through]`."""
+        """Return the event types, such as "created", of the changes at zxids `(after, through]`."""
         return self._kinds[bisect_right(self._zxids, after) : bisect_right(self._zxids, through)]
 
     def first_after(self, zxid: int) -> tuple[int, str] | None:
-        """Return the `(zxid, kind)` of the first change after `zxid`, or None."""
+        """Return `(zxid, event type)` for the znode's first change after `zxid`, or None."""
         i = bisect_right(self._zxids, zxid)
         return (self._zxids[i], self._kinds[i]) if i < len(self._zxids) else None
 
     def last_through(self, zxid: int) -> tuple[int, str]:
-        """Return the `(zxid, kind)` of the last change up to `zxid`, or `(0, DELETED)` if none."""
+        """Return `(zxid, event type)` for the znode's last change at or before `zxid`.
+
+        If there is none, the znode did not exist yet, and the result is `(0, DELETED)`.
+        """
         i = bisect_right(self._zxids, zxid)
         return (self._zxids[i - 1], self._kinds[i - 1]) if i else (0, DELETED)
 
@@ -272,7 +292,10 @@ class ReplayTree(ZnodeTreeModel):
         self._change_cache: dict[tuple[str, tuple[str, ...]], PathChangeLog] = {}
 
     def changes_for(self, path: str, kinds: tuple[str, ...]) -> PathChangeLog:
-        """Return a path's changes of the given kinds. Call this only after the replay has ended."""
+        """Return the changes to a znode whose event type, such as "created", is in `kinds`.
+
+        The result is cached, so call this only after the whole log has been replayed.
+        """
         if (path, kinds) not in self._change_cache:
             self._change_cache[path, kinds] = PathChangeLog(
                 [c for c in self.changes[path] if c[1] in kinds]
@@ -305,6 +328,7 @@ class ReplayTree(ZnodeTreeModel):
         }
 
     def _apply_op(self, type_: str, value: Any) -> Any:
+        """Apply one operation to the tree, rejecting invalid paths and deletion of the root."""
         if type_ in ("create", "put", "setData", "delete", "check"):
             path = value[0] + "0" if type_ == "create" and "s" in create_flags(value) else value[0]
             if not is_valid_path(path) or (type_, path) == ("delete", "/"):

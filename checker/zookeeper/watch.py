@@ -102,7 +102,7 @@ class DeliveredWatchEvent(Struct, frozen=True, gc=False):
 
     @property
     def targets(self) -> list[WatchTarget]:
-        """The watch targets that can fire this event."""
+        """The watches that can fire this event, each as `(path, event types that it fires on)`."""
         return [
             (self.path, event_types)
             for event_types in (DATA_EVENTS, CHILD_EVENTS)
@@ -153,9 +153,10 @@ class ZooKeeperWatchChecker:
                 self.maybe_registered.add((req.session, req.path))
 
     def check(self, close_zxids: Mapping[str, int]) -> Iterator[Violation]:
-        """Yield the violations of W1 to W6. Call this after the log has been replayed.
+        """Yield violations for watch events that were wrong, late, out of order or never sent.
 
-        `close_zxids` has the zxid at which each session ended.
+        These are rules W1 to W6. Call this after the log has been replayed. `close_zxids` has the
+        zxid at which each session ended.
         """
         responses = (req for req in self.index.with_zxid if req.kind != SYNC and req.f != "close")
         replies = group_by(responses, lambda req: req.session)
@@ -277,6 +278,7 @@ class _SessionWatchChecker:
         )
 
     def _explain_late_event(self, event: DeliveredWatchEvent, reply: ZooKeeperCall) -> Violation:
+        """Build the violation for a watch event that arrived after a reply had shown its change."""
         message = (
             f"{format_request_origin(reply)} was answered from zxid {format_zxid(reply.position)} "
             f"before its session was notified that {event.description}"
@@ -296,9 +298,10 @@ class _SessionWatchChecker:
     def _find_fired_event(
         self, target: WatchTarget, watch: ZooKeeperCall, position: int
     ) -> DeliveredWatchEvent | None:
-        """Return the event that a watch fired for the change at zxid `position`, or None.
+        """Return the event that `watch` fired for the change at zxid `position`, or None.
 
-        If the session has moved to another server, an event for a later change also counts.
+        `watch` is the read that set the watch. If the session has moved to another server, an event
+        for a later change also counts.
         """
         path, event_types = target
         for event in self._events:
@@ -357,9 +360,10 @@ class _SessionWatchChecker:
         detail: str,
         culprit: ZooKeeperCall | None = None,
     ) -> Violation:
-        """Build the violation for an event. `detail` completes the message.
+        """Build the violation for a watch event that should not have been delivered as it was.
 
-        The default culprit is the session's last reply before the event, or else its first reply.
+        `detail` completes the message. `culprit` is the request to highlight; it defaults to the
+        session's last reply before the event, or else its first reply.
         """
         if culprit is None and self._replies:
             culprit = self._replies[max(bisect_left(self._reply_lines, event.line) - 1, 0)]
@@ -374,6 +378,7 @@ class _SessionWatchChecker:
         event: DeliveredWatchEvent,
         culprit: ZooKeeperCall | None,
     ) -> Violation:
+        """Build a violation about a watch event, linking `culprit` to the write that caused it."""
         position, by_zxid = event.position, self._parent.index.write_by_zxid
         related = [by_zxid[position]] if position in by_zxid else []
         edges = [
@@ -394,7 +399,11 @@ class _SessionWatchChecker:
         reply: ZooKeeperCall,
         line: int,
     ) -> Violation:
-        """Build a violation from a watch, its change at zxid `position`, and a later reply."""
+        """Build the violation for a watch whose event was lost or arrived after `reply`.
+
+        `watch` is the read that set it, `position` is the zxid of the change, and `line` is the
+        history index at which the violation became evident.
+        """
         related, edges = [watch], [make_edge(watch, reply, "session", "set a watch before this")]
         if change := self._parent.index.write_by_zxid.get(position):
             related.append(change)
@@ -408,10 +417,12 @@ class _SessionWatchChecker:
 
 
 def _watch_target(watch: ZooKeeperCall) -> WatchTarget:
+    """Return the path that a read watches, and the event types that fire its watch."""
     return watch.path or "", CHILD_EVENTS if watch.f == "getChildren" else DATA_EVENTS
 
 
 def _format_change(path: str, type_: str, position: int) -> str:
+    """Format a change to a znode, such as "/a was deleted at zxid 1:5"."""
     return f"{path} was {_event_verb(type_)} at zxid {format_zxid(position)}"
 
 

@@ -196,7 +196,10 @@ def _entry_at_reported_zxid(req: ZooKeeperCall, log: CommittedLog) -> CommittedE
 
 
 def _is_rejected_outside_log(req: ZooKeeperCall, log: CommittedLog) -> bool:
-    """Return whether the tree rejected a write at a zxid that no log covers."""
+    """Return whether a write failed with an error such as no-node at a zxid missing from the log.
+
+    The reply is then the only evidence that the write was ordered at that zxid.
+    """
     return (
         req.position is not None
         and req.code in DEFINITE_TREE_ERRORS
@@ -225,7 +228,11 @@ def _describe_lost_write(req: ZooKeeperCall, position: int, log: CommittedLog) -
 
 
 def _find_skipped_writes(writes: Sequence[ZooKeeperCall], log: CommittedLog) -> Iterator[Violation]:
-    """Yield a session's lost writes for which a later, pipelined write was applied."""
+    """Yield a violation for each lost write that a later write of the same session overtook.
+
+    The later write was sent while the lost one was pending, and was applied. This breaks FIFO
+    client order. `writes` belong to one session.
+    """
     entries = [(req, log.find_request_entry(req.session, req.seq)) for req in writes]
     applied = [req for req, entry in entries if entry and entry.error is None]
     for req in (req for req, entry in entries if entry is None and req.is_indeterminate):

@@ -86,12 +86,12 @@ class BarrierMember(Struct):
 
     @property
     def has_left(self) -> bool:
-        """Whether it left the round normally, without crashing or losing its session."""
+        """Whether the client left the round normally, without crashing or losing its session."""
         return self.leave is not None and self.leave.is_ok
 
     @property
     def last_active_zxid(self) -> int:
-        """The last zxid at which it was certainly in the round or computing, or 0."""
+        """The last zxid at which the client was certainly still in the round, or 0 if unknown."""
         compute_zxid = call_zxid(self.compute) if self.compute and self.compute.is_ok else 0
         return max(compute_zxid, self.delete_zxid or 0)
 
@@ -106,7 +106,10 @@ class BarrierRound(Struct):
 
 
 def _parse_rounds(history: History) -> list[BarrierRound]:
-    """Return the rounds, sorted by barrier and round number."""
+    """Group the enter, compute and leave calls of double barriers into rounds.
+
+    The rounds are sorted by barrier and round number.
+    """
     rounds: dict[tuple[Hashable, int], BarrierRound] = {}
     inside: dict[Any, BarrierMember] = {}  # By process.
     for call in sorted(
@@ -162,10 +165,11 @@ class DoubleBarrierChecker:
         self._size = size
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the history. The verdict is unknown if no client entered or zxids are missing.
+        """Check that no client started or left a barrier round early, and no rounds overlapped.
 
-        `data` counts the started `rounds`, the `whole` rounds that all participants left, and the
-        members that `entered`, `left` or were `lost`.
+        The verdict is unknown if no client entered or zxids are missing. The result's `data` counts
+        the started `rounds`, the `complete` rounds that all participants left, and the members that
+        `entered`, `left` or were `lost`.
         """
         rounds = [round_ for round_ in _parse_rounds(history) if round_.members]
         members = [member for round_ in rounds for member in round_.members]
@@ -221,7 +225,7 @@ def _find_early_starts(round_: BarrierRound, size: int) -> Iterator[Violation]:
             names = " and ".join(f"participant {pid}" for pid in absent)
             message += f" only {size - len(absent)} of {size} had asked to enter: {names} had not"
             late = [call for call in round_.enter_calls if _participant_id(call) in absent][:1]
-            edges = [make_edge(enter, call, "rt", "began before it asked") for call in late]
+            edges = [make_edge(enter, call, "rt", "began before this enter") for call in late]
         elif last and _entry_zxid(last) > start_zxid:
             entered_at = format_zxid(_entry_zxid(last))
             message += f" {format_process(last)} entered it only at zxid {entered_at}"
@@ -273,7 +277,10 @@ def _find_round_overlaps(rounds: Sequence[BarrierRound]) -> Iterator[Violation]:
 def _find_unfinished_member(
     members: Iterable[BarrierMember], position: int
 ) -> BarrierMember | None:
-    """Return the last to finish of the members that were certainly active at zxid `position`."""
+    """Return a client that was certainly still in its barrier round at zxid `position`.
+
+    If there are several, this is the last to finish. Returns None if there is none.
+    """
     unfinished = (
         member
         for member in members
@@ -285,9 +292,10 @@ def _find_unfinished_member(
 def _explain_premature_call(
     rule: ConsistencyRule, message: str, call: Call, position: int, other: BarrierMember
 ) -> Violation:
-    """Build the violation for a call at zxid `position`, before member `other` had finished.
+    """Build the violation for a client that passed a barrier before `other` had finished.
 
-    The last known action of `other` is appended to `message`.
+    `call` passed the barrier at zxid `position`. The last known action of `other` is appended to
+    `message`.
     """
     has_deleted = other.last_active_zxid == other.delete_zxid
     last, action = (
@@ -296,7 +304,10 @@ def _explain_premature_call(
     assert last is not None
     edges = (
         make_edge(
-            other.enter, last, "rt", f"in it from zxid {format_zxid(_entry_zxid(other.enter))} on"
+            other.enter,
+            last,
+            "rt",
+            f"in the round since zxid {format_zxid(_entry_zxid(other.enter))}",
         ),
         make_edge(
             call,
@@ -304,7 +315,7 @@ def _explain_premature_call(
             "zxid",
             f"{format_zxid(position)}, then {format_zxid(other.last_active_zxid)}",
         ),
-        make_edge(last, call, "barrier", "must be over first"),
+        make_edge(last, call, "barrier", "the member must finish first"),
     )
     message += f" {action} only at zxid {format_zxid(other.last_active_zxid)}"
     return Violation(rule, message, call, (other.enter, last), edges)
@@ -332,9 +343,10 @@ class BarrierProgressChecker:
         )
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the history. `data["longest_ns"]` is the longest wait outside exempt periods.
+        """Check that the barrier opened soon enough whenever all participants were waiting.
 
-        A wait lasts from the invocation by the last participant to the last completion.
+        A wait lasts from the invocation by the last participant to the last completion, excluding
+        faults and client crashes. The result's `data["longest_ns"]` is the longest wait.
         """
         rounds = _parse_rounds(history)
         exempt = {
@@ -381,9 +393,10 @@ class BarrierProgressChecker:
         )
 
     def _longest_waits(self, round_: BarrierRound) -> Iterator[tuple[Call, Interval]]:
-        """Yield the last call to complete in each phase of a round (enter, leave), and its wait.
+        """Yield `(call, wait)` for the last enter and the last leave to complete in a round.
 
-        The wait starts when all participants have invoked the operation.
+        `wait` is the interval from when all participants had invoked that operation until `call`
+        returned.
         """
         leaves = [member.leave for member in round_.members if member.leave is not None]
         for calls in (round_.enter_calls, leaves):

@@ -77,10 +77,11 @@ class ConfigRecipeChecker:
     name = "config"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the history. `data` counts the writes by outcome, the reads and the violations.
+        """Check that every read returned one complete, ready and up-to-date configuration.
 
         The verdict is unknown if nothing was read, if values, zxids or sessions are missing, or if
-        writes to one key overlapped.
+        writes to one key overlapped. The result's `data` counts the writes by outcome, the reads
+        and the violations.
         """
         calls = filter_calls(history.calls, "configure", "read")
         violations = [
@@ -133,7 +134,10 @@ def _config_number(call: Call) -> int:
 
 
 def _check_key(calls: Sequence[Call]) -> Iterator[Violation]:
-    """Check C1 and C2 for every read of a key, and C3 to C5 for the reads that pass."""
+    """Yield violations for reads of one configuration key that are mixed, unwritten or stale.
+
+    Only reads that return a single written configuration are checked for staleness.
+    """
     writes = {_config_number(call): call for call in filter_calls(calls, "configure")}
     consistent_reads: list[Call] = []
     for read in filter(result_list, filter_calls(calls, "read")):
@@ -151,7 +155,10 @@ def _check_key(calls: Sequence[Call]) -> Iterator[Violation]:
 
 
 def _find_unwritten_values(read: Call, writes: dict[int, Call]) -> Iterator[Violation]:
-    """Yield a violation for each part of a read that no write can have produced (C2)."""
+    """Yield a violation for each configuration number in a read that no write explains (C2).
+
+    The write is missing from `writes`, failed, or began only after the read returned.
+    """
     for value in read.result:
         if as_int(value) is None or (call := writes.get(value)) is None:
             related, reason = [], "which no client tried to write"
@@ -174,7 +181,7 @@ def _find_unwritten_values(read: Call, writes: dict[int, Call]) -> Iterator[Viol
 
 
 def _explain_empty_part(read: Call, writes: dict[int, Call]) -> Violation:
-    """Build the violation for a read that found an empty part during the first write."""
+    """Build the violation for a configuration read that found one of its znodes still unwritten."""
     parts = list(read.result)
     part = parts.index(None) + 1
     message = (
@@ -183,19 +190,20 @@ def _explain_empty_part(read: Call, writes: dict[int, Call]) -> Violation:
         f"{part} had never been written, so no configuration was ready"
     )
     related = tuple(call for call in writes.values() if call.invoke.time <= read.end_time)[:1]
-    edges = tuple(make_edge(read, call, "rw", f"part {part} is nothing yet") for call in related)
+    edges = tuple(make_edge(read, call, "rw", f"part {part} is still empty") for call in related)
     return Violation(CONFIG_NOT_READY, message, read, related, edges)
 
 
 def _explain_mixed_read(read: Call, writes: dict[int, Call]) -> Violation:
+    """Build the violation for a read whose znodes belong to different configurations."""
     seen = list(read.result)
     numbers = sorted(set(seen))[-MAX_SHOWN_CONFIGS:]
     newest_write, newest = writes[numbers[-1]], numbers[-1]
-    parts = " and ".join(f"{seen.count(n)} of {n}" for n in numbers)
+    parts = " and ".join(f"{seen.count(n)} from configuration {n}" for n in numbers)
     message = (
-        f"{format_process(read)} read {seen} of key {read.invoke.key}: of {len(seen)} parts "
-        f"{parts}, so {format_process(newest_write)} was writing {newest} meanwhile, and the "
-        "reader did not retry"
+        f"{format_process(read)} read {seen} of key {read.invoke.key}: its {len(seen)} parts "
+        f"include {parts}, so {format_process(newest_write)} was writing {newest} meanwhile, and "
+        "the reader did not retry"
     )
     edges = [make_edge(writes[n], read, "wr", f"part {seen.index(n) + 1} is {n}") for n in numbers]
     old_part = next(i for i, value in enumerate(seen) if value != newest)
@@ -222,6 +230,10 @@ def _check_session_order(
 def _explain_stale_read(
     read: Call, earlier: Call, writes: dict[int, Call], reason: str
 ) -> Violation:
+    """Build the violation for a read of an older configuration than `earlier` read or wrote.
+
+    `reason` completes the message, and says why the read had to see the newer one.
+    """
     old, new = _config_number(read), _config_number(earlier)
     message = (
         f"{format_process(read)} read configuration {old} of key {read.invoke.key}, though {reason}"
@@ -244,7 +256,10 @@ def _check_zxid_order(
         i = bisect_right(ready, call_zxid(read), key=call_zxid)
         if i and _config_number(new := ready[i - 1]) > _config_number(read):
             at, since = format_zxid(read.position), format_zxid(new.position)
-            reason = f"at its zxid {at} {_config_number(new)} had been ready since zxid {since}"
+            reason = (
+                f"at its zxid {at}, configuration {_config_number(new)} had been ready since "
+                f"zxid {since}"
+            )
             yield _explain_stale_read(read, new, writes, reason)
         elif i < len(ready) and _config_number(write := ready[i]) <= _config_number(read):
             message = (

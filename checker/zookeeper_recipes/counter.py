@@ -62,10 +62,11 @@ class CounterRecipeChecker:
     name = "counter"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the history. `data` counts increments by outcome, reads and violations.
+        """Check that each increment of a counter took effect exactly once, and none was lost.
 
-        `data["total"]` is the sum of the highest values of all counters. The verdict is unknown if
-        no increment succeeded, or if values or zxids are missing.
+        The verdict is unknown if no increment succeeded, or if values or zxids are missing. The
+        result's `data` counts increments by outcome, reads and violations; `total` is the sum of
+        the highest values of all counters.
         """
         calls = filter_calls(history.calls, "increment", "read")
         violations: list[Violation] = []
@@ -110,14 +111,17 @@ def _find_unknown_reason(calls: Iterable[Call]) -> Finding | None:
 
 
 def _counter_value(call: Call) -> int:
+    """Return the counter value that a read or increment returned, or 0 if it has none."""
     return as_int(call.result) or 0
 
 
 def _action_verb(call: Call) -> str:
+    """Return the verb for a counter call in messages: "read", or "made" for an increment."""
     return "read" if call.invoke.f == "read" else "made"
 
 
 def _format_action(call: Call) -> str:
+    """Describe a counter read or increment, such as "process 3 read 5 of counter 0"."""
     return (
         f"{format_process(call)} {_action_verb(call)} {_counter_value(call)} of counter "
         f"{call.invoke.key}"
@@ -125,7 +129,10 @@ def _format_action(call: Call) -> str:
 
 
 def _find_lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
-    """Yield increments that produced the same value (N1). They must be sorted by value."""
+    """Yield a violation for each pair of increments that returned the same value (N1).
+
+    `increments` must be sorted by value.
+    """
     for pair in pairwise(increments):
         if _is_duplicate(*pair):
             (a, b), value = sorted(pair, key=call_zxid), _counter_value(pair[0])
@@ -134,19 +141,23 @@ def _find_lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
                 f"{a.invoke.key}, {format_at_zxid(a)} and {format_at_zxid(b)}: the second was "
                 "based on the value before the first, which is lost"
             )
-            edges = (zxid_edge(a, b), make_edge(b, a, "unseen", f"made {value} of {value - 1}"))
+            edges = (zxid_edge(a, b), make_edge(b, a, "unseen", f"also incremented {value - 1}"))
             yield Violation(LOST_UPDATE, message, b, (a,), edges)
 
 
 def _is_duplicate(call: Call, other: Call) -> bool:
-    """Return whether both calls are increments to the same value, which N1 reports."""
+    """Return whether both calls are increments that returned the same counter value."""
     return call.invoke.f == other.invoke.f == "increment" and _counter_value(
         call
     ) == _counter_value(other)
 
 
 def _check_zxid_order(observed: Sequence[Call]) -> Iterator[Violation]:
-    """Yield violations of N2. At equal zxids, the increment precedes the reads."""
+    """Yield a violation for each counter value that contradicts the order of the zxids (N2).
+
+    In zxid order, the value must not decrease, and each increment must raise it. At equal zxids,
+    the increment precedes the reads.
+    """
     with_zxid = [call for call in observed if call.position is not None]
     highest = None
     for call in sorted(with_zxid, key=lambda call: (call.position, call.invoke.f == "read")):
@@ -170,7 +181,10 @@ def _check_zxid_order(observed: Sequence[Call]) -> Iterator[Violation]:
 
 
 def _check_real_time_order(observed: Sequence[Call]) -> Iterator[Violation]:
-    """Yield calls whose value is too low for one that was returned before they began (N3)."""
+    """Yield a violation for each call that returned an outdated counter value (N3).
+
+    A value is outdated if it cannot follow one that was returned before the call began.
+    """
     highest_before = index_max_before(observed, _counter_value)
     for call in observed:
         highest = highest_before(call)
@@ -186,7 +200,10 @@ def _check_real_time_order(observed: Sequence[Call]) -> Iterator[Violation]:
 
 
 def _may_follow(call: Call, earlier: Call, *, may_grow: bool = True) -> bool:
-    """Return whether `call` has a higher value than `earlier`, or reads the same value."""
+    """Return whether the counter value of `call` can come after that of `earlier`.
+
+    It can if `call` is a read of the same value or, with `may_grow`, if its value is higher.
+    """
     if _counter_value(call) == _counter_value(earlier):
         return call.invoke.f == "read"
     return may_grow and _counter_value(call) > _counter_value(earlier)
@@ -212,10 +229,12 @@ def _explain_regression(
 def _find_unexplained_value(
     increments: Sequence[Call], observed: Sequence[Call], key_calls: Sequence[Call]
 ) -> Iterator[Violation]:
-    """Yield a violation for the first value that no increment can have produced (N4).
+    """Yield a violation for the first counter value that no increment can have produced (N4).
 
-    An indeterminate increment that names no value may have produced any one value. A higher value
-    is first seen no earlier than a lower one, so it suffices to count these increments.
+    `increments` are the successful ones, `observed` has all successful calls in completion order,
+    and `key_calls` has all calls on the counter. An indeterminate increment that names no value may
+    have produced any one value. A higher value is first seen no earlier than a lower one, so it
+    suffices to count these increments.
     """
     indeterminate = [call for call in filter_calls(key_calls, "increment") if call.is_indeterminate]
     by_value = group_by(indeterminate, lambda call: as_int(call.result))
@@ -236,6 +255,10 @@ def _find_unexplained_value(
 
 
 def _explain_extra_increment(value: int, observer: Call, increments: Sequence[Call]) -> Violation:
+    """Build the violation for a counter that reached `value` without an increment to explain it.
+
+    `observer` is the first call that saw that value or a higher one.
+    """
     last = [call for call in increments if _counter_value(call) < value][-1:]
     context = (
         f", where {format_process(last[0])} had made {_counter_value(last[0])}" if last else ""

@@ -47,10 +47,10 @@ class HerdEffectChecker:
         self._max_wakeups = max_wakeups
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Count the wake-ups of the successful acquires.
+        """Check that clients waiting for a lock were not woken too often per acquire.
 
-        `data` has the number of attempted and successful acquires, and the total, mean and maximum
-        number of requests and watch events.
+        The result's `data` has the number of attempted and successful acquires, and the total, mean
+        and maximum number of requests and watch events.
         """
         attempts = len(filter_calls(history.calls, "acquire"))
         acquired = sort_by_completion(ok_calls(history.calls, "acquire"))
@@ -94,7 +94,7 @@ class LockMessageCountChecker:
         self._lock_kind = lock_kind
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Compare the number of `messages` (requests plus events) with the `expected` number."""
+        """Check that the lock needed exactly the predicted number of requests and watch events."""
         calls = filter_calls(history.calls, "acquire", "release")
         n = len({call.invoke.process for call in calls})
         oks = [call for call in calls if call.is_ok]
@@ -153,7 +153,7 @@ class CounterRetryChecker:
     name = "retries"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Compare the number of requests with its bounds, `fewest` and `most` in `data`."""
+        """Check that n concurrent increments needed between 2 n and n^2 + n requests in total."""
         increments = filter_calls(history.calls, "increment")
         counts = [as_int(call.result) or 0 for call in ok_calls(history.calls, "requests")]
         n, requests = len(increments), sum(counts)

@@ -56,12 +56,12 @@ class LeaderElectionChecker:
     name = "leader"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the history.
+        """Check that at most one client led at a time, and that no former leader's write succeeded.
 
-        `data` counts the leaders that were elected, resigned, died or stopped after losing their
-        session, and the accepted and fenced writes. `vacant_ns` has the count, median and maximum
-        of `_leaderless_durations`. The verdict is unknown if no leader was elected or wrote, or if
-        tokens or zxids are missing.
+        The verdict is unknown if no leader was elected or wrote, or if tokens or zxids are missing.
+        The result's `data` counts the leaders that were elected, resigned, died or stopped after
+        losing their session, and the accepted and fenced writes. `vacant_ns` has the count, median
+        and maximum of the periods without a leader.
         """
         elected = lock.parse_tenures(history, LEADER_VOCABULARY)
         gaps = sorted(
@@ -91,7 +91,7 @@ class LeaderElectionChecker:
 
 
 def _find_older_leaders(terms: TenureSequence) -> Iterator[Violation]:
-    """Yield leaders that were elected after one with a higher token (L1).
+    """Yield a violation for each leader elected after one with a higher fencing token (L1).
 
     At equal zxids, the newer leader is ordered first so that the pair is reported: only the older
     one can have been first in line.
@@ -124,7 +124,7 @@ def _find_writes_after_expiry(terms: TenureSequence) -> Iterator[Violation]:
             )
             edges = (
                 make_edge(term.acquire, call, "rt", f"token {token}"),
-                make_edge(call, term.acquire, "token", "of a session that was over"),
+                make_edge(call, term.acquire, "token", "the token's session had ended"),
             )
             yield Violation(LEADER_OUTLIVED_SESSION, message, call, (term.acquire,), edges)
 
@@ -135,9 +135,10 @@ def _failed_as_non_leader(call: Call) -> bool:
 
 
 def _leaderless_durations(terms: TenureSequence) -> Iterator[Nanos]:
-    """Yield the time from each leader's last activity to the next election, unless it resigned.
+    """Yield how long there was no leader after each leader that failed to resign.
 
-    Its election, its successful writes and its crash count as activity.
+    Each period runs from that leader's last activity (its election, a successful write or its
+    crash) to the next election.
     """
     for term, following in pairwise(terms):
         if term.release_zxid is None:

@@ -149,7 +149,7 @@ class LockTenure(Struct):
 
     @property
     def token(self) -> int:
-        """The czxid of the lock's znode, or 0 if the acquire did not record it."""
+        """The fencing token: the zxid that created the lock's znode, or 0 if it is not recorded."""
         return _fencing_token(self.acquire)
 
     @property
@@ -162,9 +162,10 @@ TenureSequence = Sequence[LockTenure]  # The tenures of one lock, by completion 
 
 
 def parse_tenures(history: History, vocab: RecipeVocabulary = LOCK_VOCABULARY) -> list[LockTenure]:
-    """Return the tenures of all locks, in the order in which their acquires completed.
+    """Return each period during which a client held a lock, with its reads and writes.
 
-    Each key is a separate lock. Locks are not reentrant.
+    They are in the order in which their acquires completed. Each key is a separate lock, and locks
+    are not reentrant. `vocab` names the acquire and release operations.
     """
     acquired: list[LockTenure] = []
     holding: dict[tuple[Any, Any], LockTenure] = {}
@@ -190,7 +191,7 @@ def parse_tenures(history: History, vocab: RecipeVocabulary = LOCK_VOCABULARY) -
 
 
 def group_by_lock(tenures: Sequence[LockTenure]) -> list[TenureSequence]:
-    """Group tenures by the key of their lock."""
+    """Group the periods of holding a lock into one list per lock, preserving their order."""
     return list(group_by(tenures, lambda tenure: value_key(tenure.acquire.invoke.key)).values())
 
 
@@ -221,10 +222,11 @@ class LockRecipeChecker:
         )
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the history. The verdict is unknown without acquires, writes, tokens or zxids.
+        """Check that each lock had one holder at a time, and that no stale write was accepted.
 
-        `data` counts tenures, accepted and fenced writes, tenures that overlap in real time, and
-        the violations of each rule.
+        The verdict is unknown without acquires, writes, tokens or zxids. The result's `data` counts
+        the acquisitions, those that overlap in real time, the accepted and fenced writes, and the
+        violations of each rule.
         """
         tenures = parse_tenures(history)
         overlaps = sum(map(_count_overlaps, group_by_lock(tenures)))
@@ -233,13 +235,13 @@ class LockRecipeChecker:
 
 
 def count_writes(tenures: Sequence[LockTenure]) -> dict[str, int]:
-    """Count the accepted writes, and those that fencing rejected."""
+    """Count the lock holders' writes that were accepted (`written`) or fenced off (`refused`)."""
     writes = [call for tenure in tenures for call in tenure.writes]
     return {"written": sum(call.is_ok for call in writes), "refused": sum(map(is_fenced, writes))}
 
 
 def _count_overlaps(tenures: TenureSequence) -> int:
-    """Count the tenures that began, in real time, before an earlier holder invoked its release."""
+    """Count the acquires of a lock that returned before an earlier holder began to release it."""
     count, latest_end = 0, -1
     for tenure in tenures:
         count += tenure.acquire.end_time < latest_end
@@ -255,7 +257,11 @@ def check_tenures(
     rules: Sequence[Callable[[TenureSequence], Iterator[Violation]]],
     data: dict[str, Any],
 ) -> CheckResult:
-    """Apply `rules` to the tenures of each lock. Return unknown if the history lacks the data."""
+    """Run each function in `rules` on the holding periods of each lock, and build the result.
+
+    The verdict is unknown if the history has no acquires or no accepted writes, or lacks their
+    tokens or zxids. `data` holds the metrics to include.
+    """
     writes = [call for tenure in tenures for call in tenure.writes if call.is_ok]
     if not tenures:
         finding = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
@@ -285,7 +291,7 @@ def check_tenures(
 
 
 def find_reused_tokens(tenures: TenureSequence) -> Iterator[Violation]:
-    """Yield a violation for each token that had already been issued (T1)."""
+    """Yield a violation for each acquire of a lock that got an already used fencing token (T1)."""
     first: dict[int, Call] = {}
     for tenure in tenures:
         b, token = tenure.acquire, format_zxid(tenure.token)
@@ -314,7 +320,7 @@ def find_token_regressions(tenures: TenureSequence) -> Iterator[Violation]:
 
 
 def find_concurrent_holders(tenures: TenureSequence) -> Iterator[Violation]:
-    """Yield acquires at a zxid before an earlier holder's release (T3).
+    """Yield a violation for each acquire at a zxid where another client held the lock (T3).
 
     Of two acquires at the same zxid, the one that was released last counts as the earlier.
     """
@@ -327,6 +333,7 @@ def find_concurrent_holders(tenures: TenureSequence) -> Iterator[Violation]:
 
 
 def _explain_two_holders(earlier: LockTenure, acquire: Call) -> Violation:
+    """Build the violation for an acquire that succeeded before the `earlier` holder released."""
     vocab, first_acquire, release = earlier.vocab, earlier.acquire, earlier.release
     assert release is not None
     message = (
@@ -335,7 +342,7 @@ def _explain_two_holders(earlier: LockTenure, acquire: Call) -> Violation:
         f"{format_zxid(first_acquire.position)} on, {vocab.released_phrase} only "
         f"{format_at_zxid(release)}"
     )
-    required = make_edge(release, acquire, "token", "must be over first")
+    required = make_edge(release, acquire, "token", "the release must come first")
     edges = (
         zxid_edge(first_acquire, acquire, "zxid"),
         zxid_edge(acquire, release, "zxid"),
@@ -345,10 +352,10 @@ def _explain_two_holders(earlier: LockTenure, acquire: Call) -> Violation:
 
 
 def find_stale_writes(tenures: TenureSequence, *, fenced: bool = True) -> Iterator[Violation]:
-    """Yield accepted writes whose token is stale (T4 and T5).
+    """Yield a violation for each accepted write by a client that had lost the lock (T4, T5).
 
-    Each write is compared with the highest token among the writes up to its zxid. Without fencing,
-    it is also compared with the tokens of earlier acquires.
+    A write's fencing token is compared with the highest token among the writes up to its zxid. If
+    the register is not `fenced`, it is also compared with the tokens of earlier acquires.
     """
     newest_first = sorted(tenures, key=lambda tenure: -tenure.token)
     events = [(tenure, call) for tenure in newest_first for call in tenure.writes if call.is_ok]
@@ -361,6 +368,10 @@ def find_stale_writes(tenures: TenureSequence, *, fenced: bool = True) -> Iterat
 
 
 def _explain_stale_write(old: LockTenure, write: Call, new: LockTenure, earlier: Call) -> Violation:
+    """Build the violation for a write by the `old` lock holder after the `new` one took over.
+
+    `earlier` is the new holder's acquire or write that preceded it.
+    """
     vocab, old_token, new_token = old.vocab, format_zxid(old.token), format_zxid(new.token)
     if earlier is new.acquire:
         evidence = (
@@ -399,9 +410,10 @@ class LockAtomicityChecker:
     name = "atomicity"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Report the first torn read. The verdict is unknown if no read saw a write.
+        """Check that every read under the lock found the same value in all znodes.
 
-        `data` counts the reads, the torn reads, and the znodes that were repaired.
+        The verdict is unknown if no read saw a write. The result's `data` counts the reads, those
+        with mixed values (`torn`), and the znodes that were repaired.
         """
         reads = [
             (s.acquire, call)
@@ -426,6 +438,7 @@ class LockAtomicityChecker:
 
 
 def _explain_partial_update(history: History, acquire: Call, read: Call) -> Violation:
+    """Build the violation for a lock holder that read different values from its znodes."""
     values, token = read.result, format_zxid(result_int_field(acquire, "token"))
     writes = filter_calls(history.calls, "write")
     writers = [c for c in writes if c.invoke.key == read.invoke.key and c.invoke.value in values]
@@ -441,7 +454,7 @@ def _explain_partial_update(history: History, acquire: Call, read: Call) -> Viol
     rule = ConsistencyRule(
         FindingCode.PARTIAL_UPDATE_VISIBLE,
         "partial update visible",
-        "a client that held the lock found partial update visible",
+        "a client that held the lock saw a partial update",
     )
     return Violation(rule, message, read, (acquire, *writers), edges).with_rule_name
 
@@ -474,7 +487,10 @@ class LockProgressChecker:
         )
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the history. `data["idle"]` has the longest wait for each lock."""
+        """Check that no client waited too long for a free lock while there was no fault.
+
+        The result's `data["idle"]` has the longest such wait for each lock.
+        """
         idle = list(self._longest_idle_spans(history))
         data: dict[str, Any] = {"idle": {}}
         if not idle:
@@ -505,7 +521,11 @@ class LockProgressChecker:
         )
 
     def _longest_idle_spans(self, history: History) -> Iterator[tuple[Any, Interval, Call]]:
-        """Yield each lock's key, its longest wait while free, and the first acquire that waited."""
+        """Yield `(key, interval, acquire)` for each lock's longest wait while the lock was free.
+
+        `acquire` is the earliest call that was waiting in that interval. Faults and client crashes
+        are excluded.
+        """
         history_end = max(history.times, default=0)
         by_key_name = group_by(
             parse_tenures(history, self._vocab), lambda s: value_key(s.acquire.invoke.key)
@@ -547,11 +567,12 @@ def find_exempt_spans(
     *,
     allow_orphans: bool = False,
 ) -> list[Interval]:
-    """Return the periods in which the recipe at `key` need not make progress.
+    """Return the periods in which the lock, election or barrier at `key` may be stalled.
 
     These are the faults, and the session timeout around each client crash, both extended by
     `grace_period`. A new leader restarts every session's timeout, so a fault prolongs a session
-    that has not yet expired. See `LockProgressChecker` for `allow_orphans`.
+    that has not yet expired. With `allow_orphans`, a session that its client abandoned counts like
+    a crash.
     """
     faults = find_fault_intervals(history)
     spans = [(fault.start, fault.end + grace_period) for fault in faults]

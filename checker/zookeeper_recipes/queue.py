@@ -73,10 +73,11 @@ class QueueRecipeChecker:
     name = "queue"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the history. `data` counts puts and takes by outcome, and the violations.
+        """Check that every item put into a queue was taken exactly once, and in order.
 
-        The verdict is unknown if nothing was taken, if numbers or zxids are missing, or if a queue
-        was not drained.
+        The verdict is unknown if nothing was taken, if item numbers or zxids are missing, or if a
+        queue was not drained. The result's `data` counts puts and takes by outcome, and the
+        violations.
         """
         calls = filter_calls(history.calls, "put", "take")
         violations: list[Violation] = []
@@ -129,20 +130,25 @@ def _find_unknown_reason(calls: Sequence[Call]) -> Finding | None:
 
 
 def _is_empty_take(call: Call) -> bool:
+    """Return whether a call is a take that failed because the queue was empty."""
     return call.invoke.f == "take" and call.is_failed and call.last_op.code == EMPTY_QUEUE_ERROR
 
 
 def _number_and_value(call: Call) -> Sequence[Any]:
-    """Return the `(number, value)` of the item in a call's result, or `(None, None)`."""
+    """Return the `(sequence number, value)` of the queue item that a call put or took.
+
+    Both are None if the result does not record them.
+    """
     return call.result if is_list(call.result, 2) else (None, None)
 
 
 def _item_number(call: Call) -> int | None:
+    """Return the sequence number of the queue item that a call put or took, or None."""
     return as_int(_number_and_value(call)[0])
 
 
 def _item_sort_key(call: Call) -> int:
-    """Return the item's number, or 0 if the call does not record it."""
+    """Return the sequence number of the queue item that a call put or took, or 0 if unknown."""
     return _item_number(call) or 0
 
 
@@ -152,12 +158,16 @@ def _item_value(call: Call) -> Any:
 
 
 def _ok_calls_by_zxid(queue_calls: Sequence[Call], f: str) -> list[Call]:
-    """Return the ok calls of `f` that name an item, by zxid and then by descending number."""
+    """Return the successful puts or takes (selected by `f`) that record their item's number.
+
+    They are sorted by zxid, and then by descending item number.
+    """
     calls = [call for call in ok_calls(queue_calls, f) if _item_number(call) is not None]
     return sorted(calls, key=lambda call: (call_zxid(call), -_item_sort_key(call)))
 
 
 def _format_action(call: Call) -> str:
+    """Describe a put or take, such as "process 3 took item 5 of queue 0 at zxid 1:7"."""
     verb = "put" if call.invoke.f == "put" else "took"
     return (
         f"{format_process(call)} {verb} item {_item_number(call)} of queue {call.invoke.key} "
@@ -166,6 +176,7 @@ def _format_action(call: Call) -> str:
 
 
 def _format_prior_action(call: Call) -> str:
+    """Return "process N had put" or "process N had taken" for an earlier queue operation."""
     return f"{format_process(call)} had {'put' if call.invoke.f == 'put' else 'taken'}"
 
 
@@ -298,7 +309,7 @@ def _explain_false_empty(put: Call, empty: Call, take: Call) -> Violation:
         f"{format_process(put)} put it, to "
         f"{format_zxid(take.position)}, when {format_process(take)} took it"
     )
-    required = make_edge(take, empty, "unseen", "must be gone first")
+    required = make_edge(take, empty, "unseen", "the item must be taken first")
     return Violation(
         ITEM_LOST,
         message,
@@ -309,10 +320,14 @@ def _explain_false_empty(put: Call, empty: Call, take: Call) -> Violation:
 
 
 def _explain_skipped_item(put: Call, take: Call) -> Violation:
+    """Build the violation for an item that was still queued when `take` passed it over.
+
+    The take either returned a later item or found the queue empty.
+    """
     if _is_empty_take(take):
         action, order_edge = (
             "found the queue empty",
-            make_edge(put, take, "rt", "then it was empty"),
+            make_edge(put, take, "rt", "then the queue was empty"),
         )
     else:
         action = f"took the higher item {_item_number(take)}"

@@ -127,7 +127,7 @@ SEEDED_VIOLATIONS: list[tuple[str, Callable[[list[Json], Json], object]]] = [
     ('range: a read of key "a" returned the wrong result at revision 2: '
      'expected "1" (mod revision 2, version 1), got "2" (mod revision 3, version 2)',
      lambda ops, _: output_at(ops, 6)["Range"].update(KVs=output_at(ops, 5)["Range"]["KVs"][:1])),
-    ("range: Count is wrong in a response at revision 4: expected 3, got 2",
+    ("range: the 'count' field is wrong in a response at revision 4: expected 3, got 2",
      lambda ops, _: output_at(ops, 5)["Range"].update(Count=2)),
     ('range: a read of key "b" returned the wrong result at revision 4: '
      'expected no key, got "2" (mod revision 3, version 1)',
@@ -141,7 +141,7 @@ SEEDED_VIOLATIONS: list[tuple[str, Callable[[list[Json], Json], object]]] = [
     ('lease: a request that was answered at revision 4 did not change the store: '
      'expected delete "c", got no change',
      keep_keys_after_revoke),
-    ("compaction: an older revision was served or compacted after compaction 3",
+    ("compaction: an older revision was served or compacted after revision 3 had been compacted",
      lambda ops, _: ops[8].update(Output=output_at(ops, 6))),
     ("compaction: a request was rejected as compacted before any client had compacted revision 3",
      lambda ops, _: ops.pop(7)),
@@ -164,9 +164,9 @@ SEEDED_VIOLATIONS: list[tuple[str, Callable[[list[Json], Json], object]]] = [
     ('resumable: the watch missed revision 2: '
      'expected put "a" = "1", got put "a" = "2" of revision 3',
      lambda _, watch: watch["Responses"].pop(0)),
-    ('bookmarkable: put "a" = "2" of revision 3 came after a progress notification for 3',
+    ('bookmarkable: put "a" = "2" of revision 3 came after a progress notification for revision 3',
      lambda _, watch: watch["Responses"].insert(1, progress_notification(3))),
-    ("bookmarkable: a progress notification for revision 5 came after an event of 6",
+    ("bookmarkable: a progress notification for revision 5 came after an event of revision 6",
      lambda _, watch: watch["Responses"].append(progress_notification(5))),
     ('prev-value: the value of "a" before revision 3 is wrong: '
      'expected "1" (mod revision 2, version 1), got "0" (mod revision 2, version 1)',

@@ -145,6 +145,6 @@ def test_revision_identifies_one_value() -> None:
     result = check_revisions(("write", 1, 7), ("cas", [1, 2], 8), ("write", 3, 8), ("read", 3, 8))
     assert result.verdict == Verdict.INVALID and result.data["violations"] == {"revision reused": 1}
     assert result.message == (
-        "revision reused: revision 8 of key 1 was 2 to process 1, and is 3 to process 2"
+        "revision reused: revision 8 of key 1 had the value 2 for process 1, but 3 for process 2"
     )
     assert check_revisions(("read", None, 0)).verdict == Verdict.UNKNOWN

@@ -25,7 +25,9 @@ def check_lost_writes(*lines: tuple[Any, ...], duplicates: bool = False) -> Chec
 def test_acknowledged_element_missing_from_final_reads_is_lost() -> None:
     result = check_lost_writes(("add", "ok", 1), ("add", "ok", 2), ("elements", "ok", [2]))
     assert result.verdict == Verdict.INVALID
-    assert result.message == "1 of 2 acknowledged elements are lost: 1, acknowledged from 1 ns on"
+    assert (
+        result.message == "1 of 2 acknowledged elements are lost: 1, the first acknowledged at 1 ns"
+    )
     assert result.data["lost"] == 1 and result.data["acknowledged"] == 2
 
 
@@ -45,9 +47,9 @@ def test_element_missing_at_one_node_is_reported() -> None:
     )
     assert result.verdict == Verdict.INVALID
     assert result.message == (
-        "1 of 6 acknowledged elements are lost: 5, acknowledged from 11 ns on; "
+        "1 of 6 acknowledged elements are lost: 5, the first acknowledged at 11 ns; "
         "4 of 6 acknowledged elements are missing at n1: 1, 2, 3 and 1 more, "
-        "acknowledged from 3 ns on"
+        "the first acknowledged at 3 ns"
     )
     assert result.data["missing"] == {"n1": 4}
 
