@@ -98,6 +98,7 @@ def check(
 
 
 def _coerce_history(history: Any) -> History:
+    """Convert a History, a list of ops or a file path to a History, or raise UserError."""
     if isinstance(history, History):
         return history
     if isinstance(history, (str, Path)):
@@ -133,6 +134,7 @@ def _history_from_ops(ops: list[Op]) -> History:
 
 
 def _coerce_model(model: Any) -> Model:
+    """Convert a user's model object or class to a Model, or raise UserError."""
     if not _find_missing_methods(model):
         return _adapt_model(model() if isinstance(model, type) else model)
     raise UserError(
@@ -181,6 +183,7 @@ def resolve_model(
 
 
 def _create_bundled_model(name: str, argument_text: str, value_format: str) -> Any:
+    """Create the built-in model `name` with the argument from a "name:argument" spec."""
     argument = parse_user_value(
         argument_text,
         value_format if name in MODELS_WITH_INITIAL_VALUE and name != "kv-append" else "json",
@@ -218,7 +221,10 @@ def _import_custom_model(import_path: str) -> Model:
 
 
 def _find_missing_methods(candidate: object) -> list[str]:
-    """List which of `initial` and `step` are missing. The stubs in `Model` do not count."""
+    """Return which of the required model methods, `initial` and `step`, `candidate` lacks.
+
+    The stubs that it inherits from `Model` count as missing.
+    """
     methods = {name: getattr(candidate, name, None) for name in ("initial", "step")}
     return [
         name
@@ -228,6 +234,7 @@ def _find_missing_methods(candidate: object) -> list[str]:
 
 
 def _adapt_model(model: object) -> Model:
+    """Wrap a user's object as a Model, raising UserError if it is not a valid model."""
     try:
         return as_model(model)
     except TypeError as error:

@@ -201,7 +201,11 @@ class _KeyStalenessCheck:
     def decide(
         self, meter: MemoryMeter, progress: SearchProgress
     ) -> Generator[None, None, AnomalyFactory | None]:
-        """Check each bound in turn. Return a factory for the first violation's anomaly, or None."""
+        """Check one key's reads against each staleness bound, yielding between steps.
+
+        Returns None if all bounds hold, and otherwise a function that builds the anomaly for the
+        first violated bound.
+        """
         verdict = yield from decide_key(self._model, self._backdated_ops, meter)
         if not verdict.valid:
             return partial(self._explain_time_bound, verdict)
@@ -216,6 +220,7 @@ class _KeyStalenessCheck:
         return None
 
     def _decide_versions(self, max_versions: int, meter: MemoryMeter) -> KeyDecision:
+        """Decide whether every read of this key is at most `max_versions` versions out of date."""
         model, ops = self._model, self._ops
         if append_only.is_applicable(model, ops):
             end = yield from append_only.find_first_violation(model, ops, max_versions)
@@ -231,7 +236,7 @@ class _KeyStalenessCheck:
     # Explanations.
 
     def _explain_time_bound(self, verdict: KeyVerdict, budget: CheckBudget) -> Anomaly:
-        """Explain a violation in the backdated history, and add the time bound to the text."""
+        """Build the anomaly for a key whose reads are illegal even with the allowed time lag."""
         history, bound = self._history, self._bounds.time
         if bound is None:
             return self._explain_key(self._model, self._backdated_ops, verdict, budget)
@@ -253,6 +258,7 @@ class _KeyStalenessCheck:
     def _explain_version_bound(
         self, verdict: KeyVerdict, max_versions: int, budget: CheckBudget
     ) -> Anomaly:
+        """Build the anomaly for a key that violates the limit of `max_versions` versions of lag."""
         limit_text = (
             f"{pluralize(max_versions, 'version')} {'is' if max_versions == 1 else 'are'} allowed"
         )
@@ -285,6 +291,7 @@ class _KeyStalenessCheck:
         )
 
     def _explain_non_monotonic(self, lag: ReadLag, budget: CheckBudget) -> Anomaly:
+        """Build the anomaly for a read that saw older data than an earlier read on its node."""
         prefix = phrases.format_after(self._history, lag.read, lag.newest)
         message = f"{prefix}: the node went back to an older version"
         explanation = ViolationExplanation(
@@ -303,11 +310,13 @@ class _KeyStalenessCheck:
         budget: CheckBudget,
         stale_suffix: str = "",
     ) -> Anomaly:
+        """Build the anomaly that shows why `ops` are not linearizable under `model`."""
         return explain_key(self._history, model, self.name, ops, verdict, budget, stale_suffix)
 
     def _build_rule_anomaly(
         self, rule: ConsistencyRule, explanation: ViolationExplanation, culprit: Operation
     ) -> Anomaly:
+        """Build the anomaly in which `culprit` violates `rule`, as described by `explanation`."""
         history = self._history
         culprit_call, *related = (
             phrases.get_call(history, op.op_id) for op in (culprit, *explanation.ops)
@@ -347,7 +356,7 @@ class ReadLag(Struct, frozen=True):
 
 
 def _list_observations(chain: StateChain) -> list[VersionObservation]:
-    """List the completed reads and writes with their versions, in order of return."""
+    """List `(version number, operation)` for each completed read and write, in order of return."""
     reads = [(version, op) for version, ops in chain.readers.items() for op in ops]
     completed = (entry for entry in (*reads, *chain.writers.items()) if entry[1].is_certain)
     return sorted(completed, key=lambda entry: entry[1].ret)
@@ -383,6 +392,7 @@ def _find_non_monotonic_read(
 
 
 def _staleness_stats(checks: Sequence[_KeyStalenessCheck], history: History) -> dict[str, Any]:
+    """Count the stale reads on all keys, and measure the worst lag in versions and in time."""
     lags = [lag for check in checks for lag in _find_lagging_reads(check.observations)]
     events, partner = history.ops, history.partner
     lags_ns = (
@@ -441,10 +451,11 @@ def chain_from_positions(model: Model, ops: OperationSeq, history: History) -> S
 def _build_chain(
     ops: OperationSeq, writes: dict[Any, Operation], order: list[Any]
 ) -> StateChain | None:
-    """Build the version chain for values in the given order.
+    """Match each version of a register with the operations that wrote and read it.
 
-    Returns None if a compare-and-set does not directly follow its expected value, or if a failed
-    one observed its expected value.
+    `order` lists the written values, oldest first, and `writes` maps each to its write. Returns
+    None if a compare-and-set does not directly follow its expected value, or if a failed one
+    observed its expected value.
     """
     versions = {value: version for version, value in enumerate([strict_key(None), *order])}
     for op in writes.values():
@@ -471,9 +482,14 @@ class RecentVersionsModel(Model):
         self.operations = model.operations
 
     def initial(self) -> Any:
+        """Return the initial tuple of recent states, which holds only the wrapped model's."""
         return (self._model.initial(),)
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
+        """Apply an operation to the tuple of recent states; return None if it is illegal.
+
+        A read may match any of those states. Other operations apply to the newest.
+        """
         if f == "read":
             is_legal = any(
                 self._model.step(past_state, f, value, result) is not None for past_state in state
@@ -485,13 +501,17 @@ class RecentVersionsModel(Model):
         return (*state, next_state)[-self._versions - 1 :]
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Classify an operation. No write is blind, because earlier values remain readable."""
+        """Return OBSERVER for a read or failed compare-and-set, and UPDATE for anything else.
+
+        No write is BLIND (independent of the previous state), because earlier values remain
+        readable.
+        """
         is_observer = f in ("read", "refused")
         return OBSERVER if is_observer else UPDATE
 
 
 def drop_uninformative_ops(model: Model, ops: OperationSeq) -> list[Operation]:
-    """Drop operations that cannot affect the version bound.
+    """Drop operations that cannot affect how many versions out of date a read is.
 
     These are failed compare-and-sets without an observed value, and indeterminate register writes
     whose value was never observed. Such a write may not have happened, and including it could only

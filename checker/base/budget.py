@@ -84,7 +84,7 @@ class TimeBudget:
         )
 
     def exceeded_limit(self) -> Finding | None:
-        """Return the limit that was reached, or None."""
+        """Return a finding for the time or memory limit that was reached, or None if none was."""
         spent = self.spent
         if spent >= self.limit:
             message = f"processor time limit of {format_duration(self.limit)}"
@@ -107,6 +107,7 @@ class UnlimitedBudget:
     """A budget that never expires."""
 
     def exceeded_limit(self) -> Finding | None:
+        """Return None, because no limit is ever reached."""
         return None
 
 
@@ -148,7 +149,9 @@ def memory_limit_reached(limit_bytes: int) -> Finding:
 
 
 def with_limit_hint(result: CheckResult, time_hint: str, memory_hint: str) -> CheckResult:
-    """Append advice on raising the limit to the cause, if a limit made the verdict unknown.
+    """If a time or memory limit stopped the check, append the matching hint to its message.
+
+    Each hint tells the user how to raise that limit. Other results are returned unchanged.
 
     >>> result = CheckResult.unknown(memory_limit_reached(1 << 30))
     >>> with_limit_hint(result, "wait", "buy more").message
@@ -173,7 +176,7 @@ class _CompileTimer(threading.local):
 
     @property
     def spent(self) -> Nanos:
-        """The total time so far, in nanoseconds."""
+        """The CPU time that this thread has spent compiling so far, in nanoseconds."""
         return self.accumulated + (time.thread_time_ns() - self.started_at if self.depth else 0)
 
 
@@ -182,9 +185,9 @@ _compile_timer = _CompileTimer()
 
 @contextmanager
 def exclude_compile_time(*, notify: bool = True) -> Iterator[None]:
-    """Exclude the CPU time of the block, which compiles or loads kernels, from all budgets.
+    """Keep the CPU time of a `with` block that compiles code from counting against budgets.
 
-    If `notify` is true, the compile listener is called on entry and on exit.
+    If `notify` is true, the callback from `set_compile_listener` is called on entry and on exit.
     """
     timer = _compile_timer
     timer.accumulated, timer.started_at = timer.spent, time.thread_time_ns()

@@ -47,14 +47,18 @@ _compile_lock = threading.Lock()
 
 
 def maybe_compile(kernel: Kernel, work_us: int) -> Kernel:
-    """Return the compiled or the plain Python kernel for a call of about `work_us` microseconds."""
+    """Return `kernel` compiled with Numba if that pays off, and otherwise as plain Python.
+
+    `work_us` estimates how long the upcoming call would take in plain Python, in microseconds.
+    """
     return compile_kernel(kernel) if should_compile(kernel, work_us) else _interpret_kernel(kernel)
 
 
 def should_compile(kernel: Kernel, work_us: int) -> bool:
-    """Return whether to use the compiled kernel for a call of about `work_us` microseconds.
+    """Return whether enough work has accumulated to justify compiling `kernel` with Numba.
 
-    If not, the work is recorded as done in Python, whether or not the caller uses this kernel.
+    `work_us` estimates how long the upcoming call would take in plain Python, in microseconds. It
+    is added to the kernel's running total, even if the caller then does not call the kernel.
     """
     if COMPILE_MODE in ("always", "never"):
         return COMPILE_MODE == "always"
@@ -69,10 +73,11 @@ def should_compile(kernel: Kernel, work_us: int) -> bool:
 
 
 def may_compile(work_us: int) -> bool:
-    """Return whether enough work has accumulated that some kernel may be worth compiling.
+    """Return whether this process has done enough work that using Numba could pay off.
 
-    If not, `work_us` is recorded as done in Python. Call this before importing a kernel, so that a
-    small check does not even import NumPy.
+    `work_us` estimates the upcoming work in plain Python, in microseconds. If the answer is False,
+    it is added to the running total. Call this before importing a kernel, so that a small check
+    does not even import NumPy.
     """
     if COMPILE_MODE in ("always", "never"):
         return COMPILE_MODE == "always"
@@ -84,7 +89,7 @@ def may_compile(work_us: int) -> bool:
 
 @cache
 def compile_kernel(kernel: Kernel) -> Kernel:
-    """Return the compiled form of a kernel, regardless of the JIT threshold.
+    """Return a version of `kernel` that is compiled with Numba, whether or not that pays off.
 
     The code is loaded or compiled on the first call with each combination of argument types.
     """
@@ -180,13 +185,17 @@ def _ignore_local_numba_config() -> Any:
 
 @cache
 def _is_cached(kernel: Kernel) -> bool:
+    """Return whether the disk cache holds compiled code for `kernel`."""
     directory = _kernel_cache_dir(kernel)
     return directory is not None and _has_compiled_code(directory)
 
 
 @cache
 def _load_past_work(kernel: Kernel) -> int:
-    """Return the microseconds that earlier processes would have saved with a cached kernel."""
+    """Return how many microseconds earlier processes lost by running `kernel` uncompiled.
+
+    The total is read from the kernel's cache directory, and is 0 if none was recorded.
+    """
     with suppress(OSError, ValueError):
         if directory := _kernel_cache_dir(kernel):
             return sum(map(int, (directory / "work").read_text().split()))
@@ -195,6 +204,10 @@ def _load_past_work(kernel: Kernel) -> int:
 
 @atexit.register
 def _save_work() -> None:
+    """Record on disk how much time this process lost by running each kernel uncompiled.
+
+    Later processes count that time when they decide whether to compile the kernel.
+    """
     for kernel, work_us in _interpreted_us.items():
         if (
             kernel
@@ -250,7 +263,10 @@ def _find_cache_root() -> Path | None:
 
 @cache
 def _find_dependencies(kernel: Kernel) -> tuple[list[Kernel], str]:
-    """Return a kernel's helpers, and a digest of all source files and constants that it uses."""
+    """Return the functions that `kernel` calls, and a digest of their source and constants.
+
+    Indirect calls are included, and the digest also covers `kernel` itself.
+    """
     functions, constants = [kernel], [sys.version]
     for function in functions:
         for value in _referenced_globals(function):
@@ -277,4 +293,5 @@ def _referenced_globals(function: Kernel) -> Iterator[Any]:
 
 
 def _digest(*texts: str) -> str:
+    """Return the first 16 hex digits of the SHA-256 hash of the joined strings."""
     return sha256("\n".join(texts).encode()).hexdigest()[:16]

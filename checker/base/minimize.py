@@ -15,10 +15,10 @@ def minimize_subset(
 ) -> list[T]:
     """Return a small subsequence of `items` that still satisfies `is_sufficient`.
 
-    The full sequence must be sufficient. Each chunk that must stay is split in two. The first half
-    is dropped if the rest is sufficient; otherwise the second half is tried. The search stops once
-    more than `max_chunks` chunks must stay. The result is always sufficient, so `is_sufficient` may
-    return False when it cannot decide.
+    The full sequence must satisfy it. The items are repeatedly split into halves, and unneeded
+    halves are dropped. The search stops early once more than `max_chunks` separate chunks remain.
+    The result always satisfies `is_sufficient`, which may therefore return False when it cannot
+    decide.
 
     >>> minimize_subset(range(100), lambda kept: 7 in kept and max(kept) > 98)
     [7, 99]

@@ -39,12 +39,12 @@ class MalformedHistoryError(Exception):
 
 
 def filter_calls(calls: Iterable[Call], *op_names: str) -> list[Call]:
-    """Return the calls whose `f` is one of `op_names`."""
+    """Return the calls whose operation name (`f`) is one of `op_names`."""
     return [call for call in calls if call.invoke.f in op_names]
 
 
 def ok_calls(calls: Iterable[Call], *op_names: str) -> list[Call]:
-    """Return the successful calls whose `f` is one of `op_names`."""
+    """Return the successful calls whose operation name (`f`) is one of `op_names`."""
     return [call for call in calls if call.invoke.f in op_names and call.is_ok]
 
 
@@ -80,7 +80,7 @@ def count_sorted(names: Iterable[str]) -> dict[str, int]:
 
 
 def group_by_key(calls: Iterable[Call]) -> list[list[Call]]:
-    """Return one list of calls for each key."""
+    """Group calls by the data key that they access, and return the groups."""
     return list(group_by(calls, lambda call: value_key(call.invoke.key)).values())
 
 
@@ -113,9 +113,10 @@ def find_regressions(items: Iterable[T], key: Callable[[T], int]) -> Iterator[tu
 
 
 def index_max_before(calls: Iterable[C], key: Callable[[C], int]) -> Callable[[Call], C | None]:
-    """Build a lookup for the call with the greatest `key` that completed before a given call began.
+    """Build a function that maps a call to its real-time predecessor with the greatest `key`.
 
-    The lookup returns None if none of `calls` had completed by then.
+    The predecessors are those of `calls` that completed before the given call began. The function
+    returns None if there are none.
     """
     ordered = sort_by_completion(calls)
     end_times = [call.end_time for call in ordered]
@@ -129,9 +130,9 @@ def index_max_before(calls: Iterable[C], key: Callable[[C], int]) -> Callable[[C
 
 
 def index_first_at_least(calls: Iterable[C], key: Callable[[C], int]) -> Callable[[int], C | None]:
-    """Build a lookup for the first call to complete whose `key` is at least a given number.
+    """Build a function that maps n to the earliest-completing of `calls` with `key(call) >= n`.
 
-    The lookup returns None if there is no such call.
+    The function returns None if there is no such call.
     """
     ordered = sorted(calls, key=key)
     keys = [key(call) for call in ordered]
@@ -145,7 +146,7 @@ def index_first_at_least(calls: Iterable[C], key: Callable[[C], int]) -> Callabl
 
 
 def call_zxid(call: Call | None) -> int:
-    """Return the zxid of a call's completion, or 0 if it has none."""
+    """Return the ZooKeeper transaction ID (zxid) in a call's response, or 0 if it has none."""
     return (call and call.position) or 0
 
 

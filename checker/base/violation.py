@@ -86,13 +86,13 @@ class Violation(Struct, frozen=True):
 
     @property
     def finding(self) -> Finding:
-        """The violation as a finding."""
+        """The violation as a Finding, with the rule's code and the offending call's location."""
         location = location_fields(self.culprit) if self.culprit else {}
         return self.rule.code.finding(self.message, **{**location, **self.fields})
 
     @property
     def with_rule_name(self) -> Violation:
-        """A copy whose message is prefixed with the name of the rule."""
+        """A copy of the violation whose message starts with the name of the violated rule."""
         return replace(self, message=f"{self.rule.name}: {self.message}")
 
 
@@ -115,10 +115,11 @@ def result_from_violations(
     cause: str = "",
     headline: str = "",
 ) -> CheckResult:
-    """Build a result: invalid if there are violations, else unknown given a reason, else valid.
+    """Build a check result from the violations that a checker found.
 
-    Each violation with a culprit becomes an anomaly. `cause` and `headline` default to those of the
-    first violation.
+    The verdict is invalid if there are any. Otherwise it is unknown if `unknown_reason` is given,
+    and valid if not. Each violation that names an offending operation is also plotted. `cause` (the
+    result's message) and `headline` default to those of the first violation.
     """
     if not violations:
         return (
@@ -149,10 +150,11 @@ def result_with_counts(
     data: dict[str, Any],
     unknown_reason: Finding | None = None,
 ) -> CheckResult:
-    """Build a result that reports the earliest violation and counts all of them.
+    """Build a check result that reports the earliest violation and counts all of them.
 
-    Violations are ordered by the completion of their culprits. The counts by rule name are stored
-    in `data["violations"]`. See `result_from_violations` for the verdict.
+    The earliest is the one whose offending operation completed first. The counts by rule name are
+    stored in `data["violations"]`. Without violations, the verdict is unknown if `unknown_reason`
+    is given, and valid if not.
     """
     ordered = sorted(
         violations,
@@ -170,7 +172,11 @@ def result_with_counts(
 def result_for_invalid_keys(
     anomalies: Sequence[Anomaly], key_count: int, data: dict[str, Any]
 ) -> CheckResult:
-    """Build an invalid result from the anomalies of the first few of `key_count` invalid keys."""
+    """Build the check result for a history in which `key_count` keys are invalid.
+
+    `anomalies` explains the first few of those keys. The message describes the first and counts the
+    rest.
+    """
     headline = anomalies[0].headline + keys_suffix(anomalies[0].key, key_count)
     findings = tuple(anomaly.finding for anomaly in anomalies if anomaly.finding)
     result = CheckResult(Verdict.INVALID, None, data, tuple(anomalies), headline, findings=findings)
@@ -180,9 +186,10 @@ def result_for_invalid_keys(
 def with_remaining_count(
     result: CheckResult, count: int, singular: str, plural: str
 ) -> CheckResult:
-    """Set the cause to the first anomaly's description, followed by "(and N more ...)".
+    """Return `result` with a message that describes its first anomaly and counts the others.
 
-    `count` is N, and `singular` and `plural` are the forms of the noun. A count of 0 adds nothing.
+    The message ends with, for example, "(and 3 more keys)", where `count` is 3 and `plural` is
+    "keys". A count of 0 adds nothing.
     """
     suffix = f" (and {count:,} more {singular if count == 1 else plural})" if count else ""
     return replace(result, message=result.anomalies[0].description + suffix)
@@ -191,9 +198,10 @@ def with_remaining_count(
 def build_anomaly(
     history: History, violation: Violation, faults: Sequence[FaultInterval]
 ) -> Anomaly:
-    """Convert a violation that has a culprit to an anomaly for plotting.
+    """Convert a violation to an Anomaly, which holds the operations and edges to plot.
 
-    If one of `faults` was active at the time, the description ends by naming it.
+    The violation must name an offending operation (`culprit`). If one of `faults` was active at the
+    time, the description ends by naming that fault.
     """
     culprit, detected_at = violation.culprit, violation.detected_at
     assert culprit is not None
@@ -249,7 +257,11 @@ def build_anomaly(
 def _describe_acknowledgement(
     lost_write: Call, faults: Sequence[FaultInterval], *, timed: bool
 ) -> tuple[str, Nanos | None]:
-    """Return a suffix on when a lost write was acknowledged, and the next fault's start time."""
+    """Describe when and through which node a lost write was acknowledged.
+
+    Returns text to append to a message, and the start time of the next fault, or None. The text
+    includes times only if `timed` is true.
+    """
     node = lost_write.last_op.node
     fault_text, until = format_faults_around_ack(faults, lost_write.end_time, node)
     node_text = "" if node is UNSET else f" through {node}"
@@ -293,7 +305,7 @@ def keys_suffix(first_key: Any, count: int) -> str:
 
 
 def total_suffix(count: int, label: str) -> str:
-    """Return a suffix with the total count, or "" if there is at most one.
+    """Return " (<count> <label>)" to append to a message, or "" if `count` is at most 1.
 
     >>> total_suffix(3, "such reads"), total_suffix(1, "such reads")
     (' (3 such reads)', '')

@@ -114,6 +114,11 @@ class LinearizabilityChecker:
             return self._check(history, budget)
 
     def _check(self, history: History, budget: CheckBudget) -> CheckResult:
+        """Check a history for linearizability, retrying if its increments may be misinterpreted.
+
+        In a history from another tool, increments may return the amount added instead of the new
+        total. If such a history is invalid, it is checked again with those results ignored.
+        """
         model, split = choose_partitioning(history, self.model, self.split)
         model = _assume_cas_mismatch(model) if self.cas_mismatch else model
         result = self._check_with_model(history, model, split, budget)
@@ -136,6 +141,10 @@ class LinearizabilityChecker:
     def _check_with_model(
         self, history: History, model: Model, split: str | None, budget: CheckBudget
     ) -> CheckResult:
+        """Check a history for linearizability under `model`, and explain any violations.
+
+        `split` is "key" to check each key independently, or None to treat all keys as one object.
+        """
         try:
             encoded = encode_history(history, model, split)
             _validate_step_result(model, encoded)
@@ -184,7 +193,9 @@ class LinearizabilityChecker:
     def _decide_keys(
         self, model: Model, ops_by_key: Sequence[OperationTable], budget: CheckBudget
     ) -> tuple[dict[int, KeyVerdict], dict[int, KeyProgress], Finding | None]:
-        """Decide as many keys as the budget allows, easy keys first.
+        """Decide for as many keys as the budget allows whether they are linearizable.
+
+        Easy keys are decided first.
 
         Returns:
             The verdicts by key index, the progress on undecided keys by key index, and the reason
@@ -278,10 +289,10 @@ def _validate_step_result(model: Model, encoded: EncodedHistory) -> None:
 
 
 def _is_legal_state_pair(step_result: Any, initial: Any) -> bool:
-    """Return whether `step_result` looks like `(legal, state)` and not like a state.
+    """Return whether a model's `step` wrongly returned `(legal, state)` instead of a state.
 
-    `initial` shows the shape of a state. For example, the `(value, version)` state of a register
-    may also start with a bool.
+    The `initial` state shows what a real state looks like. For example, the `(value, version)`
+    state of a register may also start with a bool.
     """
     if type(step_result) is not tuple or len(step_result) != 2 or type(step_result[0]) is not bool:
         return False

@@ -75,6 +75,7 @@ class PrefilledModel(ModelWrapper):
             self._initial_state = model.step(self._initial_state, f, argument, UNKNOWN)
 
     def initial(self) -> Hashable:
+        """Return the state that holds the initial value given to the constructor."""
         return self._initial_state
 
 
@@ -154,7 +155,10 @@ def initial_value_hints(
 
 
 def _guess_initial_value(prefix: History, model_name: str, op: Op, observed: Any) -> Any:
-    """Return the part of `observed` that no operation in `prefix` accounts for, or None."""
+    """Guess the object's initial value from `observed`, the result of `op`; None if unknown.
+
+    The guess is the part of that result that no operation in `prefix` accounts for.
+    """
     if model_name in MULTI_KEY_MODELS:
         has_key = op.key is not UNSET and op.f != "txn"
         micro_ops = [(op.f, op.key, observed)] if has_key else observed if op.f == "txn" else ()

@@ -250,7 +250,10 @@ class ModelWrapper(Model):
                 setattr(self, name, member)
 
     def overrides(self, method: Callable[..., Any]) -> bool:
-        """Return whether `method` is overridden, both here and in the wrapped Model."""
+        """Return whether this wrapper has a custom implementation of the Model method `method`.
+
+        The answer is False if the wrapped object is a Model that only inherits the default.
+        """
         is_default = isinstance(self.model, Model) and not self.model.overrides(method)
         return not is_default and super().overrides(method)
 
@@ -283,7 +286,10 @@ def step_ignoring_result(model: Model, state: Any, f: str, value: Any) -> Any:
 
 
 def find_invalid_op(model: Model, op_classes: Sequence[OpClass]) -> tuple[int, str] | None:
-    """Return the index of the first malformed operation class and the reason, or None."""
+    """Find the first `(f, value, result)` that `model` rejects as malformed.
+
+    Returns its index and the reason, or None if all are well formed.
+    """
     for i, (f, value, _) in enumerate(op_classes if model.string_ops else ()):
         if f in model.string_ops and not all(
             type(argument) is str for argument in (value if f == "cas" else [value])

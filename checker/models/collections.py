@@ -30,17 +30,19 @@ class CollectionModel(Model):
     informative_errors = frozenset({"empty"})
 
     def initial(self) -> Any:
+        """Return the empty collection, as a tuple."""
         return ()
 
     def kind(self, f: str, value: Any, result: Any) -> int:
+        """Classify a removal that found nothing as read-only (OBSERVER), and the rest as UPDATE."""
         return OBSERVER if f == self.take_op and result is None else UPDATE
 
     def interpret_failure(self, f: str, value: Any, observed: Any) -> OpClass | None:
-        """Treat a take that failed with `empty` as one that returned None."""
+        """Treat a dequeue or pop that failed with `empty` as one that returned None."""
         return (f, value, None) if f == self.take_op else None
 
     def validate_op(self, f: str, value: Any, result: Any) -> str | None:
-        """Reject putting None, because a take returns None to indicate an empty collection."""
+        """Return an error message if None is inserted, because None is the result for "empty"."""
         if f == self.put_op and value is None:
             return f"cannot {f} null, because {self.take_op} returns null to mean empty"
         return None
@@ -61,6 +63,7 @@ class _SequenceModel(CollectionModel):
     remainder = slice(1, None)  # The elements that remain after a take.
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
+        """Return the elements after an insertion or removal, or None if its result is illegal."""
         if f == self.put_op:
             return (*state, value)
         if result is UNKNOWN:
@@ -154,7 +157,7 @@ def _next_contents(
 
 
 def get_priority(value: Any) -> Any:
-    """Return the first element of a pair, or otherwise the value itself.
+    """Return the priority of a queue element, which is `(priority, item)` or just a priority.
 
     >>> get_priority((3, "x")), get_priority(3)
     (3, 3)
@@ -179,6 +182,7 @@ def _sort_key(value: Any) -> tuple[int, Any, str]:
 
 
 def _is_valid_priority(value: Any) -> bool:
+    """Return whether `value` is a string or a number other than NaN."""
     return isinstance(value, str) or (type(value) in (int, float) and value == value)
 
 

@@ -54,7 +54,10 @@ class CounterModel(Model):
         return state if result is UNKNOWN or is_same_number(observed, state) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Classify an operation. Adding 0 is an OBSERVER, but adding 0.0 may round the total."""
+        """Classify an increment as UPDATE, and a read or an increment by 0 as OBSERVER.
+
+        An increment by 0.0 is an UPDATE, because it may round the total.
+        """
         is_update = f == "increment" and (value != 0 or type(value) is float)
         return UPDATE if is_update else OBSERVER
 
@@ -116,6 +119,7 @@ def add_numbers(number: Any, amount: Any) -> Any:
 
 
 def _is_number(value: Any) -> bool:
+    """Return whether `value` is an int or float, excluding bools and NaN."""
     return isinstance(value, (int, float)) and type(value) is not bool and value == value
 
 

@@ -62,7 +62,7 @@ class KvAppendModel(Model):
         return state if result is UNKNOWN or strict_equal(state, observed) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Classify puts and deletes as BLIND, and operations without effect as OBSERVER."""
+        """Classify an operation as an overwrite (BLIND), read-only (OBSERVER) or other UPDATE."""
         if f in ("put", "delete"):
             return BLIND
         if f == "cas":
@@ -74,7 +74,10 @@ class KvAppendModel(Model):
         return value[1] if f == "cas" else None
 
     def required_state(self, f: str, value: Any, result: Any) -> Any:
-        """Return the result of a get or the expected string of a compare-and-set, else None."""
+        """Return the only string for which an operation is legal, or None if there is none.
+
+        That is the result of a get, or the expected string of a compare-and-set.
+        """
         if f == "cas":
             return value[0]
         if f != "get" or result is UNKNOWN:
@@ -143,7 +146,7 @@ class KvModel(CasRegisterModel):
         return super().step(state, f, value, result)
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Classify deletes as BLIND, appends and increments as UPDATE, and others as a register."""
+        """Classify an operation as an overwrite (BLIND), read-only (OBSERVER) or other UPDATE."""
         if f == "delete":
             return BLIND
         return UPDATE if f in ("append", "increment") else super().kind(f, value, result)
@@ -250,7 +253,10 @@ class MultiKeyModel(Model):
         return state if states is state.states else MultiKeyState(states, strict_keys)
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Classify read-only operations as OBSERVER. None is BLIND, because other keys persist."""
+        """Return OBSERVER if an operation only reads its keys, and otherwise UPDATE.
+
+        No operation overwrites the whole state (BLIND), because other keys keep their values.
+        """
         is_read_only = all(
             self._key_model.kind(*access[1:]) == OBSERVER
             for access in self.key_accesses(f, value, result)
@@ -306,6 +312,7 @@ class MultiKeyModel(Model):
         return cached[2]
 
     def _split_by_key(self, f: str, value: Any, result: Any) -> list[KeyAccess]:
+        """List the single-key accesses of a transaction, multi-key or single-key operation."""
         op_key, argument = value
         response = UNKNOWN if result is UNKNOWN else result[1]
         if f == "txn" or (op_key is None and _is_txn(argument)):
@@ -321,6 +328,11 @@ class MultiKeyModel(Model):
         ]
 
     def _split_txn(self, op_key: Any, requested: Any, response: Any) -> list[KeyAccess]:
+        """Pair each `(f, key, value)` step of a transaction with its result in `response`.
+
+        Results are UNKNOWN if there is no response. If `op_key` is not None, keys become `(op_key,
+        key)`.
+        """
         has_response = response is not UNKNOWN and response is not None
         responses = response if has_response else requested
         return [
@@ -381,7 +393,11 @@ class _UntypedKvModel(KvModel):
 
 
 def _split_initial_value(model_class: Any, initial: Any) -> tuple[Any, dict[Any, Any]]:
-    """Return the model of one key, and the initial states of keys that `initial` lists."""
+    """Create the per-key model and the per-key initial states from the user's `initial` value.
+
+    A map gives each listed key its own initial state. Any other value is the initial value of every
+    key.
+    """
     if not isinstance(initial, Mapping):
         return model_class(initial), {}
     # JSON map keys are always strings, but the history may use integers.
@@ -394,6 +410,7 @@ def _split_initial_value(model_class: Any, initial: Any) -> tuple[Any, dict[Any,
 
 
 def _is_txn(value: Any) -> bool:
+    """Return whether `value` has the shape of a transaction: a tuple of `(f, key, value)`."""
     return type(value) is tuple and all(
         type(micro_op) is tuple and len(micro_op) == 3 for micro_op in value
     )
@@ -405,6 +422,7 @@ def _is_map(f: str, value: Any) -> bool:
 
 
 def _is_txn_result(requested: Any, response: Any) -> bool:
+    """Return whether `response` lists the same operations and keys as the `requested` txn."""
     return _is_txn(response) and [micro_op[:2] for micro_op in response] == [
         micro_op[:2] for micro_op in requested
     ]

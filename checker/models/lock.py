@@ -19,9 +19,11 @@ class _LockModel(Model):
     operations = frozenset({"acquire", "release"})
 
     def kind(self, f: str, value: Any, result: Any) -> int:
+        """Return UPDATE, because every acquire and release changes the lock's state."""
         return UPDATE
 
     def format_state(self, state: Any) -> str:
+        """Format the lock's state for messages, as in "free" or "held"."""
         return str(state)
 
 
@@ -76,7 +78,7 @@ class OwnerMutexModel(_LockModel):
         return (None,) if state == client else None
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
-        """Return the caller for an acquire, and the free state for a release."""
+        """Return `(caller,)` as the holder after an acquire, or `(None,)` after a release."""
         return get_client(value, result) if f == "acquire" else (None,)
 
     def format_state(self, state: Any) -> str:
@@ -148,7 +150,11 @@ class FencedLockModel(_LockModel):
     can_expire = False  # Whether the lock can become free without a release.
 
     def initial(self) -> Any:
-        """Return the free state. A state is `((holder,), highest token, whether it is exact)`."""
+        """Return the state of a free lock that has issued no token yet.
+
+        A state is `((holder,), highest token, is_exact)`. If `is_exact` is False, the token is only
+        a lower bound.
+        """
         return (None,), 0, True
 
     def validate_op(self, f: str, value: Any, result: Any) -> str | None:
@@ -248,6 +254,7 @@ class SemaphoreModel(_LockModel):
 
 
 def _format_owner(owner: tuple[Any]) -> str:
+    """Describe a lock as "free" or "held by X", given its `(holder,)` tuple."""
     return "free" if owner == (None,) else f"held by {formatting.format_value(owner[0])}"
 
 
@@ -271,4 +278,5 @@ def get_fencing_token(value: Any) -> int | None:
 
 
 def _raw_token(value: Any) -> Any:
+    """Return the unvalidated fencing token: the `fence` field of a map, or else `value` itself."""
     return dict(value).get("fence") if type(value) is FrozenMap else value

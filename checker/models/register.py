@@ -89,7 +89,10 @@ class CasRegisterModel(RegisterModel):
         return super().step(state, f, value, result)
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Classify an operation. A compare-and-set from a value to itself is an OBSERVER."""
+        """Classify an operation as an overwrite (BLIND), read-only (OBSERVER) or other UPDATE.
+
+        A compare-and-set from a value to itself is read-only.
+        """
         if f == "cas":
             return OBSERVER if strict_equal(value[0], value[1]) else UPDATE
         return super().kind(f, value, result)
@@ -191,7 +194,7 @@ def is_consistent_result(state: Any, result: Any) -> bool:
 
 
 def get_version(result: Any) -> int | None:
-    """Return the version in a result, or None if it has none."""
+    """Return the version number in a `version` or `(value, version)` result, or else None."""
     if result is UNKNOWN or result is None:
         return None
     version: int = result[1] if is_pair(result) else result

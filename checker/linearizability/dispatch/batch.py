@@ -49,7 +49,7 @@ def decide_keys_in_batches(
     on_verdict: Callable[[int, KeyVerdict], None],
     budget: CheckBudget,
 ) -> None:
-    """Decide the keys for which a brief depth-first search suffices, and skip the others.
+    """Check many short keys for linearizability in bulk, skipping keys that need a long search.
 
     Calls `on_verdict` with the index and verdict of each decided key. Does nothing unless the model
     is KvAppendModel and the work justifies compilation.
@@ -81,10 +81,12 @@ def decide_keys_in_batches(
 
 
 def _search_keys(columns: Any, start: int, end: int, names: Any, chars: Any, bounds: Any) -> Any:
-    """Run one slice of depth-first search on each key with an index in [start, end).
+    """Run a short depth-first linearizability search on each key with an index in [start, end).
 
-    `columns` is a PartitionedColumns. Returns an array of shape (end - start, 2). Each row either
-    starts with VALID or UNDECIDED, or holds the `end_rank` and `op_id` of an invalid KeyVerdict.
+    Returns an array with one row of two integers per key. A row starts with VALID or UNDECIDED, or
+    else holds the event rank and operation ID at which linearization fails. `columns` is a
+    PartitionedColumns; `names`, `chars` and `bounds` describe the operation names and string
+    values.
     """
     outcomes = np.zeros((end - start, 2), np.int64)
     rows = columns.rows.reshape((-1, CLASS_ROW_WIDTH))

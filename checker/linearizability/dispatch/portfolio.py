@@ -90,10 +90,11 @@ def decide_key(
 def _search_collection(
     model: Model, ops: OperationTable, meter: MemoryMeter, progress: SearchProgress
 ) -> KeyDecision:
-    """Search the history of a queue, stack or list, which has too many states for a table.
+    """Start a search for a linearization of the operations on a queue, stack or list.
 
-    Only for a stack can the lazy-insert search have too many insertion points, so it is then
-    interleaved with the stack-DAG search.
+    These objects have too many states for a transition table, so the lazy-insert search is used. A
+    stack can give that search too many insertion points, so for stacks the stack-DAG search runs in
+    alternation with it.
     """
     searches = {"lazy-insert": lazy_insert_search(LazyInsertScan(model, ops), progress)}
     if type(model) is StackModel:
@@ -104,10 +105,11 @@ def _search_collection(
 def _search_generic(
     model: Model, ops: OperationTable, meter: MemoryMeter, progress: SearchProgress
 ) -> KeyDecision:
-    """Search the history of any model, switching to the compiled search when that is worthwhile.
+    """Search for a linearization under any model, yielding between slices of work.
 
-    The transition table is built only if it costs less than the Python searches: immediately for a
-    long history with repeated operations, and otherwise after some turns.
+    The search starts in plain Python, and switches to compiled code once building the model's
+    transition table costs less than continuing. For a long history with repeated operations, it
+    switches immediately.
     """
     spent_us = OP_COST_US * len(ops)
     max_entries = spent_us // TABLE_ENTRY_COST_US if 2 * len(ops.classes) <= len(ops) else 0
@@ -139,7 +141,10 @@ def _search_generic(
 
 
 def _should_compile_search(work_us: int) -> bool:
-    """Return whether to compile the search, based on `layout_kernel`, which always runs first."""
+    """Return whether `work_us` more microseconds of Python search justify using compiled code.
+
+    The decision is made for `layout_kernel`, which every compiled search runs first.
+    """
     if not may_compile(work_us):
         return False
     from weaklink.checker.linearizability.search.native.tables import layout_kernel
@@ -154,7 +159,10 @@ def _start_compiled_search(
     progress: SearchProgress,
     max_entries: int,
 ) -> KeyDecision | None:
-    """Start the compiled search, or return None if its table would exceed `max_entries`."""
+    """Start the Numba-compiled linearizability search on one key's operations.
+
+    Returns None if the model's transition table would have more than `max_entries` entries.
+    """
     from weaklink.checker.linearizability.search.native.beam import beam_search
     from weaklink.checker.linearizability.search.native.tables import tabulate_steps
 
@@ -193,14 +201,18 @@ def _interleave_searches(
 
 
 def make_key_verdict(ops: OperationTable, end_rank: int | None, algorithm: str) -> KeyVerdict:
-    """Build a verdict from the rank that ends a non-linearizable prefix; None means valid."""
+    """Build a key's verdict, which is valid if `end_rank` is None.
+
+    Otherwise `end_rank` is the position, among the key's events, of the return at which the history
+    stops being linearizable.
+    """
     if end_rank is None:
         return KeyVerdict(True, algorithm)
     return KeyVerdict(False, algorithm, end_rank, ops.op_returning_at(end_rank).op_id)
 
 
 def _run_slice(decision: KeyDecision) -> KeyVerdict | None:
-    """Run one slice of work, and return the verdict if it was reached."""
+    """Advance a key's check by one slice of work; return its verdict, or None if unfinished."""
     try:
         next(decision)
     except StopIteration as stop:
@@ -212,7 +224,10 @@ def _run_slice(decision: KeyDecision) -> KeyVerdict | None:
 def decide_bounded(
     model: Model, ops: Sequence[Operation], max_slices: int, memory_limit: int = 1 << 40
 ) -> tuple[KeyVerdict | None, int]:
-    """Decide one key within `max_slices` slices of work and `memory_limit` bytes.
+    """Decide whether one key's operations are linearizable, with limited work and memory.
+
+    The check stops after `max_slices` slices (small, bounded steps) of work. `memory_limit` is in
+    bytes.
 
     Returns:
         The verdict, or None if the work ran out, and the number of slices used.

@@ -69,10 +69,10 @@ class KeyScheduler(Generic[T]):
         }
 
     def run(self, budget: CheckBudget, soft_budget: CheckBudget | None = None) -> None:
-        """Decide keys until all are done or `budget` expires.
+        """Run the checks of all keys in turn, until they finish or `budget` expires.
 
-        If `soft_budget` expires first, the remaining jobs stay open. They can be resumed by another
-        call, or decided elsewhere.
+        If `soft_budget` expires first, the unfinished checks are paused instead of canceled, and
+        another call can resume them.
         """
         for key_index in self._schedule_slices():
             if soft_budget and soft_budget.exceeded_limit():
@@ -89,7 +89,11 @@ class KeyScheduler(Generic[T]):
             self._jobs.popitem()[1].close()
 
     def _schedule_slices(self) -> Iterator[int]:
-        """Yield the index of the key that gets each successive slice of work."""
+        """Yield, for each small step of work, the index of the key whose check should run next.
+
+        Keys take turns, and each round gives every unfinished key more steps than the previous
+        round.
+        """
         slices = FIRST_ROUND_SLICES
         while self._jobs:
             for key_index in list(self._jobs):
@@ -97,7 +101,7 @@ class KeyScheduler(Generic[T]):
             slices *= ROUND_GROWTH_FACTOR
 
     def _advance(self, key_index: int) -> None:
-        """Run one slice of a key's job, and remove the job if it finishes or exhausts memory."""
+        """Run one step of a key's check, and remove the check if it finishes or exhausts memory."""
         try:
             next(self._jobs[key_index])
         except StopIteration as stop:

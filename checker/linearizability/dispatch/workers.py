@@ -117,9 +117,9 @@ class CheckWorkerPool:
         memory_limit: int,
         budget: CheckBudget,
     ) -> None:
-        """Decide the keys within the budget, splitting `memory_limit` evenly among the workers.
+        """Check the keys for linearizability in worker processes, until done or out of budget.
 
-        All workers have exited when this returns.
+        `memory_limit` is split evenly among the workers. All workers have exited when this returns.
         """
         spent, wall_deadline, limit = 0, NO_LIMIT_NS, NO_LIMIT_NS
         if isinstance(budget, TimeBudget):
@@ -174,6 +174,7 @@ class CheckWorkerPool:
                 self.stop_reason = self.stop_reason or limit_reached
 
     def _handle_message(self, message: CheckWorkerMessage) -> None:
+        """Record the verdicts, progress and errors that a worker process reported."""
         for i, verdict in message.verdicts.items():
             del self.undecided[i]
             self._on_verdict(i, verdict)
@@ -204,7 +205,7 @@ def _open_connection(file: Any) -> Connection:
 
 
 def main() -> None:
-    """Run the job read from stdin, and report each verdict on stdout."""
+    """Run a worker process: read keys from stdin, check them, and write verdicts to stdout."""
     send = _open_connection(sys.stdout).send
     sys.stdout = sys.stderr  # Output from a custom model must not corrupt the messages.
     set_compile_listener(

@@ -39,7 +39,10 @@ class KernelBackend:
         return self._np.asarray(numbers, dtype) if self.is_compiled else as_list(numbers)
 
     def new_row_table(self, max_rows: int, width: int) -> RowTable:
-        """Allocate a table for `max_rows` rows. A kernel must call `clear_slots` first."""
+        """Allocate a hash set for up to `max_rows` rows of `width` integers each.
+
+        The caller must initialize its `slots` with `clear_slots` before adding rows.
+        """
         if not self.is_compiled:
             return RowTable({}, [], [])
         return RowTable(
@@ -93,7 +96,11 @@ def clear_slots(slots: IntColumn) -> None:
 def intern_row(
     row: tuple[int, ...], count: int, id_by_row: Any, rows: IntColumn, slots: IntColumn
 ) -> Any:
-    """Return the ID of `row` in a RowTable with `count` rows, adding it if it is new."""
+    """Return the ID of `row` in a hash set of integer rows, adding it if it is new.
+
+    `id_by_row`, `rows` and `slots` are the fields of a RowTable that holds `count` rows. A new row
+    gets the ID `count`.
+    """
     if id_by_row is not None:
         row_id = id_by_row.setdefault(row, count)
         if row_id == count:

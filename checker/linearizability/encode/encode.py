@@ -107,10 +107,15 @@ def attach_key(key: Any, op_class: OpClass) -> OpClass:
 
 
 def _attach_process(process: Any, op_class: OpClass) -> OpClass:
+    """Replace the value in `(f, value, result)` with `(process, value)`."""
     return op_class[0], (process, op_class[1]), op_class[2]
 
 
 def _encode(history: History, model: Model, is_split: bool, read_slack: int) -> EncodedHistory:
+    """Encode and validate a history as one operation table per key, or one if not `is_split`.
+
+    The calls of reads are moved `read_slack` nanoseconds earlier.
+    """
     coded = history.encoded or encode_events(history.ops, history.partner, identify_value)
     names, failure_names, semantics = _build_semantics(coded, model, is_split)
     partitioned = partition.partition_by_key(
@@ -145,6 +150,7 @@ def _encode(history: History, model: Model, is_split: bool, read_slack: int) -> 
 
 
 def _decode_key(code: int, objects: InternedObjects) -> Any:
+    """Return the history key that an integer code stands for, or None for ABSENT (no key)."""
     return None if code == ABSENT else decode_value(code, ABSENT, objects)
 
 
@@ -154,12 +160,13 @@ def _decode_key(code: int, objects: InternedObjects) -> Any:
 def _build_semantics(
     coded: EncodedEvents, model: Model, is_split: bool
 ) -> tuple[list[str], list[str], OpSemantics]:
-    """Build the tables that tell the partitioning kernel how the model interprets each line.
+    """Build integer lookup tables that say how `model` treats each operation name and error.
 
     Returns:
-        The operation names, the failure names, and the tables. Failure names are numbered after the
-            operation names, and mark failures that must be passed to `Model.interpret_failure`. The
-            failed compare-and-sets of a register bypass that call, because there may be millions.
+        The operation names, the names of failed operations, and the tables for `partition_by_key`.
+            Names of failed operations are numbered after the others, and mark failures that must be
+            passed to `Model.interpret_failure`. The failed compare-and-sets of a register bypass
+            that call, because there may be millions.
     """
     canonical = [model.aliases.get(name, name) for name in coded.f_names]
     names = [
@@ -185,6 +192,10 @@ def _build_semantics(
 
 
 def _result_mode(model: Model, f: str) -> int:
+    """Return a constant that says how the result of operation `f` relates to its argument.
+
+    The result is ignored, may be anything, repeats the argument, or is predicted by the argument.
+    """
     if f in model.ignored_result_ops:
         return partition.RESULT_IGNORED
     return (
@@ -201,7 +212,8 @@ def _decode_classes(
 ) -> list[OpClass | None]:
     """Decode a key's OpClassTable into the `(f, value, result)` tuples that the model expects.
 
-    A failure that carries no information becomes None.
+    Name IDs from `first_failure_id` upward denote failed operations. A failure that says nothing
+    about the state becomes None.
     """
     op_classes = []
     for op_class, f, process, key in zip(
@@ -223,10 +235,11 @@ def _decode_classes(
 def _order_events(
     history: History, coded: EncodedEvents, model: Model, is_split: bool, read_slack: int
 ) -> list[int]:
-    """Return the lines whose file order may differ from their event order, in event order.
+    """Sort history events by time, and return their positions in `history.ops`.
 
-    At equal times, calls come first, then the lines from `find_sequential_ties`, then returns.
-    Remaining ties keep their file order.
+    Only events that may be out of place are listed. At equal times, calls come first, then the
+    events from `find_sequential_ties`, then returns. The calls of reads count as `read_slack`
+    nanoseconds earlier.
     """
     if not history.is_timed and not read_slack:
         return []
@@ -249,7 +262,10 @@ def _order_events(
 def _client_events(
     lines: EventColumns, times: dict[int, int], is_split: bool
 ) -> Iterator[ClientEvent]:
-    """Yield the calls and returns among the lines in `times`, which maps each line to its time."""
+    """Yield `(position, time, key, process, is_call)` for each call and return in `times`.
+
+    `times` maps positions in the history to timestamps. Indeterminate completions are skipped.
+    """
     for line, time in times.items():
         type_ = lines.type[line]
         if type_ != TYPE_INFO:
@@ -328,7 +344,10 @@ def _format_known_ops(model: Model) -> str:
 
 
 def _validate_classes(model: Model, ops_by_key: Sequence[OperationTable]) -> None:
-    """Raise MalformedHistoryError if the model rejects an operation, or an echoed value differs."""
+    """Raise MalformedHistoryError if an operation's argument or result is invalid for `model`.
+
+    This includes a result that should repeat the operation's argument, but differs from it.
+    """
     for key_ops in ops_by_key:
         problem = _find_echo_mismatch(model, key_ops.classes) or find_invalid_op(
             model, key_ops.classes
@@ -341,9 +360,9 @@ def _validate_classes(model: Model, ops_by_key: Sequence[OperationTable]) -> Non
 
 
 def _find_echo_mismatch(model: Model, op_classes: Sequence[OpClass]) -> tuple[int, str] | None:
-    """Find the first operation class whose result should echo its argument but does not.
+    """Find the first `(f, argument, result)` whose result should equal its argument but differs.
 
-    Returns its index and a message, or None. A read invoked with `[key, nil]`, as in
+    Returns its index and an error message, or None. A read invoked with `[key, nil]`, as in
     jepsen.independent, is also reported.
     """
     for class_id, (f, value, result) in enumerate(op_classes if model.echo_ops else ()):

@@ -28,7 +28,10 @@ CLASS_ROW_WIDTH = 7
 
 
 def identify_value(value: Any) -> tuple[Hashable, Any]:
-    """Return a value's strict identity key, and the frozen form that models receive."""
+    """Return a hashable key for `value`, and an immutable copy of `value` to pass to models.
+
+    The key distinguishes values that Python considers equal, such as 1 and True.
+    """
     frozen = freeze(value)
     return strict_key(frozen), frozen
 
@@ -38,7 +41,7 @@ class InternedObjects(tuple[Any, ...]):
 
     @cached_property
     def index_by_key(self) -> dict[Hashable, int]:
-        """The index of each value by its `strict_key`, cached because every key needs a lookup."""
+        """A mapping from the `strict_key` of each stored value to its index in this tuple."""
         return {strict_key(value): i for i, value in enumerate(self)}
 
     @cached_property
@@ -75,7 +78,7 @@ class OpClassTable(Sequence[OpClass]):
 
     @property
     def columns(self) -> Any:
-        """The rows as an int64 array of shape (CLASS_ROW_WIDTH, number of classes)."""
+        """The table as an int64 array with one row per field and one column per table entry."""
         return as_array(self.rows, "int64").reshape(-1, CLASS_ROW_WIDTH).T
 
     def column(self, column_index: int) -> list[int]:
@@ -91,7 +94,7 @@ class OpClassTable(Sequence[OpClass]):
         return tuple([self.names.index(f) if f in self.names else -2 for f in names])
 
     def encode_value(self, value: Any) -> int:
-        """Return the code of a whole value, or an unused code if it does not occur."""
+        """Return this table's integer code for `value`, or an unused code if it has none."""
         if value is None:
             return NULL
         if type(value) is int and abs(value) < INLINE_INT_LIMIT:
@@ -115,6 +118,7 @@ class OpClassTable(Sequence[OpClass]):
         return iter(self._decode_all())
 
     def _decode_all(self) -> list[OpClass]:
+        """Decode every row to an `(f, argument, result)` tuple, and cache the list."""
         if self._decoded is None:
             self._decoded = list(
                 map(
@@ -125,12 +129,13 @@ class OpClassTable(Sequence[OpClass]):
         return self._decoded
 
     def _decode_row(self, f: int, arg0: int, arg1: int, result0: int, result1: int) -> OpClass:
+        """Convert the integer codes of one table row to an `(f, argument, result)` tuple."""
         result = UNKNOWN if result0 == ABSENT else decode_value(result0, result1, self.objects)
         return self.names[f], decode_value(arg0, arg1, self.objects), result
 
 
 def build_class_table(op_classes: Sequence[OpClass]) -> OpClassTable:
-    """Encode the operation classes of a register or key-value store as a table.
+    """Encode `(f, argument, result)` tuples of a register or key-value store as integer rows.
 
     Only the argument of a compare-and-set is split into two codes, so a value has the same code
     wherever it appears.

@@ -58,7 +58,10 @@ def make_optional(op: Operation) -> Operation:
 
 
 def as_of_rank(op: Operation, end_rank: int) -> Operation:
-    """Return `op` unchanged if it had returned by `end_rank`, and otherwise an optional copy."""
+    """Return `op` as it appears in a history that is cut off after event number `end_rank`.
+
+    If `op` had not returned by then, the result is a copy that never returns and may be omitted.
+    """
     return op if op.ret <= end_rank else make_optional(op)
 
 
@@ -90,10 +93,11 @@ class OperationTable(Sequence[Operation]):
         self._ops: list[Operation] | None = None
 
     def dense_ranks(self) -> tuple[IntColumn, IntColumn, Sequence[int]]:
-        """Renumber the events with distinct ranks that have few gaps.
+        """Renumber the call and return events with small, distinct integers in the same order.
 
         Returns:
-            The new `call` and `ret` columns, and the original rank of each new rank.
+            The new `call` and `ret` columns, and a sequence that maps each new number to the
+                original one.
         """
         call, ret, _, _ = self.columns
         if self.event_count:
@@ -118,7 +122,10 @@ class OperationTable(Sequence[Operation]):
         )
 
     def prefix(self, end_rank: int) -> OperationTable:
-        """Return the history up to and including rank `end_rank`, without unused classes."""
+        """Return the operations called up to event number `end_rank`, as a new table.
+
+        Operations that return after that event become pending: their `ret` is FOREVER.
+        """
         size = bisect_right(self.columns[0], end_rank)
         call, ret, class_ids, op_id = (as_list(column[:size]) for column in self.columns)
         new_ids: dict[int, int] = {}
@@ -135,9 +142,9 @@ class OperationTable(Sequence[Operation]):
         )
 
     def with_classes(self, op_classes: Sequence[OpClass | None]) -> OperationTable:
-        """Return a copy in which class i is replaced by `op_classes[i]`.
+        """Return a copy in which the i-th distinct `(f, argument, result)` becomes `op_classes[i]`.
 
-        Operations whose class is replaced by None are dropped.
+        Where `op_classes[i]` is None, the affected operations are dropped.
         """
         classes, distinct_ids = _intern_classes([op_class for op_class in op_classes if op_class])
         id_iter = iter(distinct_ids)
@@ -151,7 +158,7 @@ class OperationTable(Sequence[Operation]):
         return OperationTable(call, ret, class_ids, op_id, classes, event_count=self.event_count)
 
     def op_returning_at(self, end_rank: int) -> Operation:
-        """Return the operation whose return has rank `end_rank`."""
+        """Return the operation whose return is event number `end_rank` of this key."""
         candidates = reversed(range(bisect_right(self.columns[0], end_rank)))
         return self[next(i for i in candidates if self.columns[1][i] == end_rank)]
 
@@ -182,6 +189,7 @@ class OperationTable(Sequence[Operation]):
         return f"OperationTable({self._materialize()!r})"
 
     def _materialize(self) -> list[Operation]:
+        """Return the rows as Operation objects, which are created on first use and cached."""
         if self._ops is None:
             classes = list(self.classes)
             self._ops = [
@@ -224,7 +232,10 @@ def classify_ops(ops: Iterable[Operation]) -> tuple[Sequence[OpClass], list[int]
 
 
 def _intern_classes(op_classes: Iterable[OpClass]) -> tuple[list[OpClass], list[int]]:
-    """Return the distinct classes, and the index of each input class among them."""
+    """Deduplicate `(f, argument, result)` tuples.
+
+    Returns the distinct tuples, and for each input tuple its index among them.
+    """
     id_by_key: dict[Any, int] = {}
     distinct: list[OpClass] = []
     class_ids = []
@@ -239,9 +250,9 @@ def _intern_classes(op_classes: Iterable[OpClass]) -> tuple[list[OpClass], list[
 
 
 def take_prefix(ops: Sequence[Operation], end_rank: int) -> Sequence[Operation]:
-    """Return the history up to and including rank `end_rank`.
+    """Return the operations called up to and including event number `end_rank`.
 
-    Operations that return later become optional.
+    Operations that return after that event become pending, so a linearization may omit them.
     """
     if isinstance(ops, OperationTable):
         return ops.prefix(end_rank)
@@ -254,13 +265,13 @@ ClientEvent = tuple[int, int, Any, Any, bool]  # (line, time, key, process, is_c
 
 
 def find_sequential_ties(client_events: Iterable[ClientEvent]) -> set[int]:
-    """Return the lines that keep their file order, between the calls and returns of equal time.
+    """Return the positions of events that must keep their file order despite equal timestamps.
 
-    At equal times, calls are ordered before returns, because the true order is unknown. But if a
-    process makes a call at the time at which its previous operation returned, the return came
-    first. For each key and time, one such process is chosen, with all its lines, so the operations
-    of other processes still overlap each of its operations. Choosing two would imply that one
-    finished before the other began.
+    At equal times, calls are normally ordered before returns, because the true order is unknown.
+    But if a process makes a call at the time at which its previous operation returned, the return
+    came first. For each key and time, one such process is chosen, with all its events, so the
+    operations of other processes still overlap each of its operations. Choosing two would imply
+    that one finished before the other began.
 
     `client_events` must be in file order, and must exclude indeterminate completions.
     """

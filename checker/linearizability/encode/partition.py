@@ -112,7 +112,7 @@ class OperationsByKey(Sequence[OperationTable]):
         self._cache: dict[int, OperationTable] = {}
 
     def as_arrays(self) -> PartitionedColumns:
-        """Return the columns as NumPy arrays."""
+        """Return the operation columns of all keys (calls, returns, IDs) as NumPy arrays."""
         if not isinstance(self.columns.call, list):
             return self.columns
         arrays = PartitionedColumns(*[as_array(column, "int64") for column in self.columns])
@@ -164,10 +164,10 @@ class PartitionResult(NamedTuple):
 def partition_by_key(
     lines: EventColumns, semantics: OpSemantics, order: list[int]
 ) -> PartitionResult:
-    """Group the encoded lines of a history into the operations of each key.
+    """Group the integer-encoded events of a history into the operations of each key.
 
-    Events are ranked in line order, except that the lines listed in `order` are permuted among
-    themselves to follow that order.
+    Each key's events are numbered in history order, except that the events at the positions listed
+    in `order` are rearranged among themselves to follow that list.
     """
     size, max_ops = len(lines.type), bytes(lines.type).count(TYPE_INVOKE)
     backend = KernelBackend(classify_events, EVENT_COST_US * size)
@@ -210,11 +210,13 @@ def partition_by_key(
 def classify_events(
     lines: EventColumns, semantics: OpSemantics, classified: OpClassification
 ) -> tuple[int, ...]:
-    """Assign a class and a key to each operation, writing them to `classified`.
+    """Assign each operation the IDs of its key and of its distinct `(f, argument, result)`.
+
+    The IDs are written to `classified`.
 
     Returns:
-        The numbers of invocations, ok completions, retained operations, classes and keys, and a
-            flag that is 1 if some operation may be malformed.
+        The numbers of invocations, ok completions, retained operations, distinct tuples and keys,
+            and a flag that is 1 if some operation may be malformed.
     """
     types, f_of, error_of, process_of, key_of, value0, value1, observed0, observed1, partner = lines
     op_info, error_info, cas_id, takes_process, is_split = semantics
@@ -279,7 +281,11 @@ def classify_events(
 def _looks_malformed(
     result_mode: int, string_count: int, arg0: int, arg1: int, result0: int, result1: int
 ) -> bool:
-    """Return whether the codes of an argument or result may have the wrong shape for the model."""
+    """Return whether an integer-encoded operation may be malformed and needs full validation.
+
+    That is so if its argument is not the `string_count` strings that the model expects, or if
+    `result_mode` requires its result to repeat its argument and they differ.
+    """
     if string_count > 0 and (
         arg0 >= ABSENT or (arg1 >= ABSENT if string_count == 2 else arg1 != ABSENT)
     ):
@@ -304,10 +310,11 @@ def assign_ranks(
     op_by_line: IntColumn,
     out: PartitionedColumns,
 ) -> None:
-    """Rank the events of each key, and write the operation columns to `out`.
+    """Write each key's operations to `out`, numbering their calls and returns in time order.
 
-    Line `order[m]` is processed in place of line `moved[m]`. `moved` is ascending and ends with a
-    sentinel past the last line. `op_by_line` is scratch space with one entry per line.
+    Events are visited in history order, except that the one at position `order[m]` takes the place
+    of the one at `moved[m]`. `moved` is ascending and ends with a sentinel past the last event.
+    `op_by_line` is scratch space with one entry per event.
     """
     types, partner, table = lines.type, lines.partner, classified.classes.rows
     _, _, class_by_line, key_by_class, local_ids, class_counts, op_counts = classified

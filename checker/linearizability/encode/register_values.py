@@ -95,7 +95,7 @@ class UniqueValueRegister(Struct, frozen=True):
 
 
 def encode_unique_register(model: Model, ops: Sequence[Operation]) -> UniqueValueRegister | None:
-    """Encode the operations of a register, or return None if a value is written twice."""
+    """Encode a register's operations with integer value IDs; None if a value is written twice."""
     ops = as_op_table(ops)
     info = get_class_info(model, ops)
     backend = KernelBackend(expand_classes_to_ops, len(ops.classes))
@@ -117,7 +117,11 @@ def encode_unique_register(model: Model, ops: Sequence[Operation]) -> UniqueValu
 
 
 def get_class_info(model: Model, ops: OperationTable) -> RegisterClassInfo:
-    """Return the kinds and value IDs of a register's operation classes, cached on `ops`."""
+    """Describe each distinct register operation by its type and the IDs of its values.
+
+    The type is READ, WRITE, CAS and so on. The values are the one that it reads or compares with,
+    and the one that it writes. The result is cached on `ops`.
+    """
     initial, classes = model.initial()[0], ops.classes
     if ops.register_cache is None or ops.register_cache[0] != strict_key(initial):
         is_coded = isinstance(classes, OpClassTable) and not is_pair(initial)
@@ -130,6 +134,10 @@ def get_class_info(model: Model, ops: OperationTable) -> RegisterClassInfo:
 
 
 def _build_class_info(initial: object, classes: OpClassTable) -> RegisterClassInfo | None:
+    """Compute the type (read, write, cas) and value IDs of each distinct register operation.
+
+    Returns None if a value is a two-element list that `classes` encodes inconsistently.
+    """
     size = len(classes)
     backend = KernelBackend(assign_value_ids, CLASS_COST_US * size)
     kind, old, new = (backend.empty(size) for _ in range(3))
@@ -150,14 +158,16 @@ def assign_value_ids(
     old: IntColumn,
     new: IntColumn,
 ) -> tuple[int, int]:
-    """Fill in `kind`, `old` and `new` of a RegisterClassInfo from the rows of an OpClassTable.
+    """Assign IDs to a register's values, and classify each distinct operation in `rows`.
 
-    `name_ids` has the indices of REGISTER_OP_NAMES, and `initial_code` is the code of the initial
-    value.
+    Fills in `kind` (READ, WRITE, CAS and so on), `old` (the ID of the value read or compared with)
+    and `new` (the ID of the value written). `name_ids` has the indices of REGISTER_OP_NAMES, and
+    `initial_code` is the code of the initial value.
 
     Returns:
-        `(value_count, written_count)`. Both are 0 if a value that is read or written is a
-            two-element list, because it has two codes there, but only one in a compare-and-set.
+        The number of values, and the number of initial or written values. Both are 0 if a value
+            that is read or written is a two-element list, because it has two codes there, but only
+            one in a compare-and-set.
     """
     write_id, cas_id, failed_id = name_ids[0], name_ids[1], name_ids[2]
     lookup, codes, slots = table
@@ -211,10 +221,11 @@ def expand_classes_to_ops(
     new: IntColumn,
     is_written: IntColumn,
 ) -> int:
-    """Copy `kind`, `old` and `new` from each class to its operations.
+    """Fill in the type (`kind`) and the old and new value IDs of each register operation.
 
-    `is_written` is scratch space with one entry per written value. Returns the number of FAILED_CAS
-    operations, or -1 if a value is written twice.
+    Operation i copies entry `class_ids[i]` of the `class_*` columns. Returns the number of
+    FAILED_CAS operations, or -1 if a value is written twice. `is_written` is scratch space with one
+    entry per written value.
     """
     for value in range(len(is_written)):
         is_written[value] = value == INITIAL_VALUE_ID

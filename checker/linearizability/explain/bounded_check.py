@@ -32,7 +32,7 @@ class BoundedChecker:
 
     @property
     def is_exhausted(self) -> bool:
-        """Whether the work limit, the limit on undecided checks or the budget has been reached."""
+        """Whether checking should stop: work or time ran out, or too many checks were undecided."""
         return (
             self.remaining_work < 0
             or self._undecided_count >= MAX_UNDECIDED_CHECKS
@@ -50,7 +50,11 @@ class BoundedChecker:
 
 
 def to_checkable_history(model: Model, candidate: Counterexample) -> tuple[Model, list[Operation]]:
-    """Convert a candidate to a model and operations that are linearizable if the candidate is."""
+    """Convert a candidate counterexample to a model and operations for the regular checker.
+
+    Optional operations become pending, and extra operations choose among the possible start states.
+    If the result is not linearizable, neither is the candidate.
+    """
     if not candidate.starts_mid_history:
         return model, candidate.relaxed_ops
     start_ops = [
@@ -72,9 +76,11 @@ class AnyStartStateModel(ModelWrapper):
         self._start_states = start_states
 
     def initial(self) -> Any:
+        """Return the placeholder state that means that no start state has been chosen yet."""
         return UNCHOSEN_STATE
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
+        """Choose a start state, or apply an operation of the wrapped model; None if illegal."""
         if f == CHOOSE_START_OP:
             return self._start_states[value] if state is UNCHOSEN_STATE else None
         if state is not UNCHOSEN_STATE:
@@ -84,9 +90,11 @@ class AnyStartStateModel(ModelWrapper):
         return None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
+        """Classify an operation as the wrapped model does; choosing a start state is an UPDATE."""
         return UPDATE if f == CHOOSE_START_OP else self.model.kind(f, value, result)
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
+        """Return the state that an operation always leads to, or None if there is no single one."""
         return (
             self._start_states[value]
             if f == CHOOSE_START_OP

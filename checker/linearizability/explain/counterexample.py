@@ -44,7 +44,10 @@ class Counterexample(Struct, frozen=True):
 
     @property
     def starts_mid_history(self) -> bool:
-        """Whether the operations before `start_rank` are summarized by the start states."""
+        """Whether the counterexample omits the beginning of the history.
+
+        If so, `start_states` lists the states to which the omitted operations can lead.
+        """
         return self.start_rank >= 0
 
     @property
@@ -54,7 +57,7 @@ class Counterexample(Struct, frozen=True):
 
     @property
     def relaxed_ops(self) -> list[Operation]:
-        """The operations, with the return of each optional one moved to FOREVER."""
+        """The operations, with each optional one made pending so that a search may omit it."""
         return [make_optional(op) if op.op_id in self.optional_ids else op for op in self.ops]
 
     def starts_before(self, op: Operation) -> bool:
@@ -104,7 +107,7 @@ def observed_values(op: Operation) -> list[Any]:
 
 
 def make_observer_predicate(model: Model, ops: Sequence[Operation]) -> Callable[[Operation], bool]:
-    """Build a predicate that tests whether one of `ops` never changes the state."""
+    """Build a predicate that tells whether a given operation from `ops` is read-only."""
     if model.overrides(Model.kind):
         return lambda op: model.kind(op.f, op.value, op.result) == OBSERVER
     op_classes, class_ids = classify_ops(ops)
@@ -188,9 +191,10 @@ def real_time_edges(ops: Sequence[Operation]) -> list[DependencyEdge]:
 def fold_cas_chains(
     edges: Sequence[DependencyEdge], keep_id: int
 ) -> tuple[list[DependencyEdge], list[FoldedChain]]:
-    """Replace each long chain of compare-and-sets with one edge that shows its length.
+    """Shorten a plot by replacing each long chain of compare-and-sets with a single edge.
 
-    The operation with ID `keep_id` is never hidden. Returns the new edges and the folded chains.
+    That edge is labeled with the chain's length. The operation with ID `keep_id` is never hidden.
+    Returns the new edges and the replaced chains.
     """
     incoming, outgoing = (
         group_by(edges, lambda edge: edge.target),
@@ -220,6 +224,7 @@ def fold_cas_chains(
     hidden = {op_id for fold in folds for op_id in fold.ops}
     visible = [e for e in edges if e.source not in hidden and e.target not in hidden]
     fold_edges = [
-        DependencyEdge(f.source, f.target, "ww", f"{len(f.ops)} cas between") for f in folds
+        DependencyEdge(f.source, f.target, "ww", f"{len(f.ops)} compare-and-sets in between")
+        for f in folds
     ]
     return visible + fold_edges, folds

@@ -141,13 +141,13 @@ def make_op_finding(code: FindingCode, message: str, call: Call) -> Finding:
 def _explain_with_monitor(
     history: History, model: Model, ops: OperationTable, end_rank: int
 ) -> tuple[ViolationExplanation | None, Counterexample | None]:
-    """Explain a violation with the specialized monitor that applies, if there is one.
+    """Explain a violation using the model's specialized checking algorithm (its monitor).
 
     The explanation counts as verified if its operations alone have the same kind of violation.
 
     Returns:
-        The explanation, and the counterexample for which to show partial linearizations. Either may
-            be None.
+        The explanation, and the counterexample for which to show partial linearizations. Both are
+            None if no monitor finds the violation; the second is given only for registers.
     """
     monitor = registry.select_monitor(model, ops)
     if not (
@@ -184,11 +184,11 @@ def _explain_with_monitor(
 def _find_detection_rank(
     model: Model, ops: Sequence[Operation], search_end: int, budget: CheckBudget
 ) -> int:
-    """Return the first rank at which the responses received so far prove the violation.
+    """Return the number of the first event at which an observer could detect the violation.
 
-    Searches know all responses in advance. If two transactions each saw the other's write, a search
-    may stop at the first return, although only the second response reveals the problem. Returns
-    `search_end` if no later rank is established.
+    A search knows all responses in advance, so it may fail at an earlier event, `search_end`. For
+    example, if two transactions each saw the other's write, only the second response reveals the
+    problem. Returns `search_end` if no later event is established.
     """
     initial = model.initial()
     pending = [
@@ -218,7 +218,10 @@ def _find_detection_rank(
 
 
 def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> Anomaly:
-    """Convert an explanation to an anomaly, with the surrounding operations and active fault."""
+    """Build the plottable Anomaly for the violation in `context`, which `last_op` revealed.
+
+    It includes the concurrent operations on `key`, and names any fault that was active.
+    """
     history, ops, explanation, culprit = (
         context.history,
         context.ops,

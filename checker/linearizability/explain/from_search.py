@@ -112,11 +112,11 @@ def _counterexample_from_ids(
 
 
 def _expand_for_linearization(cuts: HistoryCuts, example: Counterexample) -> Counterexample | None:
-    """Add the omitted updates to a counterexample, for showing partial linearizations.
+    """Add back the state-changing operations that minimization removed from a counterexample.
 
-    Without them, a linearization could get stuck for a false reason, such as a lock whose release
-    is missing. A register needs only the writes that can be observed. Returns None if the result
-    would amount to linearizing the whole prefix.
+    Without them, a partial linearization shown to the user could get stuck for a false reason, such
+    as a missing lock release. A register needs only the writes that can be observed. Returns None
+    if the result would amount to linearizing the whole history up to the violation.
     """
     expanded = cuts.with_all_updates(example)
     original_ids = {op.op_id for op in example.ops}
@@ -132,7 +132,8 @@ def _expand_for_linearization(cuts: HistoryCuts, example: Counterexample) -> Cou
 def verify_counterexample(model: Model, example: Counterexample) -> bool | None:
     """Return whether a counterexample is non-linearizable in isolation, or None if undecided.
 
-    If the brute-force search takes too long, the relaxed search may still confirm it.
+    A brute-force search is tried first. If it takes too long, a faster, more permissive search may
+    still confirm the violation.
     """
     verdict = verify.is_nonlinearizable(
         model, example.ops, example.start_states, example.optional_ids
@@ -188,9 +189,14 @@ class StateProbeModel(ModelWrapper):
     """Adds PROBE_OP to a model. It is legal only in the state with the given `strict_key`."""
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
+        """Apply an operation; a probe is legal only if `value` is the `strict_key` of `state`.
+
+        Returns the next state, or None if the operation is illegal.
+        """
         if f == PROBE_OP:
             return state if strict_key(state) == value else None
         return self.model.step(state, f, value, result)
 
     def kind(self, f: str, value: Any, result: Any) -> int:
+        """Classify an operation as the wrapped model does; a probe is read-only (OBSERVER)."""
         return OBSERVER if f == PROBE_OP else self.model.kind(f, value, result)

@@ -56,6 +56,7 @@ def drop_irrelevant_ops(
 
 
 def _op_kind(model: Model, op: Operation) -> int:
+    """Return how `op` affects the state: OBSERVER (reads), BLIND (overwrites) or UPDATE."""
     return model.kind(op.f, op.value, op.result)
 
 
@@ -99,7 +100,7 @@ def _is_legal_in(model: Model, op: Operation, state: Any) -> bool:
 def _drop_unobserved(
     model: Model, ops: Sequence[Operation], optional_ids: Collection[int]
 ) -> list[Operation]:
-    """Drop the optional updates whose resulting state no remaining operation can observe."""
+    """Drop the operations in `optional_ids` whose effect no remaining operation can observe."""
     # Each resulting state, with the operations that lead to it, latest call first.
     writers_by_state: dict[Any, tuple[Any, list[Operation]]] = {}
     visible = []

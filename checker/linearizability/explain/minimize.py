@@ -64,6 +64,7 @@ def minimize_counterexample(
 
 
 def _smallest(examples: Iterable[Counterexample | None]) -> Counterexample | None:
+    """Return the counterexample with the fewest operations, or None if there is none."""
     return min(filter(None, examples), key=lambda example: len(example.ops), default=None)
 
 
@@ -74,10 +75,10 @@ class CounterexampleFinder:
         self._cuts, self._last_op, self._budget = cuts, last_op, budget
 
     def pair_seeds(self) -> Iterator[SeedCandidate]:
-        """Yield candidates that pair the last operation with one other operation.
+        """Yield starting points for a counterexample: the failing operation plus one other.
 
-        Operations that precede it come first, then those that overlap it. Within each group, later
-        returns come first.
+        Each comes with the history suffix that contains both. Operations that precede the failing
+        one are tried first, then those that overlap it; within each group, the latest return first.
         """
         cuts, last_op = self._cuts, self._last_op
         for offset in (cuts.count_unreturned(last_op.call), 0):
@@ -86,16 +87,22 @@ class CounterexampleFinder:
                     yield cuts.cut_at(min(op.call, last_op.call)), [last_op, op]
 
     def anchor_seeds(self) -> Iterator[SeedCandidate]:
-        """Yield candidates that pair the last operation with each anchor."""
+        """Yield starting points for a counterexample: the failing operation plus an anchor.
+
+        An anchor is an earlier operation that pins down the object's state, such as a read of a
+        whole string. Each comes with the history suffix that starts there. The last starting point
+        is the failing operation alone, with the whole history.
+        """
         for cut in self._cuts.anchor_cuts(self._last_op):
             yield cut, [cut.anchor, self._last_op] if cut.anchor else [self._last_op]
 
     def find_smallest(
         self, seeds: Iterable[SeedCandidate], max_added: int
     ) -> Counterexample | None:
-        """Return the smallest of the first few counterexamples grown from `seeds`, or None.
+        """Extend each seed with up to `max_added` operations until it is non-linearizable.
 
-        At most `max_added` operations are added to each seed.
+        A seed is a history suffix and a few required operations. Returns the smallest of the first
+        few counterexamples found this way, or None.
         """
         examples: list[Counterexample] = []
         visited = 0
@@ -121,10 +128,10 @@ class CounterexampleFinder:
         return _smallest(examples)
 
     def search_backwards(self, distance: int) -> Counterexample | None:
-        """Find a counterexample by cutting the history ever earlier, or return None.
+        """Look for a counterexample in ever longer suffixes of the history; None if none is found.
 
-        The first cut is `distance` calls before the last operation, and the distance doubles each
-        time.
+        The first suffix starts `distance` calls before the failing operation, and the distance
+        doubles each time.
         """
         ops, seed_ops = self._cuts.ops, [self._last_op]
         last_index = next(i for i, op in enumerate(ops) if op.op_id == self._last_op.op_id)
@@ -147,6 +154,7 @@ class CounterexampleFinder:
         return None
 
     def _new_search(self, cut: Counterexample) -> RelaxedSearch:
+        """Create a fast, approximate linearization search over the history suffix `cut`."""
         return RelaxedSearch(self._cuts.model, cut, self._cuts.is_observer)
 
     def _refine_until_conflict(
@@ -173,7 +181,10 @@ class CounterexampleFinder:
     def _minimize(
         self, search: RelaxedSearch, seed_ops: list[Operation], added: list[Operation]
     ) -> Counterexample:
-        """Build a counterexample with as few of `added` and as late a cut as possible."""
+        """Shrink the contradictory `seed_ops + added` to a counterexample.
+
+        It keeps as few of `added` as possible, and starts as late in the history as possible.
+        """
         cuts, cut = self._cuts, search.cut
         added = minimize_subset(added, lambda subset: search.is_nonlinearizable(seed_ops + subset))
         start_rank = min(op.call for op in seed_ops + added)
@@ -216,9 +227,10 @@ def minimize_by_rechecking(
 
 
 def build_counterexample(cuts: HistoryCuts, kept: Sequence[Operation]) -> Counterexample:
-    """Build a candidate in which only the `kept` operations are required.
+    """Build a candidate counterexample in which only the `kept` operations must take effect.
 
-    It is cut just before the first of them if the states at that point are known.
+    It starts just before the first of them if the object's possible states there are known, and
+    otherwise at the start of the history.
     """
     cut = cuts.cut_at(min(op.call for op in kept))
     if not cut.start_states or cut.start_rank == cuts.ops[0].call:

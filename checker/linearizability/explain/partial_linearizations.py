@@ -62,15 +62,15 @@ def find_partial_linearizations(
     example: Counterexample | None,
     budget: CheckBudget,
 ) -> tuple[PartialLinearization, ...]:
-    """Return the longest partial linearizations of the prefix that ends at rank `end_rank`.
+    """Return the longest legal orderings of `ops` that get stuck, to show why none is complete.
 
-    Linearizations of `example` are preferred, because they are easier to follow than those of all
-    operations. It must contain every update that affects why a linearization gets stuck, or the
-    reasons would be false. A counterexample with only one update is not used, because it does not
-    show what the value was instead. For a short history, the longest linearization of the full
-    prefix is appended, so that every operation is accounted for.
+    Only events up to number `end_rank` count. Returns an empty tuple if the search takes too long.
 
-    Returns an empty tuple if the search takes too long.
+    Orderings of the counterexample `example` are preferred, because they are easier to follow than
+    those of all operations. It must contain every update that affects why an ordering gets stuck,
+    or the reasons would be false. A counterexample with only one update is not used, because it
+    does not show what the value was instead. For a short history, the longest ordering of all
+    operations is appended, so that every operation is accounted for.
     """
     count = bisect_right(ops, end_rank, key=lambda op: op.call)
     linearizations: tuple[PartialLinearization, ...] = ()
@@ -104,6 +104,7 @@ def find_partial_linearizations(
 
 
 def _count_updates(model: Model, ops: Sequence[Operation]) -> int:
+    """Count the operations that can change the object's state."""
     return len(ops) - sum(map(make_observer_predicate(model, ops), ops))
 
 
@@ -158,9 +159,10 @@ class _PartialLinearizationSearch:
     # Finding dead ends.
 
     def _find_dead_ends(self, start: Any) -> list[StuckOrder]:
-        """Return each dead-end state reachable from `start` with a short path to it, latest first.
+        """Find the partial linearizations from state `start` that cannot be continued.
 
-        Returns an empty list if a complete linearization exists or a limit is reached.
+        Returns `(operation that must come next, partial linearization)` pairs, latest first. The
+        list is empty if a complete linearization exists or a limit is reached.
         """
         self._visits = 0
         frontier = [LinearizationPath(start)]
@@ -178,9 +180,10 @@ class _PartialLinearizationSearch:
     def _advance_frontier(
         self, goal: Operation, frontier: Sequence[LinearizationPath], open_ops: Sequence[Operation]
     ) -> tuple[list[LinearizationPath], list[LinearizationPath]]:
-        """Extend the paths in `frontier` until they include `goal`.
+        """Extend each partial linearization in `frontier` with `open_ops` until it has `goal`.
 
-        Returns the paths that include it, and the paths from which it cannot be reached.
+        Returns the partial linearizations that include `goal`, and those that cannot be extended to
+        it.
         """
         queue: list[LinearizationPath] = []
         predecessors: dict[int, list[int]] = {}  # By index in `queue`.
@@ -226,7 +229,10 @@ class _PartialLinearizationSearch:
     def _successors(
         self, order: LinearizationPath, open_ops: Sequence[Operation]
     ) -> Iterator[LinearizationPath]:
-        """Yield each extension of `order` by one update and the observers that it makes legal."""
+        """Yield each way to extend the partial linearization `order` by one of `open_ops`.
+
+        Any read-only operations that become legal are appended too.
+        """
         first_by_class: dict[int, Operation] = {}
         for op in self._remaining_ops(order, open_ops):
             first_by_class.setdefault(self._class_by_id[op.op_id], op)
@@ -242,7 +248,7 @@ class _PartialLinearizationSearch:
     def _apply_observers(
         self, order: LinearizationPath, open_ops: Sequence[Operation]
     ) -> LinearizationPath:
-        """Extend `order` with every pending observer that is legal in its final state."""
+        """Extend a partial linearization with each read-only operation that is legal at its end."""
         for op in self._remaining_ops(order, open_ops):
             if self._is_observer(op) and self._step(order.state, op) is not None:
                 order = LinearizationPath(
@@ -251,9 +257,11 @@ class _PartialLinearizationSearch:
         return order
 
     def _remaining_ops(self, order: LinearizationPath, ops: Sequence[Operation]) -> list[Operation]:
+        """Return those of `ops` that may still be appended to the partial linearization `order`."""
         return [op for op in ops if not order.done_mask & self._too_late_mask[op.op_id]]
 
     def _step(self, state: Any, op: Operation) -> Any:
+        """Return the model state after applying `op` to `state`, or None if that is illegal."""
         return self._model.step(state, op.f, op.value, op.result)
 
     # Describing dead ends.
@@ -291,7 +299,10 @@ class _PartialLinearizationSearch:
     def _explain_next_ops(
         self, goal: Operation, order: LinearizationPath
     ) -> Iterator[tuple[Operation, str]]:
-        """Yield each candidate for the next step with the reason why it fails, `goal` first."""
+        """Yield `(operation, reason)` for each operation that fails to extend `order` usefully.
+
+        The first is `goal`, which must be linearized next; the others are concurrent with it.
+        """
         model, state = self._model, order.state
         others = [
             op
@@ -307,9 +318,10 @@ class _PartialLinearizationSearch:
     def _earlier_illegal_positions(
         self, goal: Operation, orders: Sequence[LinearizationPath]
     ) -> Iterator[int]:
-        """Yield the earlier positions at which real time allows `goal`, but the state does not.
+        """Yield the earlier positions in a linearization where `goal` would also be illegal.
 
-        Consecutive positions with the same state are reported once.
+        `orders` lists the linearization's prefixes. Only positions that real-time order allows are
+        considered, and consecutive positions with the same state are reported once.
         """
         first = max((i for i, order in enumerate(orders) if order.op.ret < goal.call), default=0)
         for position in range(first, len(orders) - 1):
@@ -321,4 +333,5 @@ class _PartialLinearizationSearch:
 
 
 def _order_length(order: LinearizationPath) -> int:
+    """Return the number of operations in a partial linearization."""
     return order.done_mask.bit_count()

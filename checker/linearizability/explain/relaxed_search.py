@@ -58,14 +58,19 @@ class RelaxedSearch:
         self.visited = 0  # Configurations visited so far.
 
     def is_nonlinearizable(self, kept: Sequence[Operation]) -> bool:
-        """Return whether `kept` is proved non-linearizable. Reaching a limit returns False."""
+        """Return whether the `kept` operations conflict, whatever the other updates did.
+
+        Returns False if the search reaches its work limit.
+        """
         try:
             return self.find_order(kept) is None
         except RelaxedSearchLimitError:
             return False
 
     def find_order(self, kept: Sequence[Operation]) -> LinearizationPath | None:
-        """Return a relaxed linearization of `kept`, or None if there is none.
+        """Return a legal order of the `kept` operations, or None if there is none.
+
+        Any other update may be inserted, any number of times, while it is pending.
 
         Raises:
             RelaxedSearchLimitError: If there are too many configurations or states.
@@ -111,10 +116,10 @@ class RelaxedSearch:
         return None
 
     def _group_free_updates(self, kept: Sequence[Operation]) -> list[list[Operation]]:
-        """Group the updates that are not kept by operation class.
+        """Group the state-changing operations outside `kept` by name, argument and result.
 
-        An update whose interval lies within that of an earlier one of its class is omitted, so each
-        group is sorted by both call and return.
+        An operation whose time interval lies within that of an earlier one in its group is omitted,
+        so each group is sorted by both call and return.
         """
         kept_ids = {op.op_id for op in kept}
         others: dict[int, list[Operation]] = {}
@@ -130,7 +135,10 @@ class RelaxedSearch:
         kept: Sequence[Operation],
         free_updates: Sequence[list[Operation]],
     ) -> list[LinearizationPath]:
-        """Return the extensions of `node` by one kept operation or free update."""
+        """Return the ways to extend the partial linearization `node` by one operation.
+
+        That operation is either an unused one from `kept`, or a reusable one from `free_updates`.
+        """
         # The first return of a pending kept operation.
         time, deadline = node.earliest_rank, FOREVER
         ready, pending_mask = [], ~node.done_mask
@@ -166,7 +174,11 @@ class RelaxedSearch:
     def find_refuting_ops(
         self, order: LinearizationPath, kept: Sequence[Operation]
     ) -> list[Operation]:
-        """Return the operations outside `kept` that `order` uses twice or cannot accommodate."""
+        """Return the operations that show that `order` is not a real linearization.
+
+        These are operations outside `kept` that it uses twice, or that must take effect but fit
+        nowhere in it.
+        """
         nodes, kept_ids = order.prefixes(), {op.op_id for op in kept}
         use_counts = Counter(node.op.op_id for node in nodes)
         # For each position, the earliest return among the later steps.
@@ -205,4 +217,5 @@ class RelaxedSearch:
 
 
 def _call_rank(op: Operation) -> int:
+    """Return the position of an operation's call among its key's events, as a sort key."""
     return op.call

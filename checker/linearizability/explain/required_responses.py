@@ -68,10 +68,11 @@ class ResponseMinimizer:
     def find_required(
         self, shown_ids: Collection[int], likely_ids: Collection[int] = ()
     ) -> set[int]:
-        """Return `shown_ids` plus the IDs of a few other operations whose responses are needed.
+        """Return the IDs of a few operations whose responses suffice to prove the violation.
 
-        Operations outside `likely_ids` are removed first, and earlier ones before later ones.
-        Minimization stops once more than MAX_LISTED_OPS must stay.
+        The result always includes `shown_ids`. Operations outside `likely_ids` are eliminated
+        first, and earlier ones before later ones. Minimization stops once more than MAX_LISTED_OPS
+        must stay.
         """
         completed = {
             op_id for op_id, op in self._op_by_id.items() if op.is_certain
@@ -105,6 +106,10 @@ class ResponseMinimizer:
         return all(self._is_nonlinearizable(as_model(model), kept_ids) for model in distinct)
 
     def _is_nonlinearizable(self, model: Model, kept_ids: set[int]) -> bool:
+        """Return whether `model` rejects the history when only `kept_ids` have responses.
+
+        Returns False if the check is undecided.
+        """
         try:
             ops, start_states = (
                 _rerank(list(self._ops_with_responses(model, kept_ids))),
@@ -142,7 +147,11 @@ class ResponseMinimizer:
         )
 
     def _failed_call_rank(self, op_id: int) -> int:
-        """Return a rank for the call of a failed operation: that of the last return before it."""
+        """Return the position of a failed operation's call among its key's numbered events.
+
+        Most failed operations have no event number, so that of the last earlier return is used, or
+        -1.
+        """
         if op_id in self._op_by_id:  # An informative failure, which already has a rank.
             return self._op_by_id[op_id].call
         before = bisect_left(self._returns, (self._history.times[op_id],))
@@ -150,7 +159,7 @@ class ResponseMinimizer:
 
     @cached_property
     def _returns(self) -> list[tuple[int, int]]:
-        """The `(time, rank)` of each return, sorted."""
+        """The `(timestamp, event number)` of each operation's return, sorted."""
         times, partner = self._history.times, self._history.partner
         return sorted(
             (times[partner[op.op_id]], op.ret) for op in self._op_by_id.values() if op.is_certain
@@ -171,9 +180,9 @@ def _find_failed_ops(history: History, model: Model, last_op: Operation) -> Iter
 
 
 def _rerank(ops: list[Operation]) -> list[Operation]:
-    """Give each event a distinct rank, and sort the operations by call.
+    """Renumber all calls and returns with distinct integers, and sort the operations by call.
 
-    A call with the same rank as a return is placed after it.
+    A call that had the same number as a return is placed after it.
     """
     events = [(op.call, 1, op.op_id) for op in ops]
     events += [(op.ret, 0, op.op_id) for op in ops if op.is_certain]
@@ -225,11 +234,12 @@ def add_required_responses(
 def _find_non_echo_increment(
     history: History, model: Model, required_ids: Collection[int]
 ) -> set[int]:
-    """Find an increment that proves that results are new totals and not echoed amounts.
+    """Find an increment whose result differs from its amount, to add to a counterexample.
 
-    One is needed only if every required increment returned its own amount, and not all of them are
-    in transactions. The increment that is found may be part of a transaction. Returns a set of at
-    most one operation ID.
+    It shows that increments return the new total and do not just repeat their argument. It is
+    needed only if every increment in `required_ids` returned its own amount, and not all of them
+    are in transactions. Returns a set of at most one operation ID, which may be that of a
+    transaction.
     """
     increment_ops = set(model.increment_ops).difference(model.ignored_result_ops)
 

@@ -51,12 +51,13 @@ class HistoryCuts:
         self.by_return = sorted(ops, key=_latest_return_first)
 
     def cut_at(self, rank: int) -> Counterexample:
-        """Cut the history at `rank`, or at its start if `rank` is -1.
+        """Return the history from event number `rank` on, with the states it may start in.
+
+        A `rank` of -1 gives the whole history. `start_states` is empty if the states are unknown.
 
         For a register, all unobserved values are equivalent, so one start state represents them.
         Any other object may start in any of its states if there are few, and otherwise in those
-        that some linearization reaches at this rank. `start_states` is empty if the states are
-        unknown.
+        that some linearization reaches at this point.
         """
         ops = self._ops_since(rank)
         if rank < 0:
@@ -68,8 +69,9 @@ class HistoryCuts:
         return Counterexample(ops, self._states_at(rank), rank)
 
     def anchor_cuts(self, last_op: Operation) -> Iterator[Counterexample]:
-        """Yield the cuts at anchors before `last_op`, latest first, and then the whole history.
+        """Yield history suffixes that start at an operation that pins down the object's state.
 
+        Only operations before `last_op` are used, latest first. The whole history is yielded last.
         Yields nothing unless the model defines `required_state` and `kind`.
         """
         model = self.model
@@ -91,15 +93,19 @@ class HistoryCuts:
         return bisect_right(self.by_return, -rank, key=_latest_return_first)
 
     def keep_ops(self, cut: Counterexample, kept: Collection[Operation]) -> Counterexample:
-        """Require only `kept`: make other updates optional, and drop other observers."""
+        """Return a copy of the history suffix `cut` in which only `kept` must take effect.
+
+        Other state-changing operations become optional, and other read-only ones are dropped.
+        """
         op_ids = {op.op_id for op in kept}
         ops = [op for op in cut.ops if op.op_id in op_ids or not self.is_observer(op)]
         return replace(cut, ops=ops, optional_ids=frozenset(op.op_id for op in ops) - op_ids)
 
     def with_all_updates(self, example: Counterexample) -> Counterexample:
-        """Add all updates since the cut to `example`, with their recorded responses.
+        """Add to `example` every state-changing operation from its starting point onward.
 
-        Only operations that may have taken effect before the cut are optional.
+        They keep their recorded responses. Only those that may have taken effect before that point
+        are optional.
         """
         ops = self.keep_ops(
             replace(example, ops=self._ops_since(example.start_rank)), example.ops
@@ -117,6 +123,7 @@ class HistoryCuts:
         )
 
     def _replace_ops(self, example: Counterexample, ops: list[Operation]) -> Counterexample:
+        """Return `example` with `ops` as its operations, and start states adjusted to match."""
         start_states = (
             _distinguishable_states(ops)
             if self.is_register and example.starts_mid_history
@@ -126,6 +133,7 @@ class HistoryCuts:
         return replace(example, ops=ops, start_states=start_states, optional_ids=optional_ids)
 
     def _ops_since(self, rank: int) -> list[Operation]:
+        """Return the operations that had not returned before event number `rank`, by call."""
         return sorted(self.by_return[: self.count_unreturned(rank)], key=lambda op: op.call)
 
     @cached_property
@@ -147,11 +155,13 @@ class HistoryCuts:
 
     @cached_property
     def _all_states(self) -> list[Any]:
+        """Every state that the object can reach, or an empty list if there are too many."""
         table = StateTable(self.model, classify_ops(self.ops)[0])
         return table.states if table.expand_all(MAX_ENUMERATED_STATES, 100_000) else []
 
     @cached_property
     def _scan(self) -> EventScan:
+        """The key's operations, indexed for an exhaustive search, with none pruned."""
         return EventScan(self.model, self.ops, prune=False)
 
     @cached_property
@@ -160,7 +170,10 @@ class HistoryCuts:
         return reachable_states_by_step(self._scan, EXHAUSTIVE_SEARCH_SLICES)
 
     def _states_at(self, rank: int) -> list[Any]:
-        """Return the reachable states at `rank`, or an empty list if unknown or too many."""
+        """Return the object's possible states at event number `rank`.
+
+        The list is empty if they are unknown or too many.
+        """
         scan = self._scan
         step = bisect_left(range(len(scan.returns)), rank, key=scan.return_rank)
         states = sorted(self._states_by_return[step]) if self._states_by_return else []

@@ -37,11 +37,19 @@ class AbstractStringModel(KvAppendModel):
         self._observed = sorted({text for text in texts if isinstance(text, str)})
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
+        """Apply a string operation, and map a string that no read can match to OTHER_STATE.
+
+        Returns None if the operation is illegal.
+        """
         if f == "append" and state is OTHER_STATE:
             return OTHER_STATE
         return self._abstract(super().step(state, f, value, result))
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
+        """Return the string after a compare-and-set, or None for other operations.
+
+        A string that is not a prefix of any observed one is replaced by OTHER_STATE.
+        """
         return self._abstract(super().resulting_state(f, value, result))
 
     def _abstract(self, text: Any) -> Any:
@@ -55,7 +63,10 @@ class AbstractStringModel(KvAppendModel):
 
 
 def abstract_model(model: Model, ops: Iterable[Operation]) -> Any:
-    """Return an AbstractStringModel for a KvAppendModel, and other models unchanged."""
+    """Return a model with fewer states that treats `ops` the same, or else `model` itself.
+
+    Only KvAppendModel is simplified: strings that `ops` cannot tell apart become one state.
+    """
     return AbstractStringModel(ops) if type(model) is KvAppendModel else model
 
 
@@ -85,7 +96,11 @@ def drop_unobservable_ops(model: Model, example: Counterexample) -> Counterexamp
 
 
 def _observes_merged_state(model: AbstractStringModel, op: Operation) -> bool:
-    """Return whether `op` is legal in the merged state, but possibly illegal in others."""
+    """Return whether `op` could depend on the string being one that no operation observed.
+
+    That is so if it is legal in OTHER_STATE, which stands for all such strings, but is not always
+    legal.
+    """
     op_class = op.f, op.value, op.result
     is_always_legal = op.f == "append" or model.kind(*op_class) == BLIND
     return not is_always_legal and model.step(OTHER_STATE, *op_class) is not None

@@ -62,15 +62,20 @@ class StateChain(Struct):
     start: int = 0
 
     def max_position(self) -> int:
+        """Return the number of the latest state that any operation wrote or read."""
         return max([self.start, *self.writers, *self.readers])
 
     def highest_op(self) -> Operation:
-        """Return an operation that wrote or read the highest position."""
+        """Return an operation that wrote or read the latest state in the chain."""
         max_position = self.max_position()
         return self.writers.get(max_position) or self.readers[max_position][0]
 
     def deadlines(self) -> dict[int, int]:
-        """Map each position after `start` to the rank by which it must have been reached."""
+        """Map each state's number to the event number by which it must have been reached.
+
+        That is the earliest return of an operation on that state or a later one. The initial state
+        is omitted.
+        """
         deadlines, deadline = {}, FOREVER
         for position in range(self.max_position(), self.start, -1):
             write_ret = self.writers[position].ret if position in self.writers else FOREVER
@@ -92,6 +97,7 @@ def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
 
 
 def _has_numeric_result(op: Operation) -> bool:
+    """Return whether a counter operation's result is an integer, unknown, or a null read."""
     if op.result is UNKNOWN:
         return True
     return type(op.result) is int or (op.f == "read" and op.result is None)
@@ -121,7 +127,11 @@ def explain_violation(
 def build_chain(
     model: Model, ops: Sequence[Operation], end: int = WHOLE_HISTORY
 ) -> StateChain | Contradiction:
-    """Build the chain of states up to rank `end`, or return the contradiction that prevents it."""
+    """Reconstruct the successive states of a list or counter from events up to number `end`.
+
+    Returns the states with the operations that wrote and read each, or a Contradiction if the
+    results fit no single sequence.
+    """
     invoked = [op for op in ops if op.call <= end]
     return (
         _build_list_chain(invoked, end)
@@ -131,6 +141,10 @@ def build_chain(
 
 
 def _build_list_chain(invoked: Sequence[Operation], end: int) -> StateChain | Contradiction:
+    """Derive the order of a list's appends from its longest read, or return a contradiction.
+
+    Only responses up to event number `end` are used.
+    """
     unread_appends = {strict_key(op.value): op for op in invoked if op.f == "append"}
     reads = [op for op in invoked if op.f == "read" and op.ret <= end]
     reads.sort(key=lambda read: -len(read.result or ()))
@@ -156,6 +170,10 @@ def _build_list_chain(invoked: Sequence[Operation], end: int) -> StateChain | Co
 
 
 def _build_counter_chain(invoked: Sequence[Operation], end: int) -> StateChain | Contradiction:
+    """Order a counter's increments and reads by their results, or return a contradiction.
+
+    Only responses up to event number `end` are used.
+    """
     chain = StateChain({}, {})
     for op in invoked:
         if op.ret > end or op.result is UNKNOWN:
@@ -176,10 +194,10 @@ def _build_counter_chain(invoked: Sequence[Operation], end: int) -> StateChain |
 
 
 def _fill_gaps(chain: StateChain, pending: Sequence[Operation]) -> bool:
-    """Assign a pending increment to each position without a writer.
+    """Assign a pending increment to each counter value that no completed increment produced.
 
-    An increment that returns after the prefix can only take the position of its result. Returns
-    False if there are too few increments.
+    An increment whose result arrives later can only be assigned to that result. Returns False if
+    there are too few increments.
     """
     if chain.max_position() > len(chain.writers) + len(pending):
         return False
@@ -196,10 +214,10 @@ def _fill_gaps(chain: StateChain, pending: Sequence[Operation]) -> bool:
 
 
 def check_real_time_order(chain: StateChain, slack: int = 0) -> Contradiction | None:
-    """Find an operation that returned before an earlier one in the chain was called (step 4).
+    """Find an operation that returned before an operation on an earlier state was called.
 
-    A read may be up to `slack` updates stale, so its call only constrains the positions that are at
-    least `slack` higher than the one it saw.
+    Returns None if the order of states in `chain` agrees with real time. A read may be up to
+    `slack` updates stale.
     """
     last_called: Operation | None = None  # the latest call among the lower positions
     next_write: Operation | None = None  # the update that follows `last_called`, if that is a read

@@ -127,7 +127,10 @@ class CollectionMonitor:
 
 
 def _excess_take_rank(element: ElementOps) -> int:
-    """Return the rank by which a value was taken more often than inserted, or FOREVER."""
+    """Return the event number at which a value had been removed more often than inserted.
+
+    Returns FOREVER if that never happens.
+    """
     return element.take.ret if element.take.ret < element.put.call else element.second_take.ret
 
 
@@ -164,9 +167,10 @@ class _CollectionPrefix:
         self._conflicts: list[IntervalConflict] = []
 
     def check(self) -> Generator[None, None, IntervalConflict | None]:
-        """Return a conflict if every assignment of indeterminate takes has one, and otherwise None.
+        """Check whether some choice of what the indeterminate removals took is linearizable.
 
-        Returns INCONCLUSIVE if there are too many assignments to try. Yields after each one.
+        Returns None if so, a conflict if not, and INCONCLUSIVE if there are too many choices to
+        try. Yields after each one.
         """
         if not self.indeterminate_takes:
             return self._check_assignment({})
@@ -190,13 +194,18 @@ class _CollectionPrefix:
     def _check_assignment(
         self, assignment: dict[ElementOps, int] | None
     ) -> IntervalConflict | None:
+        """Return the conflict, if any, under one choice of what the indeterminate removals took.
+
+        `assignment` maps each value to the call position of its removal. If it is None, values that
+        were not definitely removed are ignored.
+        """
         return self._find_conflict(
             element_intervals.presence_intervals(self._elements, self._end, assignment),
             self._empty_takes,
         )
 
     def _minimize(self, conflict: IntervalConflict) -> IntervalConflict:
-        """Drop the intervals that a conflict does not need.
+        """Shrink a queue or stack conflict to the values that are needed to show it.
 
         This is sound because removing all operations on one value keeps a history linearizable.
         """
@@ -211,9 +220,10 @@ class _CollectionPrefix:
         ) or conflict
 
     def _assign_takes(self, deadlines: TakeDeadlines) -> dict[ElementOps, int] | None:
-        """Map each value with a deadline to the call rank of an indeterminate take that meets it.
+        """Give each value an indeterminate removal that was called before the value's deadline.
 
-        Returns None if the deadlines cannot all be met.
+        Returns the call position of each value's removal, or None if the deadlines cannot all be
+        met.
         """
         order = sorted(deadlines, key=deadlines.__getitem__)
         assignment = {
@@ -227,7 +237,7 @@ class _CollectionPrefix:
         )
 
     def _untaken_intervals(self, conflict: IntervalConflict) -> list[PresenceInterval]:
-        """Return the conflict's intervals that can be assigned an indeterminate take."""
+        """Return the intervals in `conflict` whose values are not known to have been removed."""
         return [
             interval for interval in conflict.intervals if interval.element.take.ret > self._end
         ]
@@ -235,7 +245,11 @@ class _CollectionPrefix:
     def _candidate_deadlines(
         self, conflict: IntervalConflict, deadlines: TakeDeadlines
     ) -> Iterator[TakeDeadlines]:
-        """Yield `deadlines` tightened for one conflicting value at a time, best first."""
+        """Yield copies of `deadlines` that each require one value in `conflict` to leave sooner.
+
+        A deadline is the event number before which an indeterminate removal of the value must be
+        called. Changes that resolve the conflict come first.
+        """
         intervals = self._untaken_intervals(conflict)
         resolving = [
             (interval.element, rank)
@@ -255,9 +269,10 @@ class _CollectionPrefix:
             yield {**deadlines, element: deadline}
 
     def _resolving_deadline(self, conflict: IntervalConflict, interval: PresenceInterval) -> int:
-        """Return the latest deadline for taking this interval's value that resolves the conflict.
+        """Return how late `interval`'s value can be removed and still resolve `conflict`.
 
-        Returns -1 if no indeterminate take is called early enough.
+        The result is the event number before which an indeterminate removal must be called, or -1
+        if none is called early enough.
         """
 
         def is_too_late(take: Operation) -> bool:
@@ -313,7 +328,7 @@ class _CollectionPrefix:
         )
 
     def _put_and_take(self, interval: PresenceInterval) -> PutTakePair:
-        """Return the put and take of a value, as known at the end of the prefix."""
+        """Return the insertion and removal of an interval's value, as known within this prefix."""
         put, take, end = interval.element.put, interval.element.take, self._end
         return PutTakePair(
             as_of_rank(put, end), as_of_rank(take, end) if take.call <= end else None

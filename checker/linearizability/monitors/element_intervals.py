@@ -119,11 +119,11 @@ def group_by_element(model: Any, ops: Sequence[Operation]) -> CollectionOps:
 def presence_intervals(
     elements: Sequence[ElementOps], end: int, assignment: dict[ElementOps, int] | None
 ) -> list[PresenceInterval]:
-    """Compute the interval of each value in the prefix up to rank `end`.
+    """Compute when each value may and must have been in a queue or stack, up to event `end`.
 
-    No value in the prefix may be taken twice, or without being inserted. `assignment` maps values
-    to the call ranks of the indeterminate takes that removed them. If it is None, values that are
-    not definitely taken are omitted.
+    No value may be removed twice, or without being inserted. `assignment` maps values to the call
+    positions of the indeterminate operations that removed them. If it is None, values that were not
+    definitely removed are omitted.
     """
     intervals = []
     for element in elements:
@@ -168,14 +168,18 @@ class IntervalUnion:
         return (self._lows[i], self._highs[i]) if i >= 0 and rank < self._highs[i] else (rank, rank)
 
     def first_covered(self, empty_takes: Sequence[Operation]) -> Operation | None:
-        """Return the first of `empty_takes` that falls entirely within the union, or None."""
+        """Return the first of `empty_takes` that ran entirely within one of the intervals.
+
+        Such a removal reported an empty collection while a value was present. Returns None if there
+        is none.
+        """
         return next((op for op in empty_takes if self.span_containing(op.call)[1] > op.ret), None)
 
 
 def check_empty_takes(
     intervals: Sequence[PresenceInterval], empty_takes: Sequence[Operation]
 ) -> IntervalConflict | None:
-    """Find a take that found the collection empty although some value was present throughout."""
+    """Find a dequeue or pop that reported "empty" although some value was present throughout."""
     occupied = IntervalUnion()
     for interval in intervals if empty_takes else ():
         occupied.add(interval.put_ret, interval.take_call)
@@ -190,10 +194,10 @@ def check_empty_takes(
 def minimal_cover(
     intervals: Sequence[PresenceInterval], low: int, high: int
 ) -> list[PresenceInterval]:
-    """Return the fewest intervals that keep a value definitely present from `low` to `high`.
+    """Choose the fewest values such that one is certainly present from event `low` to `high`.
 
-    Both bounds are inclusive, and such a cover must exist. In the result, each interval's `put_ret`
-    precedes the previous interval's `take_call`.
+    Returns their presence intervals. Both bounds are inclusive, and such a choice must exist. In
+    the result, each interval's `put_ret` precedes the previous interval's `take_call`.
     """
     overlapping = [
         i

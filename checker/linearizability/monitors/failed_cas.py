@@ -170,10 +170,13 @@ class SweepEvents(NamedTuple):
 
 
 def place_failed_cas(ops: RegisterColumns, end: int, blocks: BlockTable) -> int:
-    """Place the failed compare-and-sets up to rank `end` among blocks that passed the zone check.
+    """Check that a register could have held another value during each failed compare-and-set.
 
-    Returns the result of `sweep`. The cost is unpredictable, so the sweep runs in Python with a
-    growing budget until it reaches the JIT threshold.
+    Only events up to number `end` count, and `blocks` must come from a successful `check_zones`.
+    Returns PLACED if so, the event number at which it becomes impossible if not, or GAVE_UP.
+
+    The cost is unpredictable, so `sweep` runs in Python with a growing budget until compiling it
+    pays off.
     """
     rank_count, value_count = len(blocks.zone), len(blocks.state)
     budget = rank_count
@@ -194,11 +197,12 @@ def place_failed_cas(ops: RegisterColumns, end: int, blocks: BlockTable) -> int:
 def sweep(
     ops: RegisterColumns, end: int, blocks: BlockTable, events: SweepEvents, budget: int
 ) -> int:
-    """Search for a legal placement of the failed compare-and-sets up to rank `end`.
+    """Search for an order of a register's writes that explains every failed compare-and-set.
 
     Returns:
-        PLACED if there is one, the rank at which no configuration remains if there is none, or
-            GAVE_UP after `budget` comparisons or MAX_CONFIGS configurations.
+        PLACED if there is one for the events up to number `end`; otherwise the event number at
+            which no order remains; or GAVE_UP after `budget` comparisons or MAX_CONFIGS candidate
+            orders.
     """
     spans = _prepare_events(ops, end, blocks, events)
     epoch = _make_epoch(INITIAL_VALUE_ID, INITIAL_VALUE_ID, ops, blocks, events)
@@ -258,7 +262,10 @@ def sweep(
 def _make_epoch(
     value: int, head: int, ops: RegisterColumns, blocks: BlockTable, events: SweepEvents
 ) -> ValueEpoch:
-    """Build the epoch of `value` within the block whose first value is `head`."""
+    """Collect the bounds on when the register held `value` into a ValueEpoch.
+
+    `head` is the written value that starts the compare-and-set chain that leads to `value`.
+    """
     call = ops.call[blocks.writer[value]]  # meaningless, but unused, for the initial value
     return ValueEpoch(
         value,
@@ -276,6 +283,7 @@ def _make_epoch(
 
 
 def _make_block(head: int, blocks: BlockTable, events: SweepEvents) -> ValueBlock:
+    """Collect the time bounds of the write of `head` and its following compare-and-sets."""
     is_optional = (blocks.state[head] == OPTIONAL) & (events.first_cas[head] < 0)
     last_fail_call = events.last_fail_call[head]
     return ValueBlock(
@@ -289,9 +297,10 @@ def _make_block(head: int, blocks: BlockTable, events: SweepEvents) -> ValueBloc
 def _prepare_events(
     ops: RegisterColumns, end: int, blocks: BlockTable, events: SweepEvents
 ) -> list[tuple[int, int]]:
-    """Fill in `events`, and return the spans of ranks that contain relevant failures.
+    """Index a register's events in `events`, and return the event ranges that need a search.
 
-    Each span runs from a cut (-1 for the start of the history) to a cut or to `end`.
+    Each `(first, last)` range contains a failed compare-and-set that could be illegal. It starts
+    and ends where the current write is certain, or at the start (-1) or `end` of the history.
     """
     call, ret, kind, old, new = ops
     _init_events(blocks, events)
@@ -331,7 +340,11 @@ def _prepare_events(
 
 
 def _init_events(blocks: BlockTable, events: SweepEvents) -> None:
-    """Compute `events.max_block_end`, and initialize the other columns to -1."""
+    """Initialize the lookup tables for the search over failed compare-and-sets.
+
+    `events.max_block_end` is computed from `blocks`, and most other columns are filled with -1
+    (none).
+    """
     op, max_end = events.op, events.max_block_end
     for value in range(len(events.first_cas)):
         events.last_fail_ret[value] = events.last_fail_call[value] = events.first_cas[value] = -1
@@ -346,9 +359,9 @@ def _init_events(blocks: BlockTable, events: SweepEvents) -> None:
 
 
 def _add_span(spans: list[tuple[int, int]], cut: int, last: int, last_fail_ret: int) -> None:
-    """Add the span from `cut` to `last` if a relevant failure returns after `cut`.
+    """Add the event range `(cut, last)` to `spans` if it contains a failed compare-and-set.
 
-    Adjacent spans are merged.
+    It does if `last_fail_ret`, the last return of one, is after `cut`. Adjacent ranges are merged.
     """
     if last_fail_ret > cut:
         start = spans.pop()[0] if spans[-1][1] == cut else cut
@@ -356,7 +369,11 @@ def _add_span(spans: list[tuple[int, int]], cut: int, last: int, last_fail_ret: 
 
 
 def _add_optional_block(value: int, call: int, blocks: BlockTable) -> None:
-    """Create a single-value block for an unobserved indeterminate write called at rank `call`."""
+    """Record in `blocks` that an indeterminate write of `value` may take effect after `call`.
+
+    No operation observed that value, so it forms a block (a write and its compare-and-set chain) of
+    its own.
+    """
     blocks.block[value], blocks.position[value], blocks.prior_call[value] = value, 0, -1
     blocks.start[value] = FOREVER
     blocks.max_call[value] = blocks.end[value] = call
@@ -365,13 +382,15 @@ def _add_optional_block(value: int, call: int, blocks: BlockTable) -> None:
 def _can_conflict(
     value: int, call: int, ret: int, blocks: BlockTable, max_block_end: IntColumn
 ) -> bool:
-    """Return whether some order of the blocks could make a failure on `value` illegal.
+    """Return whether the register could have held `value` throughout a failed compare-and-set.
 
-    The value's writer must have been called before the failure. No order can do so if another value
-    must be current at some point between `call` and `ret`. That is the case if the next value of
-    the chain, or a later block, must start by `ret`, or if another block is observed both before
-    and after such a point. Blocks never overlap, so it suffices to check the last one that starts
-    before a given rank.
+    That operation expected `value` and ran from event `call` to event `ret`. If the answer is
+    False, its failure is legal under every order of the writes.
+
+    The value's writer must have been called before the failure. Another value must be current at
+    some point if the next value of the chain, or a later block, must start by `ret`, or if another
+    block is observed both before and after such a point. Blocks never overlap, so it suffices to
+    check the last one that starts before a given rank.
 
     The code uses `|` because `or` makes Numba emit reference counting.
     """
@@ -389,10 +408,10 @@ def _can_conflict(
 def _must_move(
     frontier: SweepFrontier, consumed: list[ValueBlock], epoch: ValueEpoch, fail_call: int
 ) -> bool:
-    """Return whether an event on `epoch` forces any configuration in the frontier to change.
+    """Return whether an event forces any candidate write order in `frontier` to be extended.
 
-    The event is a failed compare-and-set called at rank `fail_call` or, if that is -1, a return by
-    which the epoch must have started.
+    The event is either a failed compare-and-set that expected `epoch.value` and was called at event
+    `fail_call` or, if that is -1, a return by which `epoch.value` must have been written.
     """
     for config in frontier:
         if fail_call >= 0:
@@ -411,7 +430,11 @@ def _must_move(
 def _add_start_moves(
     moves: Moves, config: SweepConfig, consumed: list[ValueBlock], epoch: ValueEpoch, now: int
 ) -> None:
-    """Append to `moves` the ways in which `config` can ensure that `epoch` has started by `now`."""
+    """Append to `moves` each way for `config` to have written `epoch.value` by event `now`.
+
+    `config` is one candidate order of a register's writes. It can stay as it is, advance along its
+    compare-and-set chain, or switch to another write.
+    """
     can_start = epoch.call < now and epoch.prior_call < now
     if epoch.block.head == config.epoch.block.head:
         if epoch.position <= config.epoch.position:
@@ -435,10 +458,11 @@ def _add_chain_moves(
     blocks: BlockTable,
     events: SweepEvents,
 ) -> None:
-    """Append to `moves` the compare-and-sets that can end the `current` epoch by `now`.
+    """Append to `moves` each compare-and-set that can replace `current.value` by event `now`.
 
-    This is the next one in the chain if there is one, and otherwise any indeterminate one. Only one
-    plain compare-and-set is added, because they are interchangeable.
+    This is the known successor if there is one, and otherwise any indeterminate compare-and-set
+    that expects the value. Of those whose new value no longer matters, only one is added, because
+    they are interchangeable.
     """
     value, has_plain = (
         current.successor if current.successor >= 0 else events.first_cas[current.value],
@@ -460,7 +484,11 @@ def _candidate_blocks(
     plain: list[ValueBlock],
     now: int,
 ) -> list[int]:
-    """Return the first values of the blocks that can replace the current epoch by `now`."""
+    """Return the IDs of values whose writes could overwrite the register by event `now`.
+
+    They come from the called writes in `ready` and `plain` that the candidate write order `config`
+    has not used yet.
+    """
     current, is_last = config.epoch.block, config.epoch.successor < 0
     heads = [
         b.head
@@ -484,9 +512,10 @@ def _update_ready_blocks(
     blocks: BlockTable,
     events: SweepEvents,
 ) -> int:
-    """Update the lists of blocks that can start at `now`: `plain` writes, and other `ready` blocks.
+    """Update the lists of writes that have been called and can take effect at event `now`.
 
-    Returns the number of operations called before `now`. Pass it as `call_count` next time.
+    `plain` collects indeterminate writes whose value no longer matters, and `ready` the others.
+    Returns the number of operations called before `now`; pass it as `call_count` next time.
     """
     while call_count < len(ops.call) and ops.call[call_count] < now:
         if ops.kind[call_count] == WRITE and blocks.start[ops.new[call_count]] > now:
@@ -498,6 +527,7 @@ def _update_ready_blocks(
 
 
 def _is_consumed(block: ValueBlock, config: SweepConfig, consumed: list[ValueBlock]) -> bool:
+    """Return whether the candidate write order `config` has already used the write `block`."""
     found = False
     for k in range(config.low, config.high):
         found |= consumed[k].head == block.head
@@ -507,7 +537,11 @@ def _is_consumed(block: ValueBlock, config: SweepConfig, consumed: list[ValueBlo
 def _apply_move(
     config: SweepConfig, target: ValueEpoch, move: int, consumed: list[ValueBlock], now: int
 ) -> SweepConfig:
-    """Return the configuration after a move, forgetting blocks that can no longer start."""
+    """Return the candidate write order `config` after it makes `target` the current value.
+
+    `move` is STAY, ADVANCE (by a compare-and-set) or SWITCH_BLOCK (to another write). The writes
+    that it has used are appended to `consumed`, except those that are irrelevant after event `now`.
+    """
     used, low = config.plain_used, len(consumed)
     for k in range(config.low, config.high + (move == SWITCH_BLOCK)):
         block = consumed[k] if k < config.high else config.epoch.block
@@ -528,7 +562,10 @@ def _apply_move(
 def _insert_config(
     new: SweepConfig, frontier: SweepFrontier, consumed: list[ValueBlock], now: int
 ) -> None:
-    """Add `new` to the frontier unless it is dominated, and drop those that it dominates."""
+    """Add the search state `new` to `frontier`, unless an existing one makes it redundant.
+
+    Existing states that `new` makes redundant are removed.
+    """
     for config in frontier:
         if _dominates(config, new, consumed, now):
             return
@@ -542,7 +579,7 @@ def _insert_config(
 
 
 def _dominates(a: SweepConfig, b: SweepConfig, consumed: list[ValueBlock], now: int) -> bool:
-    """Return whether configuration `a` makes `b` redundant."""
+    """Return whether search state `a` allows every future that `b` does, making `b` redundant."""
     block_a, block_b = a.epoch.block, b.epoch.block
     used_a, used_b = (
         a.plain_used + (block_a.plain_after < now),

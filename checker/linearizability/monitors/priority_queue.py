@@ -54,7 +54,11 @@ OriginalIntervals = dict[ElementOps, tuple[PresenceInterval, int]]
 def find_conflict(
     intervals: Sequence[PresenceInterval], empty_takes: Sequence[Operation]
 ) -> IntervalConflict | None:
-    """Return a violation of priority order, or None if the intervals are linearizable."""
+    """Find values that a priority queue cannot have returned in the recorded order.
+
+    `intervals` says when each value was in the queue, and `empty_takes` lists the removals that
+    found it empty. Returns None if the history is linearizable.
+    """
     narrowed: list[PresenceInterval] = []
     originals: OriginalIntervals = {}
     occupied = IntervalUnion()
@@ -96,10 +100,10 @@ def find_conflict(
 def _covering_intervals(
     narrowed: Sequence[PresenceInterval], originals: OriginalIntervals, low: int, high: int
 ) -> list[PresenceInterval]:
-    """Return original intervals that leave no gap from rank `low` to `high`, inclusive.
+    """Return the values that keep a priority queue occupied from event `low` to `high`.
 
-    These are a minimal cover by narrowed intervals and, recursively, the intervals that narrowed
-    them.
+    The result has their original presence intervals: those of a minimal cover from `narrowed` and,
+    recursively, those of the more urgent values that delayed their removal.
     """
     covering: dict[ElementOps, PresenceInterval] = {}
     todo = [(len(narrowed), low, high)]

@@ -55,7 +55,11 @@ from weaklink.checker.linearizability.monitors.element_intervals import (
 def find_conflict(
     intervals: Sequence[PresenceInterval], empty_takes: Sequence[Operation]
 ) -> IntervalConflict | None:
-    """Return a conflict with FIFO semantics, or None if the intervals are linearizable."""
+    """Find values that a FIFO queue cannot have returned in the recorded order.
+
+    `intervals` says when each value was in the queue, and `empty_takes` lists the removals that
+    found it empty. Returns None if the history is linearizable.
+    """
     by_put = sorted(intervals, key=attrgetter("put_call"))
     put_calls = [interval.put_call for interval in by_put]
     # min_take_ret[i] is the earliest take_ret in by_put[i:].

@@ -92,12 +92,12 @@ class RegisterConflict(Struct, frozen=True):
 
     @property
     def indices(self) -> list[int]:
-        """The conflicting operations and the witnesses, in call order."""
+        """The sorted indices of the conflicting operations and those that prove they happened."""
         return sorted({*self.ops, *self.witnesses})
 
     @property
     def is_forced(self) -> bool:
-        """Whether the conflict is a cycle that its operations force regardless of all others.
+        """Whether the conflicting operations contradict each other regardless of all others.
 
         If so, a conflict among a subset of the operations also holds in the full history.
         """
@@ -105,7 +105,10 @@ class RegisterConflict(Struct, frozen=True):
 
 
 def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
-    """Return whether the model is a register. Uniqueness is checked later, during encoding."""
+    """Return whether the model is a register, so that this module's fast check may apply.
+
+    That no value is written twice is verified later.
+    """
     return type(model) in (RegisterModel, CasRegisterModel)
 
 
@@ -133,11 +136,11 @@ def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Regis
 def _run_zone_check(
     values: UniqueValueRegister, end: int
 ) -> tuple[RegisterColumns, int, BlockTable, ZoneViolation]:
-    """Run the zone check on the prefix up to rank `end`.
+    """Run the linear-time register check (`check_zones`) on the events up to number `end`.
 
     Returns:
-        The operation columns, `end` as a dense rank of those columns, the block table, and the
-            check's result.
+        The operations as integer columns, `end` in the event numbering of those columns, the table
+            of writes and compare-and-set chains, and the violation found, if any.
     """
     speed = KernelBackend(register_zones.check_zones, PYTHON_US_PER_OP * len(values.ops))
     ops = RegisterColumns(
@@ -151,7 +154,11 @@ def _run_zone_check(
 
 
 def _check_prefix(values: UniqueValueRegister, end: int) -> int | range | None:
-    """Check one prefix, with the result that `find_shortest_bad_prefix` expects."""
+    """Check whether a register's history is linearizable up to event number `end`.
+
+    Returns None if it is, and UNDECIDED if a search is needed. Otherwise returns an event number by
+    which it is not, or a range that estimates where the violation is.
+    """
     ops, last, blocks, (kind, rank, _, _) = _run_zone_check(values, end)
     if kind != register_zones.NO_VIOLATION:
         return values.ranks[rank] if rank < last else end
@@ -183,13 +190,17 @@ class _RegisterPrefix:
         self._values, self._writer = values, self._blocks.writer
 
     def find_conflict(self) -> RegisterConflict | None:
-        """Return the prefix's conflict, or None if none is found without the failed-CAS sweep."""
+        """Return operations in this history prefix that contradict each other, or None.
+
+        Violations that involve several failed compare-and-sets together are not found.
+        """
         conflict = self._zone_conflict() or (
             self._values.has_failed_cas and self._find_spurious_failure()
         )
         return replace(conflict, values=self._values) if conflict else None
 
     def _zone_conflict(self) -> RegisterConflict | None:
+        """Build a conflict from the violation that `check_zones` found; None if it found none."""
         kind, _, a, b = self._violation
         if kind == register_zones.IMPOSSIBLE_CAS_FAILURE:
             return RegisterConflict(IMPOSSIBLE_CAS_FAILURE, (a,))
@@ -208,9 +219,11 @@ class _RegisterPrefix:
         return self._cas_cycle_conflict() if kind == register_zones.CAS_CYCLE else None
 
     def _op_called_at(self, rank: int) -> int:
+        """Return the index of the operation whose call is event number `rank`."""
         return bisect_left(self._calls, rank)
 
     def _op_returning_at(self, rank: int) -> int:
+        """Return the index of the operation whose return is event number `rank`; -1 for -1."""
         return self._rets.index(rank) if rank >= 0 else -1
 
     def _op_value(self, i: int) -> int:
@@ -218,11 +231,11 @@ class _RegisterPrefix:
         return self._new[i] if self._new[i] >= 0 else self._old[i]
 
     def _value_writer(self, i: int) -> int:
-        """Return the operation that wrote the value of operation `i`, or -1."""
+        """Return the index of the writer of the value that operation `i` wrote or read, or -1."""
         return self._writer[self._op_value(i)] if i >= 0 else -1
 
     def _iter_chain(self, value: int) -> Iterator[int]:
-        """Yield `value` and its successors in the compare-and-set chain."""
+        """Yield the value ID `value`, then each value that a compare-and-set replaced it with."""
         while value >= 0:
             yield value
             value = self._blocks.successor[value]
@@ -249,12 +262,14 @@ class _RegisterPrefix:
         return tuple(i for i in witnesses if i not in indices)
 
     def _pending_witnesses(self, involved: Iterable[int]) -> tuple[int, ...]:
+        """Return the operations that prove that the pending ones in `involved` took effect."""
         return self._find_witnesses(*[i for i in involved if self._rets[i] == FOREVER])
 
     def _within_block_conflict(self, value: int) -> RegisterConflict:
-        """Build the conflict for an operation on `value` that returned too early.
+        """Build the conflict for a compare-and-set chain whose order contradicts real time.
 
-        Its writer or a reader returned before an earlier operation in the chain was called.
+        The writer or a reader of `value` returned before an operation earlier in the chain was
+        called.
         """
         later, call = self._writer[value], self._blocks.prior_call[value]
         if self._rets[later] > call:
@@ -272,7 +287,7 @@ class _RegisterPrefix:
         )
 
     def _cas_cycle_conflict(self) -> RegisterConflict:
-        """Build the conflict for compare-and-sets that form a cycle, and so belong to no block."""
+        """Build the conflict for compare-and-sets that each expect another's value, in a cycle."""
         state, block = self._blocks.state, self._blocks.block
         value = next(new for new in self._new if new >= 0 > block[new] and state[new] == NEEDED)
         i, path = self._writer[value], []
@@ -290,9 +305,10 @@ class _RegisterPrefix:
         )
 
     def _between_blocks_conflict(self, late_a: int, late_b: int) -> RegisterConflict:
-        """Build the conflict for two blocks that each precede the other in real time.
+        """Build the conflict for two writes that real-time order requires each to come first.
 
-        `late_a` and `late_b` are the last operations called in each block.
+        `late_a` and `late_b` are the last-called operations on the value of each write or on its
+        compare-and-set successors.
         """
         early_a, early_b = (
             self._op_returning_at(self._blocks.start[self._blocks.block[self._op_value(late)]])
@@ -312,9 +328,10 @@ class _RegisterPrefix:
         )
 
     def _simplest_edge(self, early: int, late: int) -> tuple[int, int]:
-        """Simplify the real-time edge from `early` to `late` by using their values' writers.
+        """Restate "operation `early` returned before `late` was called" in terms of writes.
 
-        An edge between writers keeps readers out of the explanation.
+        Each index is replaced by that of its value's writer if the statement stays true, which
+        keeps reads out of the explanation.
         """
         for a in (self._value_writer(early), early):
             for b in (self._value_writer(late), late):
@@ -351,7 +368,7 @@ class _RegisterPrefix:
         return None
 
     def _written_by_ranks(self) -> dict[int, int]:
-        """Map each needed value to the rank by which it must have been written."""
+        """Map each value that was certainly written to the event by which that had happened."""
         written_by, heads = {}, self._blocks.heads
         for head in heads[: heads.index(-1)]:
             rank = FOREVER
@@ -360,15 +377,16 @@ class _RegisterPrefix:
         return written_by
 
     def _present_until(self, value: int) -> int:
-        """Return the rank before which a needed value cannot have been replaced."""
+        """Return the event number until which the register must still have held `value`."""
         blocks, successor = self._blocks, self._blocks.successor[value]
         replaced = self._calls[self._writer[successor]] if successor >= 0 else -1
         return max(blocks.prior_call[value], blocks.max_call[value], replaced)
 
     def _is_last_value(self, value: int, ret: int) -> bool:
-        """Return whether nothing can have replaced `value` before rank `ret`.
+        """Return whether nothing can have replaced `value` before event number `ret`.
 
-        This holds if every other block precedes the value's block in real time, or is called later.
+        This holds if no compare-and-set can replace it, and every other write either must come
+        before it or is called later.
         """
         blocks, own_block = self._blocks, self._blocks.block[value]
         for i in range(bisect_left(self._calls, ret)):
@@ -450,9 +468,11 @@ def standalone_ops(
 
 
 def _find_initial_cas(conflict: RegisterConflict, writer: dict[int, int]) -> int:
-    """Return the conflict's first compare-and-set in the initial value's block.
+    """Return the index of the compare-and-set that must be linked to the initial value.
 
-    Returns -1 if there is none, or if the conflict does not depend on that block being first.
+    It is the first one in `conflict` on the chain that starts at that value. Returns -1 if there is
+    none, or if the conflict does not depend on that chain coming first. `writer` maps value IDs to
+    operation indices.
     """
     values, last = conflict.values, -1
     if conflict.second_edge and min(conflict.first_edge[0], conflict.second_edge[0]) < 0:
@@ -465,7 +485,10 @@ def _find_initial_cas(conflict: RegisterConflict, writer: dict[int, int]) -> int
 
 
 def _minimize(conflict: RegisterConflict, end: int) -> RegisterConflict:
-    """Shrink a forced conflict to a minimal one of the same kind."""
+    """Shrink a register conflict to a minimal set of operations with the same violation.
+
+    A conflict that depends on operations outside it is not shrunk.
+    """
     if not conflict.is_forced and conflict.kind != SPURIOUS_CAS_FAILURE:
         return conflict
     grounded = _add_source_writes(conflict)
@@ -514,7 +537,10 @@ def _drop_unwritten(values: UniqueValueRegister, indices: list[int]) -> list[int
 def _recheck_subset(
     conflict: RegisterConflict, indices: Sequence[int], end: int
 ) -> RegisterConflict | None:
-    """Return the conflict among only `indices`, if it is forced and of the same kind."""
+    """Return the same type of conflict among only the operations at `indices`, or None.
+
+    The smaller conflict must hold regardless of all other operations.
+    """
     values = encode_unique_register(conflict.values.model, standalone_ops(conflict, end, indices))
     result = _RegisterPrefix(values, WHOLE_HISTORY).find_conflict() if values else None
     if result is None or result.kind != conflict.kind or not result.is_forced:

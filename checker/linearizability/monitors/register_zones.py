@@ -99,10 +99,13 @@ def block_table_sizes(value_count: int, rank_count: int) -> list[int]:
 
 
 def check_zones(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
-    """Fill in `blocks` for the prefix up to rank `end`, and return the first violation found.
+    """Check in linear time whether a register with unique written values is linearizable.
 
-    Operations that return after `end` are indeterminate. Failed compare-and-sets that do not report
-    the value they saw are ignored. If all checks pass, the kind is NO_VIOLATION.
+    Returns `(kind, rank, a, b)` for the first violation (see ZoneViolation); `kind` is NO_VIOLATION
+    if there is none. Also fills in `blocks` with the writes and their compare-and-set chains.
+
+    Operations that return after event number `end` are indeterminate. Failed compare-and-sets that
+    do not report the value they saw are ignored.
     """
     state, writer, successor, block = blocks.state, blocks.writer, blocks.successor, blocks.block
     min_ret, max_call, new = blocks.min_ret, blocks.max_call, ops.new
@@ -132,9 +135,10 @@ def count_called_by(calls: IntColumn, rank: int) -> int:
 def _mark_needed(
     ops: RegisterColumns, call_count: int, end: int, blocks: BlockTable
 ) -> ZoneViolation:
-    """Mark the values that must have been written, and detect phantoms (step 1).
+    """Mark in `blocks` each value that must have been written, given the completed operations.
 
-    A needed compare-and-set makes the writer of its expected value needed too.
+    This includes the expected value of each compare-and-set that took effect. Returns a violation
+    if such a value has no writer, or if a failed compare-and-set saw its expected value.
     """
     call, ret, kind, old, new = ops
     state, min_ret, max_call = blocks.state, blocks.min_ret, blocks.max_call
@@ -163,7 +167,11 @@ def _mark_needed(
 def _link_chains(
     ops: RegisterColumns, call_count: int, end: int, blocks: BlockTable
 ) -> ZoneViolation:
-    """Link the compare-and-set chains, and list the blocks (step 2)."""
+    """Link each value to the compare-and-set that replaced it, and list where chains start.
+
+    The results go into `blocks`. Returns a violation if two compare-and-sets replaced the same
+    value.
+    """
     call, _, kind, old, new = ops
     state, successor, max_call, heads = (
         blocks.state,
@@ -192,9 +200,10 @@ def _link_chains(
 
 
 def _check_within_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
-    """Check real-time order along each block's chain (step 3).
+    """Check that each chain of compare-and-sets agrees with real-time order.
 
-    A needed value that no chain reaches lies on a cycle.
+    Also records each chain's time bounds in `blocks`. Returns a violation if an operation returned
+    before an earlier one in its chain was called, or if compare-and-sets form a cycle.
     """
     min_ret, max_call = blocks.min_ret, blocks.max_call
     for head in blocks.heads:
@@ -222,7 +231,12 @@ def _check_within_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> 
 
 
 def _check_between_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
-    """Check for overlapping forward zones, then for backward zones inside forward ones (step 4)."""
+    """Find two writes that real-time order requires each to come before the other.
+
+    Each write is grouped with the reads and compare-and-sets that depend on it. This is the zone
+    test of Gibbons and Korach; see the module docstring. The result's kind is NO_VIOLATION if there
+    is no such pair.
+    """
     zone, f, s = blocks.zone, blocks.start, blocks.end
     for i in range(len(zone)):
         zone[i] = -1

@@ -58,7 +58,7 @@ MONITORS: dict[str, LinearizabilityMonitor] = {  # keyed by the algorithm name u
 
 
 def select_monitor(model: Model, ops: Sequence[Operation]) -> str | None:
-    """Return the name of the first applicable monitor, or None if the key needs a search."""
+    """Return the name of a specialized algorithm that can check `ops` without a search, or None."""
     return next(
         (name for name, monitor in MONITORS.items() if monitor.is_applicable(model, ops)), None
     )

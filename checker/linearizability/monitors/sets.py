@@ -72,9 +72,9 @@ def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch
 
 
 def _check_prefix(levels: GrowOnlySetLevels, end: int) -> int | None:
-    """Return a rank up to `end` at which a grow-only set is not linearizable, or None.
+    """Check a grow-only set up to event `end`; return an event by which it fails, or None.
 
-    A violation is usually complete at the last return of its operations, so that rank is tried
+    A violation is usually complete at the last return of its operations, so that event is tried
     first.
     """
     violation = levels.check_prefix(end)
@@ -114,7 +114,7 @@ def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contr
 
 
 def _minimize(ops: list[Operation], kind: str) -> list[Operation]:
-    """Drop the lookups that a contradiction of this `kind` does not need.
+    """Drop the `contains` operations that are not needed to show the set violation `kind`.
 
     This is sound because removing a read-only operation keeps a history linearizable.
     """
@@ -169,7 +169,11 @@ class GrowOnlySetLevels:
         }
 
     def _insert_read(self, read: Operation) -> Contradiction | None:
-        """Insert a read into the list sorted by size, or return its contradiction."""
+        """Record a read of the whole set, or return a contradiction if its result is impossible.
+
+        That is a duplicate element, an element never added, or neither containing nor being
+        contained in another read.
+        """
         listed = element_keys(read.result)
         seen = frozenset(listed)
         if len(listed) > len(seen):
@@ -184,6 +188,7 @@ class GrowOnlySetLevels:
         return None
 
     def _find_phantom(self, observer: Operation, seen: Iterable[Any]) -> Contradiction | None:
+        """Return a contradiction if `observer` saw an element that had not been added by then."""
         for element in seen:
             add = self._adds.get(element)
             if add is None or add.call > observer.ret:
@@ -209,9 +214,11 @@ class GrowOnlySetLevels:
     def _iter_precedence(
         self, present: OpsByElement, absent: OpsByElement, end: int
     ) -> Iterator[tuple[Operation, Operation]]:
-        """Yield each operation with its latest-called predecessor, in ascending level order.
+        """Yield `(operation, predecessor)` pairs for the order that a set's responses require.
 
-        The adds of one level follow all lower levels, and are unordered among themselves.
+        The predecessor is the latest-called operation that must take effect first. `present` and
+        `absent` hold the positive and negative lookups by element. Only responses up to event `end`
+        count.
         """
         reads: dict[int, list[Operation]] = {}
         for seen, read in self._reads:

@@ -47,7 +47,11 @@ from weaklink.checker.linearizability.monitors.element_intervals import (
 def find_conflict(
     intervals: Sequence[PresenceInterval], empty_takes: Sequence[Operation]
 ) -> IntervalConflict | None:
-    """Return a conflict with stack semantics, or None if the intervals are linearizable."""
+    """Find values that a stack cannot have returned in the recorded order.
+
+    `intervals` says when each value was on the stack, and `empty_takes` lists the pops that found
+    it empty. Returns None if the history is linearizable.
+    """
     definite = sorted(
         (interval for interval in intervals if interval.put_ret < interval.take_call),
         key=attrgetter("put_ret"),
@@ -89,6 +93,7 @@ class _MaxSegmentTree:
         return self._tree[self._size + index] >= 0
 
     def remove(self, index: int) -> None:
+        """Remove the entry at `index`, so that range maximum queries ignore it."""
         tree, node, maximum = self._tree, self._size + index, -1
         while node and tree[node] != maximum:
             tree[node] = maximum

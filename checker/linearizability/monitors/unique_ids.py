@@ -22,11 +22,15 @@ DUPLICATE_ID = "duplicate id"  # ops: two operations that returned the same ID, 
 
 
 def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
+    """Return whether the model is a generator of unique IDs, which this module checks."""
     return type(model) is UniqueIdsModel
 
 
 def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch:
-    """Find the rank of the first return of a duplicate ID, or None. The generator never yields."""
+    """Return the event number at which an ID is first returned twice, or None.
+
+    This is a generator only to match the other monitors; it never yields.
+    """
     duplicate = explain_violation(model, ops, WHOLE_HISTORY)
     return None if duplicate is None else duplicate.ops[1].ret
     yield

@@ -108,7 +108,10 @@ def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contr
 
 
 def _check_prefix(model: Model, ops: Sequence[Operation], end: int) -> Contradiction | None:
-    """Return a contradiction up to rank `end`, INCONCLUSIVE, or None if there is none."""
+    """Check a versioned register's history up to event number `end`.
+
+    Returns a contradiction, None if it is linearizable, or INCONCLUSIVE if this method cannot tell.
+    """
     invoked = [op for op in ops if op.call <= end]
     versions = _VersionChain(*model.initial())
     for op in invoked:
@@ -139,7 +142,10 @@ class _VersionChain:
         self._deadlines: dict[int, int] = {}
 
     def add_completed(self, op: Operation) -> Contradiction | None:
-        """Add a completed operation, and return any contradiction that it causes (step 1)."""
+        """Record which register version a completed operation created or saw.
+
+        Returns a contradiction if that is inconsistent with the operations recorded so far.
+        """
         chain, version = self.chain, _op_version(op)
         if version is None:
             if op.f == "refused":
@@ -170,7 +176,7 @@ class _VersionChain:
         return None
 
     def add_pending(self, op: Operation) -> None:
-        """Add an operation that had not returned by the end of the prefix."""
+        """Record a pending write or compare-and-set as a possible creator of a version."""
         if op.f not in ("write", "cas"):
             return
         if (version := _op_version(op)) is None:
@@ -179,7 +185,10 @@ class _VersionChain:
             self._candidates.setdefault(version, []).append(op)
 
     def fill_gaps(self) -> Contradiction | None:
-        """Assign a pending operation to each unwritten version, or report a phantom (step 2)."""
+        """Assign a pending write to each register version that no completed operation created.
+
+        Returns a contradiction if no suitable write was called in time.
+        """
         writers, values = self.chain.writers, self._values
         deadlines = self._deadlines = self.chain.deadlines()
         for version, ops in self._candidates.items():
@@ -205,9 +214,10 @@ class _VersionChain:
         return None
 
     def check_failed_cas(self) -> Contradiction | None:
-        """Find a failed compare-and-set whose expected version was current throughout (step 4).
+        """Find a compare-and-set that failed although its expected version was current throughout.
 
-        Returns None if all failures can be placed. Steps 2 and 3 must have passed.
+        Returns None if every failure can be explained. Call this only after `fill_gaps` and
+        `check_real_time_order` have passed.
         """
         chain, top = self.chain, self.chain.max_position()
         starts, last_call, version = [-1], -1, chain.start
@@ -246,11 +256,11 @@ class _VersionChain:
         return True
 
     def _spurious_failure(self, version: int, start: int) -> Contradiction:
-        """Choose the failed compare-and-set to report when `version` cannot end in time.
+        """Report a compare-and-set that failed although `version` must have been current.
 
-        This is the first to return among those on this version that were called after `start` or,
-        if there are none, among all failures. Returns INCONCLUSIVE if there are indeterminate
-        writes.
+        It is the first to return among those that expected `version` and were called after event
+        `start` or, if there are none, among all failures. Returns INCONCLUSIVE if there are
+        indeterminate writes.
         """
         if self._pending_writes:
             return INCONCLUSIVE
@@ -268,15 +278,19 @@ def _op_version(op: Operation) -> int | None:
 
 
 def _end_deadline(start: int, failed_cas: Sequence[Operation]) -> int:
-    """Return the rank by which a version that started just after `start` must be replaced.
+    """Return the event by which a version created just after event `start` must be replaced.
 
-    `failed_cas` are the failed compare-and-sets that expected this version.
+    `failed_cas` are the failed compare-and-sets that expected this version. The result is the first
+    return of one that was called later, or FOREVER.
     """
     return min((op.ret for op in failed_cas if op.call > start), default=FOREVER)
 
 
 def _prune_starts(starts: Sequence[int], failed_cas: Sequence[Operation]) -> list[int]:
-    """Keep only the start ranks that let a version end later than all earlier starts do."""
+    """Filter the times at which a register version may start, dropping redundant ones.
+
+    A later start is kept only if the `failed_cas` operations then allow the version to last longer.
+    """
     useful: list[int] = []
     for start in starts:
         if not useful or _end_deadline(start, failed_cas) > _end_deadline(useful[-1], failed_cas):

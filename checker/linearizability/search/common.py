@@ -30,11 +30,14 @@ class SearchSteps(Protocol):
     """The view of a search's steps that `SearchProgress` needs. Step k is the kth return."""
 
     def return_rank(self, k: int) -> int:
-        """Return the rank of the return at step `k`."""
+        """Return the position of the key's `k`-th return among all its calls and returns."""
         ...
 
     def open_history_indices(self, k: int) -> list[int]:
-        """Return the operation IDs open at step `k`: indeterminate first, then by return."""
+        """Return the IDs of the operations that are in progress at the key's `k`-th return.
+
+        Indeterminate operations come first, then the others in order of return.
+        """
         ...
 
 
@@ -53,21 +56,24 @@ class SearchProgress:
         self._peak_step: tuple[SearchSteps, int] | None = None
 
     def record_reached(self, scan: SearchSteps, k: int) -> None:
-        """Record that a configuration has passed every return before step `k`."""
+        """Record that a search has linearized the first `k` operations to return."""
         if k > 0:
             self.proved_rank = max(self.proved_rank, scan.return_rank(k - 1))
 
     def record_explored(self, scan: SearchSteps, k: int, count: int) -> None:
-        """Record that a search explored `count` configurations at step `k`."""
+        """Record that a search tried `count` partial linearizations at the `k`-th return.
+
+        The most expensive return is remembered for `hotspot_ops`.
+        """
         if count > self._peak_count:
             self._peak_count = count
             self._peak_step = scan, k
 
     @property
     def hotspot_ops(self) -> list[int]:
-        """The IDs of the operations open at the most expensive step, indeterminate ones first.
+        """The IDs of the operations in progress where the search did the most work.
 
-        At most MAX_HOTSPOT_OPS are listed.
+        Indeterminate ones come first. At most MAX_HOTSPOT_OPS are listed.
         """
         if self._peak_step is None:
             return []
@@ -94,7 +100,7 @@ class MemoryMeter:
 
     @property
     def is_full(self) -> bool:
-        """Whether the limit is exceeded."""
+        """Whether the searches together store more than the memory limit allows."""
         return self.used > self.limit
 
 
@@ -175,24 +181,30 @@ class EventScan:
         self._views: dict[int, StepView] = {}
 
     def return_rank(self, k: int) -> int:
-        """Return the rank of the return at step `k`."""
+        """Return the position of the key's `k`-th return among all its calls and returns."""
         return self.ops[self.returns[k]].ret
 
     def open_history_indices(self, k: int) -> list[int]:
-        """Return the operation IDs open at step `k`: indeterminate first, then by return."""
+        """Return the IDs of the operations that are in progress at the key's `k`-th return.
+
+        Indeterminate operations come first, then the others in order of return.
+        """
         return [self.ops[i].op_id for i in self.open_ops(k)]
 
     def open_ops(self, k: int) -> list[int]:
-        """Return the `ops` indices open at step `k`: indeterminate first, then by return."""
+        """Return the indices in `self.ops` of the operations in progress at the `k`-th return.
+
+        Indeterminate operations come first, then the others in order of return.
+        """
         return [*self.indeterminate[: self._indeterminate_counts[k]], *self._open_by_step[k]]
 
     def _assign_bits(self) -> tuple[list[int], list[list[int]], list[int]]:
-        """Assign a mask bit to each operation.
+        """Give each operation a bit, so that sets of concurrent operations fit in an integer.
 
         Returns:
-            The bit of each operation; for each step, the open operations that eventually return, in
-                return order; and for each step, the number of indeterminate operations called so
-                far.
+            The bit of each operation; for each return, the operations in progress that eventually
+                return, in return order; and for each return, the number of indeterminate operations
+                called so far.
         """
         ops = self.ops
         bits = [0] * len(ops)
@@ -220,13 +232,14 @@ class EventScan:
         return bits, open_by_step, indeterminate_counts
 
     def view(self, k: int) -> StepView:
-        """Return the operations open at step `k`, cached because searches revisit steps."""
+        """Return the operations in progress at the `k`-th return, grouped by effect (cached)."""
         cached = self._views.get(k)
         if cached is None:
             cached = self._views[k] = self._build_view(k)
         return cached
 
     def _build_view(self, k: int) -> StepView:
+        """Group the operations in progress at the `k`-th return by how they affect state."""
         kinds, class_of, bits = self.table.kinds, self.class_of, self.bits
         previous_ret = self.ops[self.returns[k - 1]].ret if k else -1
         observers: list[tuple[int, int]] = []

@@ -25,10 +25,13 @@ DepthFirstConfig = tuple[int, int, int]
 
 
 def depth_first_search(scan: EventScan, progress: SearchProgress) -> ResumableSearch:
-    """Search depth-first for a linearization.
+    """Search depth-first for a linearization, periodically yielding the number of nodes visited.
 
-    Only the model-independent rules R1 and R2 from frontier.py are used, so this search also serves
-    as a cross-check of R3 to R5.
+    Returns None if one exists, and otherwise the event number of the first return that no
+    linearization gets past.
+
+    Only the model-independent pruning rules R1 and R2 from frontier.py are used, so this search
+    also serves as a cross-check of R3 to R5.
     """
     deepest = 0
     for count, (k, _, _) in enumerate(_visit_configs(scan), 1):
@@ -60,10 +63,11 @@ def reachable_states_during(
 
 
 def reachable_states_by_step(scan: EventScan, max_slices: int) -> list[set[int]] | None:
-    """Return, for each step, the IDs of the states in which a partial linearization can reach it.
+    """Return, for each return event, the IDs of the states that the object can be in before it.
 
-    A step is reached once all earlier returns are linearized, possibly with some open operations.
-    Returns None if this takes more than `max_slices` slices of work.
+    These are the states of the partial linearizations that include all earlier returns, and
+    possibly some operations in progress. Returns None if this takes more than `max_slices` slices
+    of work.
     """
     states: list[set[int]] = [set() for _ in range(len(scan.returns) + 1)]
     visits = _visit_configs(scan)
@@ -76,7 +80,11 @@ def reachable_states_by_step(scan: EventScan, max_slices: int) -> list[set[int]]
 
 
 def _visit_configs(scan: EventScan) -> Iterator[tuple[int, int, list[DepthFirstConfig]]]:
-    """Yield `(step, state, successors)` for each reachable configuration, depth-first."""
+    """Visit every reachable partial linearization once, depth-first.
+
+    For each, yields the number of returns that it has passed, its model state ID, and its
+    successors.
+    """
     seen: set[DepthFirstConfig] = set()
     stack = [_advance(scan, 0, 0, 0)]
     while stack:
@@ -89,9 +97,10 @@ def _visit_configs(scan: EventScan) -> Iterator[tuple[int, int, list[DepthFirstC
 
 
 def _successors(scan: EventScan, k: int, state: int, done: int) -> list[DepthFirstConfig]:
-    """Return the configurations that linearize one more operation, most promising last.
+    """Return the partial linearizations that extend one by an operation, most promising last.
 
-    The operation that returns at step `k` is the most promising.
+    The given one has passed `k` returns, is in model state `state`, and includes the in-progress
+    operations in the bit mask `done`. The operation that returns next is the most promising.
     """
     view, step = scan.view(k), scan.table.next
     moves = []
@@ -108,7 +117,11 @@ def _successors(scan: EventScan, k: int, state: int, done: int) -> list[DepthFir
 
 
 def _advance(scan: EventScan, k: int, state: int, done: int) -> DepthFirstConfig:
-    """Linearize the observers that `state` allows (R1), and skip already linearized steps."""
+    """Extend a partial linearization with all legal reads, and skip the returns it includes.
+
+    Takes and returns the index of the next return, the model state ID, and the bit mask of the
+    in-progress operations that are linearized.
+    """
     last, step = len(scan.returns), scan.table.next
     while k < last:
         view = scan.view(k)

@@ -63,7 +63,11 @@ Frontier = dict[tuple[int, int], list[tuple[int, int]]]
 
 
 def frontier_search(scan: EventScan, progress: SearchProgress) -> ResumableSearch:
-    """Find the shortest non-linearizable prefix by tracking all possible configurations."""
+    """Check linearizability by tracking all partial linearizations from return to return.
+
+    Periodically yields how many are stored. Returns None if the history is linearizable, and
+    otherwise the event number of the first return that none gets past.
+    """
     frontier: Frontier = {(0, 0): [(0, 0)]}
     for k in range(len(scan.returns)):
         view = scan.view(k)
@@ -84,7 +88,10 @@ def frontier_search(scan: EventScan, progress: SearchProgress) -> ResumableSearc
 def _satisfy_observers(
     scan: EventScan, frontier: Frontier, new_observers: Iterable[tuple[int, int]]
 ) -> Frontier:
-    """Return the frontier with new observers satisfied wherever the state allows it (R1)."""
+    """Mark newly called reads as done in each partial linearization whose state they match.
+
+    `new_observers` has the `(bit, operation class)` of each read. Returns the updated frontier.
+    """
     step = scan.table.next
     observed: Frontier = {}
     for (state, done), pairs in frontier.items():
@@ -101,11 +108,12 @@ def _satisfy_observers(
 def _split_frontier(
     view: StepView, kind: int, frontier: Frontier
 ) -> tuple[Frontier, list[tuple[int, int, int, int]]]:
-    """Split the frontier by whether the returning operation is already linearized.
+    """Split partial linearizations by whether they include the operation that returns next.
 
     Returns:
-        The configurations in which it may return, and those to search from, as `(state, done, good,
-            used)`. If it is a settled write that is not visible, the configuration is in both.
+        Those that do, and those that must be extended, as `(state, done, good, used)` tuples (see
+            `Frontier`). One in which the operation is a write that may have been overwritten
+            unobserved is in both.
     """
     bit = view.bit
     ready: Frontier = {}
@@ -123,7 +131,7 @@ def _split_frontier(
 
 
 def _retire_bit(frontier: Frontier, bit: int) -> Frontier:
-    """Return the frontier with a returned operation's bit cleared for reuse."""
+    """Clear a returned operation's `bit` in every partial linearization, so it can be reused."""
     keep = ~bit
     retired: Frontier = {}
     for (state, done), pairs in frontier.items():
@@ -134,7 +142,11 @@ def _retire_bit(frontier: Frontier, bit: int) -> Frontier:
 
 
 def _insert_config(frontier: Frontier, key: tuple[int, int], good: int, used: int) -> bool:
-    """Add a configuration unless another one dominates it (R5), and return whether it was added."""
+    """Add a partial linearization to `frontier` unless another makes it redundant.
+
+    Returns whether it was added. An entry with the same `key` is better if it has all the `good`
+    bits and no additional `used` bits. Entries worse than the new one are removed.
+    """
     pairs = frontier.get(key)
     if pairs is None:
         frontier[key] = [(good, used)]
@@ -154,10 +166,10 @@ def _search_step(
     ready: Frontier,
     progress: SearchProgress,
 ) -> Iterator[int]:
-    """Search best-first from `todo` until the operation that returns at step `k` is linearized.
+    """Extend the partial linearizations in `todo` until they include the `k`-th return.
 
-    Adds the resulting configurations to `ready`. After each slice of work, yields the number of
-    stored configurations.
+    The search is best-first, and adds its results to `ready`. It periodically yields the number of
+    partial linearizations stored.
     """
     moves = _StepMoves(scan, scan.view(k))
     queued: Frontier = {}
@@ -208,11 +220,15 @@ class _StepMoves:
                 self._writes.append((group.bits, after, satisfies, enables, is_goal))
 
     def priority(self, good: int, used: int) -> int:
-        """Return a min-heap key that favors many satisfied observers and few used operations."""
+        """Return a heap key for a partial linearization; lower keys are explored first.
+
+        It favors many satisfied reads (bits in `good`), and then few consumed writes (bits in
+        `used`).
+        """
         return used.bit_count() - ((good & self._observers).bit_count() << 20)
 
     def _satisfied_observers(self, state: int) -> int:
-        """Return the mask of the open observers that `state` satisfies."""
+        """Return the bit mask of the in-progress read-only operations that are legal in `state`."""
         satisfied = self._satisfied.get(state)
         if satisfied is None:
             satisfied = 0
@@ -223,7 +239,7 @@ class _StepMoves:
         return satisfied
 
     def _enabled_updates(self, state: int) -> int:
-        """Return the mask of the open updates that are legal in `state`."""
+        """Return the bit mask of the in-progress conditional updates that are legal in `state`."""
         enabled = 0
         for group in self._view.updates:
             if self._next_state(state, group.op_class) != ILLEGAL:
@@ -234,10 +250,10 @@ class _StepMoves:
     def successors(
         self, state: int, done: int, good: int, used: int
     ) -> list[tuple[int, int, int, int, bool]]:
-        """Return the configurations that linearize one more operation.
+        """Return the ways to extend a partial linearization by one in-progress operation.
 
-        Each is `(state, done, good, used, is_final)`, where `is_final` means that the returning
-        operation is now linearized.
+        Each is a model state ID, the three operation masks (see `Frontier`), and a flag that says
+        whether the operation that returns next is now included.
         """
         view, bit = self._view, self._view.bit
         seeks_observer = self._kind == OBSERVER

@@ -123,12 +123,17 @@ class LazyInsertScan(EventScan):
         self._results = [_result_elements(op) for op in self.ops]
 
     def initial_config(self) -> LazyInsertConfig:
+        """Return the search's starting point, in which no operation is linearized yet."""
         return LazyInsertConfig(0, 0, tuple(sorted(self._puts[: self._puts_called[0]])), 0, ())
 
     def successors(
         self, config: LazyInsertConfig, now: int
     ) -> Iterator[tuple[LazyInsertConfig, int]]:
-        """Yield `(configuration, time)` for each move from `config` at time `now` or later."""
+        """Yield each way to extend `config` by one removal or read, at event `now` or later.
+
+        Each item is the new partial linearization and the event number at which the operation takes
+        effect.
+        """
         k, done, prefix = config.step, config.done, config.list_prefix
         earliest_by_class: dict[int, int] = {}
         for i in sorted(self.open_ops(k), key=lambda i: self.ops[i].ret):
@@ -147,10 +152,10 @@ class LazyInsertScan(EventScan):
                     yield LazyInsertConfig(k, done, pending, used, result[: len(prefix) + 1]), time
 
     def cost(self, config: LazyInsertConfig, t: int) -> tuple[int, ...]:
-        """Return a sort key that is lower for configurations that leave more options open.
+        """Return a sort key for a partial linearization; lower keys are explored first.
 
-        It prefers fewer indeterminate operations used, an earlier time `t`, a later step and, for
-        stacks, wider intervals of the pending puts.
+        It prefers fewer indeterminate operations used, then an earlier time `t`, then more returns
+        passed and, for stacks, more freedom in placing the pending pushes.
         """
         completed = _count_ended(config.pending, FOREVER)
         indeterminate = self._indeterminate_put_counts[self._puts_called[config.step]] - (
@@ -166,11 +171,13 @@ class LazyInsertScan(EventScan):
     def _take_choices(
         self, config: LazyInsertConfig, value: Hashable, t: int
     ) -> Iterator[_TakeResult]:
-        """Yield the ways to take `value` at time `t` or later, skipping redundant choices of put.
+        """Yield the outcomes of removing `value` at event `t` or later, one per useful insertion.
 
-        Of two puts, the one that ends first is preferred. The other is only tried if it was called
-        earlier, and so saves time or has fewer blocking puts. A stack takes the newer of two puts
-        that have ended, unless the other lies within its interval.
+        Each is `(time, insertions still unplaced, indeterminate removals used)`.
+
+        Of two insertions of the value, the one that ends first is preferred. The other is only
+        tried if it was called earlier, and so saves time or has fewer elements ahead of it. A stack
+        takes the newer of two that have ended, unless the other lies within its interval.
         """
         if self._model_type is StackModel:
             puts = [put for put in config.pending if put.value == value]
@@ -195,9 +202,10 @@ class LazyInsertScan(EventScan):
     def _take(
         self, config: LazyInsertConfig, put: PendingPut | None, t: int
     ) -> Iterator[_TakeResult]:
-        """Yield the result of taking `put` at time `t` or later, or nothing if that is impossible.
+        """Yield the outcome of removing the element of `put` at event `t` or later, if possible.
 
-        A `put` of None stands for a response that found no further element.
+        The outcome is `(time, insertions still unplaced, indeterminate removals used)`. A `put` of
+        None stands for a response that found no further element.
         """
         while t < self.return_rank(config.step):
             remaining = self._remaining_puts(config.pending, put, t)
@@ -212,7 +220,11 @@ class LazyInsertScan(EventScan):
     def _remaining_puts(
         self, pending: tuple[PendingPut, ...], put: PendingPut | None, t: int
     ) -> tuple[PendingPut, ...]:
-        """Return the puts still pending after removing `put` and its blockers at time `t`."""
+        """Return the `pending` insertions left after the element of `put` is removed at event `t`.
+
+        Elements that had to be removed before it are dropped too. If `put` is None, the collection
+        must be empty at `t`.
+        """
         if put is None:
             return pending[_count_ended(pending, t) :]
         index = bisect_left(pending, put)
@@ -233,9 +245,10 @@ class LazyInsertScan(EventScan):
         used: int,
         prefix: tuple[Hashable, ...],
     ) -> LazyInsertConfig:
-        """Build the configuration at the first step from `k` whose operation is not linearized.
+        """Build a search state, skipping from the `k`-th return past those already linearized.
 
-        Puts called during the skipped steps become pending.
+        `done` is the bit mask of linearized operations. Insertions called during the skipped part
+        are added to `pending`.
         """
         start_step, last = k, len(self.returns)
         while k < last and done & (bit := self.bits[self.returns[k]]):
@@ -247,9 +260,11 @@ class LazyInsertScan(EventScan):
 
 
 def lazy_insert_search(scan: LazyInsertScan, progress: SearchProgress) -> ResumableSearch:
-    """Search for a linearization of a queue, stack or list, placing puts only when they are needed.
+    """Search for a linearization of a queue, stack or list, ordering insertions only on demand.
 
-    A configuration is only revisited if it is reached at an earlier time.
+    Periodically yields its memory use. Returns None if a linearization exists, and otherwise the
+    event number of the first return that none gets past. A search state is only revisited if it is
+    reached at an earlier time.
     """
     levels: list[list[Any]] = [[(-1, scan.initial_config())]]  # heaps of (*sort key, time, config)
     seen: dict[LazyInsertConfig, int] = {}
@@ -293,12 +308,13 @@ def lazy_insert_search(scan: LazyInsertScan, progress: SearchProgress) -> Resuma
 
 
 def _sweep_levels(levels: list[list[Any]]) -> Iterator[tuple[list[Any], list[Any]]]:
-    """Yield `(heap to pop from, heap for its successors)` until all levels are empty.
+    """Choose the search depth to expand next, yielding its heap and that of the next depth.
 
-    Level n holds the configurations reached in n moves. A sweep descends through the levels, and
-    takes one configuration from each. It starts at the last level; every second sweep starts two
-    levels from the end, every fourth sweep four levels, and so on. Plain backtracking would exhaust
-    everything after an early wrong choice before revising it.
+    `levels[n]` is the heap of search states reached in n moves. Iteration ends when all are empty.
+
+    A sweep descends through the levels, and takes one state from each. It starts at the last level;
+    every second sweep starts two levels from the end, every fourth sweep four levels, and so on.
+    Plain backtracking would exhaust everything after an early wrong choice before revising it.
     """
     for sweep in count(1):
         while levels and not levels[-1]:
@@ -315,12 +331,12 @@ def _sweep_levels(levels: list[list[Any]]) -> Iterator[tuple[list[Any], list[Any
 
 
 def _count_ended(pending: Sequence[PendingPut], t: int) -> int:
-    """Return the number of pending puts that ended before `t`."""
+    """Count the insertions in `pending` that must have taken effect before event number `t`."""
     return bisect_left(pending, t, key=attrgetter("end"))
 
 
 def _result_elements(op: Operation) -> tuple[Hashable, ...]:
-    """Return the elements that a take or read returned, as hashable keys."""
+    """Return the elements that a dequeue, pop or list read returned, as hashable keys."""
     if op.result is None:
         return ()
     if op.f != "read":

@@ -42,7 +42,11 @@ class StackSetDag:
         return len(self.tops) + len(self._unions)
 
     def apply_op(self, set_id: int, f: str, value: Any, result: Any) -> list[int]:
-        """Return the IDs of the sets that can result from applying an operation to a set."""
+        """Apply a push or pop to the set of possible stacks `set_id`.
+
+        Returns the IDs of the resulting sets: none if the operation is illegal, and one for each
+        possible top value if its result is unknown.
+        """
         if f == "push":
             return [self._intern({strict_key(value): set_id})]
         tops = self.tops[set_id]
@@ -72,9 +76,14 @@ class StackSetDag:
         return result
 
     def _cached_union(self, a: int, b: int) -> int | None:
+        """Return the ID of the union of sets `a` and `b` if it is trivial or cached, else None."""
         return a or b if a == b or NO_STACKS in (a, b) else self._unions.get((a, b))
 
     def _intern(self, tops: dict[Hashable, Any]) -> int:
+        """Return the ID of a set of stacks, registering it if it is new.
+
+        `tops` maps each possible top value to the ID of the set of stacks below it.
+        """
         set_id = self._ids.setdefault(frozenset(tops.items()), len(self.tops))
         if set_id == len(self.tops):
             self.tops.append(tops)

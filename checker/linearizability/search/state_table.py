@@ -50,7 +50,7 @@ class TransitionCache:
         return state_id
 
     def next(self, state: int, op_class: int) -> int:
-        """Return the state after applying an operation of class `op_class`, or ILLEGAL."""
+        """Return the ID of the state after the operation `classes[op_class]`, or ILLEGAL."""
         next_id = self._rows[state].get(op_class)
         if next_id is None:
             next_state = self._model.step(self.states[state], *self.classes[op_class])
@@ -82,11 +82,12 @@ class StateTable(TransitionCache):
         self.target_states = [self._target_state(c) for c in range(len(classes))]
 
     def mutating_classes(self) -> set[int]:
-        """Return the classes that have changed the state in any transition evaluated so far."""
+        """Return the indices of the distinct operations that have been seen to change the state."""
         rows = enumerate(self._rows)
         return {c for state, row in rows for c in row if row[c] not in (ILLEGAL, state)}
 
     def __getitem__(self, entry: tuple[int, int]) -> int:
+        """Return the next state ID for `(state ID, operation index)`, or ILLEGAL."""
         return self.next(*entry)
 
     def to_arrays(self) -> StateArrays:
@@ -99,13 +100,14 @@ class StateTable(TransitionCache):
         )
 
     def _target_state(self, op_class: int) -> int:
+        """Return the ID of the state that an operation always leads to, or ILLEGAL if it varies."""
         if self.kinds[op_class] == BLIND:
             return self.next(0, op_class)
         state = self._model.resulting_state(*self.classes[op_class])
         return ILLEGAL if state is None else self.intern_state(state)
 
     def expand_all(self, max_states: int, max_entries: int) -> bool:
-        """Evaluate every reachable transition, or return False if a limit is exceeded."""
+        """Compute all reachable states and transitions; return False if a limit prevents that."""
         state = 0
         while state < len(self.states):
             if len(self.states) > max_states or len(self.states) * len(self.classes) > max_entries:
@@ -116,6 +118,11 @@ class StateTable(TransitionCache):
         return True
 
     def _infer_kind(self, op_class: int) -> int:
+        """Classify an operation by its transitions from all states.
+
+        Returns OBSERVER if it never changes the state, BLIND if it always leads to the same state,
+        and otherwise UPDATE.
+        """
         next_states = [row[op_class] for row in self._rows]
         if all(n in (ILLEGAL, state) for state, n in enumerate(next_states)):
             return OBSERVER

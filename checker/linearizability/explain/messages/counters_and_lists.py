@@ -28,7 +28,10 @@ from weaklink.harness.history.history import History
 
 
 def format_headline(context: HeadlineContext, lower: int, upper: int) -> str | None:
-    """Return the headline for a counter that should have been in [lower, upper], or None."""
+    """Summarize how a counter's result was wrong: a lost update, too high, too low or decreasing.
+
+    The value should have been in [lower, upper]. Returns None if none of these descriptions fits.
+    """
     ops, culprit = context.ops, context.culprit
     returned = culprit.result or 0
     subject = f"{context.serving_node() or phrases.with_article(culprit.f)} returned {returned}"
@@ -44,7 +47,7 @@ def format_headline(context: HeadlineContext, lower: int, upper: int) -> str | N
         return f"the counter is too low: {subject}, but at least {lower:,} had been added"
     highest = max((op.result for op in earlier_ops if op.ret < culprit.call), default=0)
     return (
-        f"the counter went back: {subject} after {highest} had been seen"
+        f"the counter decreased: {subject} after {highest} had been seen"
         if highest > returned
         else None
     )
@@ -110,6 +113,11 @@ def explain_violation(
 
 
 def _describe_mismatch(history: History, violation: Contradiction) -> tuple[FindingCode, str]:
+    """Return the finding code and description for an impossible counter or list result.
+
+    This covers divergent lists, duplicates, elements that were never appended, and totals out of
+    range.
+    """
     first, second = violation.ops[0], violation.ops[-1]
     op_text, value_text = (
         describe_op(history, first).full_text,
@@ -148,7 +156,10 @@ def _describe_divergence(a: Any, b: Any) -> str:
 
 
 def _cycle_edges(violation: Contradiction) -> tuple[DependencyEdge, ...]:
-    """Return a cycle: a real-time edge in one direction, and the version order in the other."""
+    """Return the plot edges of a cycle between two counter or list operations.
+
+    One operation returned before the other was called, but their results imply the opposite order.
+    """
     high, low = violation.ops[:2]
     rt_edge = real_time_edge(high.op_id, low.op_id)
     if len(violation.ops) == 3:

@@ -139,7 +139,11 @@ def explain_counterexample(
 
 
 def _possible_states_suffix(model: Model, states: Sequence[Any], last_op: Operation) -> str:
-    """Return a suffix that lists the states that `last_op` could have seen, or a generic one."""
+    """Return ", when the value could only have been ..." listing `states`, to end a message.
+
+    If the states are unknown, too many, or do not rule out `last_op`, the text says only that no
+    order of the operations allows the result.
+    """
     if not 0 < len(states) <= MAX_LISTED_STATES or _is_legal_in_any(model, states, last_op):
         return NO_ORDER_SUFFIX  # It may be legal alone, but not together with all the others.
     states_text = formatting.join_with_conjunction(
@@ -280,7 +284,7 @@ def source_edges(
 
 
 def _step_ignoring_result(model: Model, states: Sequence[Any], op: Operation) -> list[Any]:
-    """Apply `op` to each state regardless of its result, and return the legal successors."""
+    """Apply `op` to each state, ignoring its recorded result, and return the legal next states."""
     next_states = (step_ignoring_result(model, state, op.f, op.value) for state in states)
     return [state for state in next_states if state is not None]
 
@@ -324,7 +328,7 @@ def describe_dead_end(model: Model, state: Any, next_state: Any) -> str:
 
 
 def _unwrap_op(model: Model, value: Any, result: Any) -> tuple[Any, Any]:
-    """Return the argument and result without the key or process that some models attach."""
+    """Return an operation's argument and result without the key or process ID attached to them."""
     if model.multi_key:
         return value[1], result if result is UNKNOWN else result[1]
     return (value[1] if model.takes_process else value), result

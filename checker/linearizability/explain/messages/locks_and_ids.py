@@ -20,7 +20,10 @@ MODEL_NAMES = (*MUTEX_MODEL_NAMES, "fenced-lock", "leased-lock", "semaphore", "u
 
 
 def format_headline(context: HeadlineContext) -> str | None:
-    """Return the headline for a lock, semaphore or ID generator, or None if none applies."""
+    """Summarize a violation of a lock, semaphore or ID generator in one line.
+
+    Returns None if no specific description fits.
+    """
     name, ops, culprit = context.model_name, context.ops, context.culprit
     if name == "unique-ids":
         return f"the id {formatting.format_value(culprit.result)} was given out twice"

@@ -34,7 +34,7 @@ class HeadlineContext(Struct, frozen=True):
         return self.model.name if is_builtin else ""
 
     def serving_node(self, op: Operation | None = None) -> str:
-        """Return the node that served `op` (by default the culprit), or "" if it is unknown."""
+        """Return the node that served `op` (default: the offending one), or "" if unknown."""
         return get_call(self.history, (op or self.culprit).op_id).served_by
 
 
@@ -104,9 +104,9 @@ def with_article(noun: str) -> str:
 
 
 def format_unknown_origin(history: History, op_id: int, value: Any, verb: str) -> str:
-    """Return "which was never <verb>", with a hint if a similar value was.
+    """Return "which was never <verb>" for `value`, noting any similar value used on the key.
 
-    `verb` is a past participle, such as "written" or "added".
+    `verb` is a past participle, such as "written" or "added". The key is that of operation `op_id`.
     """
     return f"which was never {verb}{similar_value_hint(history, op_id, value)}"
 

@@ -38,7 +38,7 @@ PAST_PARTICIPLES = {"enqueue": "enqueued", "push": "pushed", "insert": "inserted
 
 
 def format_headline(context: HeadlineContext) -> str | None:
-    """Return the headline for a queue or stack, or None if none applies."""
+    """Summarize a queue or stack violation in one line, or return None if no wording fits."""
     noun, ops, culprit = COLLECTION_NOUNS[context.model_name], context.ops, context.culprit
     if culprit.f not in formatting.REMOVAL_OPS or culprit.result is UNKNOWN:
         return None
@@ -96,7 +96,7 @@ def explain_violation(
 
 
 def _find_culprit(violation: CollectionViolation) -> Operation | None:
-    """Return the take that was out of order, or None if it could be any of several pops."""
+    """Return the dequeue or pop to blame for a violation, or None if any of several pops may be."""
     is_ambiguous = violation.pairs[0].put.f == "push" and len(violation.pairs) != 2
     return None if is_ambiguous and violation.kind != NOT_EMPTY else violation.offending_op
 
@@ -104,6 +104,11 @@ def _find_culprit(violation: CollectionViolation) -> Operation | None:
 def _describe_phantom(
     history: History, take: Operation, put: Operation | None = None
 ) -> tuple[str, list[DependencyEdge]]:
+    """Describe a dequeue or pop (`take`) of a value that had not been inserted at the time.
+
+    `put` is the later insertion of that value, or None if there is none. Returns the sentence and
+    the edges to plot.
+    """
     if put is None:
         origin_text = phrases.format_unknown_origin(history, take.op_id, take.result, "put in")
         return f"{describe_op(history, take).full_text}, {origin_text}", []
@@ -112,7 +117,7 @@ def _describe_phantom(
 
 
 def _describe_disorder(history: History, violation: CollectionViolation) -> str:
-    """Describe which value was taken out of order, and which values should have blocked it."""
+    """Describe a queue or stack removal that skipped values that had to be removed first."""
     culprit, pairs = _find_culprit(violation), violation.pairs
     values, f = [formatting.format_value(pair.put.value) for pair in pairs], pairs[0].put.f
     if culprit is None:
@@ -136,15 +141,17 @@ def _describe_disorder(history: History, violation: CollectionViolation) -> str:
 
 
 def _describe_contents(values: Sequence[str]) -> str:
+    """State that at least one of `values` was in the queue or stack at every moment."""
     if len(values) == 1:
         return f"{values[0]} was present the whole time"
     return f"at every moment one of {formatting.join_with_conjunction(values, 'and')} was present"
 
 
 def _forced_edges(violation: CollectionViolation) -> list[DependencyEdge]:
-    """Return the real-time and "taken" edges, and edges for the values that blocked the take.
+    """Return the ordering constraints to plot for a queue or stack violation.
 
-    A blocking value must have been removed before the offending take, or added after it.
+    They show real-time order, link each insertion to its removal, and mark the values that had to
+    be removed before the offending removal or inserted after it.
     """
     ops = violation.ops
     precedes = {(a.op_id, b.op_id) for a in ops for b in ops if a.ret < b.call}
@@ -156,11 +163,15 @@ def _forced_edges(violation: CollectionViolation) -> list[DependencyEdge]:
     if first is None or not _is_blocked_in_real_time(violation, first, blockers, precedes):
         return edges
     for pair in blockers:
-        label = "had to be removed before" if pair.put.f != "push" else "was on top of it"
+        label = "its value had to be removed first"
+        if pair.put.f == "push":
+            label = "its value was higher on the stack"
         if pair.take is not None:
             edges.append(DependencyEdge(pair.take.op_id, first.op_id, "order", label))
         else:
-            edges.append(DependencyEdge(first.op_id, pair.put.op_id, "unseen", "did not find it"))
+            edges.append(
+                DependencyEdge(first.op_id, pair.put.op_id, "unseen", "did not find this value")
+            )
     return edges
 
 
@@ -170,7 +181,11 @@ def _is_blocked_in_real_time(
     blockers: Sequence[PutTakePair],
     precedes: set[tuple[int, int]],
 ) -> bool:
-    """Return whether real-time order alone shows that `blockers` blocked `take` throughout."""
+    """Return whether real-time order alone proves that the removal `take` skipped a value.
+
+    `blockers` are the insertions and removals of the values that had to leave first. `precedes`
+    has the pairs of operation IDs that are ordered in real time.
+    """
     if violation.kind != NOT_EMPTY and take.f != "extract-min":
         return len(blockers) == 1
     previous = take
@@ -184,6 +199,7 @@ def _is_blocked_in_real_time(
 
 
 def _taken_edge(pair: PutTakePair) -> DependencyEdge:
+    """Create the plot edge from the insertion of a value to its removal."""
     assert pair.take is not None
     return DependencyEdge(
         pair.put.op_id, pair.take.op_id, "taken", formatting.format_value(pair.put.value)

@@ -41,7 +41,10 @@ def is_register(context: HeadlineContext) -> bool:
 
 
 def format_headline(context: HeadlineContext) -> str | None:
-    """Return the headline for a register, or None if none applies."""
+    """Summarize a register violation in one line, such as "stale read: ..." or "lost write: ...".
+
+    Returns None if no specific description fits.
+    """
     model, ops, explanation, culprit = (
         context.model,
         context.ops,
@@ -110,11 +113,11 @@ def _count_reads_missing_write(context: HeadlineContext, write: Operation, old_v
 
 
 def blame_older_read(context: HeadlineContext, last_op: Operation) -> ViolationExplanation:
-    """Blame the read of the older value if two operations disagree after both writes completed.
+    """Return the explanation in `context`, rewritten to blame an earlier stale read if one exists.
 
-    Either operation could be legal alone, so the violation becomes evident only with `last_op`. But
-    if `last_op` saw the write that was acknowledged later, the other read is the stale one. Any
-    other explanation is returned unchanged.
+    Two reads that disagree after both writes completed are each legal alone, so the violation
+    appears only with the second, `last_op`. If `last_op` saw the newer write, the first read is the
+    stale one. In any other case the explanation is unchanged.
     """
     model, ops, explanation = context.model, context.ops, context.explanation
     if not is_register(context) or not last_op.is_certain or last_op.f not in (*READ_OPS, "cas"):
@@ -144,6 +147,10 @@ def _explain_stale_read(
     newer_op: Operation,
     last_op: Operation,
 ) -> ViolationExplanation:
+    """Rewrite `explanation` to blame `read` for missing the value of the earlier `newer_op`.
+
+    `last_op` is the operation that shows that the register still held that newer value.
+    """
     still_text = (
         f"{formatting.format_value(_observed_value(last_op))} was still there "
         f"when {describe_op(history, last_op).full_text}"
@@ -168,7 +175,7 @@ def _explain_stale_read(
 
 
 def _write_rank(write: Operation) -> int:
-    """Return the rank of a write's return, or of its call if it is indeterminate."""
+    """Return a write's position in time: that of its return, or of its call if it has none."""
     return write.ret if write.is_certain else write.call
 
 
@@ -191,6 +198,7 @@ def _find_writers(ops: Sequence[Operation], value: Any, reader: Operation) -> li
 
 
 def _is_initial(model: Model, value: Any) -> bool:
+    """Return whether `value` is the register's initial value under `model`."""
     read = "read" if "read" in (model.operations or ()) else "get"
     return model.step(model.initial(), read, None, value) is not None
 
@@ -216,6 +224,7 @@ def _find_overwriter(
 
 
 def _anti_dependency_edge(read_id: int, write_id: int) -> DependencyEdge:
+    """Create the plot edge from a read to a write whose newer value the read did not see."""
     return DependencyEdge(read_id, write_id, "rw", "saw an older value than this")
 
 
@@ -251,11 +260,16 @@ class _RegisterConflictExplainer:
         self._involved = [*conflict.witnesses, *conflict.ops]
 
     def _describe(self, i: int) -> formatting.CallDescription:
+        """Describe the register's operation at index `i` for use in a message."""
         return describe_op(self._history, self._register.ops[i])
 
     def _build_explanation(
         self, code: FindingCode, sentence: str, edges: Sequence[DependencyEdge] = ()
     ) -> ViolationExplanation:
+        """Combine `sentence` with the conflicting operations into an explanation.
+
+        The endpoints of `edges` are converted from register indices to operation IDs.
+        """
         ops = self._register.ops
         by_id = {op.op_id: op for op in (*(ops[i] for i in self._involved), self._last_op)}
         edges = [replace(e, source=ops[e.source].op_id, target=ops[e.target].op_id) for e in edges]
@@ -297,6 +311,7 @@ class _RegisterConflictExplainer:
         )
 
     def _find_writer(self, value_id: int) -> int | None:
+        """Return the index of the operation that wrote the value `value_id`, or None."""
         return next((i for i, new in enumerate(self._register.new) if new == value_id), None)
 
     def _unwritten_suffix(self, wanted: Any, already_stated: bool) -> str:
@@ -330,7 +345,7 @@ class _RegisterConflictExplainer:
         return self._build_explanation(code, sentence, self._reads_from_edges(self._involved))
 
     def explain_block_cycle(self) -> ViolationExplanation:
-        """Explain two blocks of operations that each precede the other in real time."""
+        """Explain two written values that real-time order requires each to precede the other."""
         first, second = self._conflict.first_edge, self._conflict.second_edge
         edges = self._reads_from_edges(self._involved)
         for (a, b), (c, back) in ((first, second), (second, first)):
@@ -340,10 +355,11 @@ class _RegisterConflictExplainer:
         )
 
     def _forced_edges(self, earlier: int, later: int) -> list[DependencyEdge]:
-        """Return the edges implied by `earlier` preceding `later` in real time.
+        """Return the plot edges that follow from one operation returning before another's call.
 
-        This normally orders their two values. If `later` is the failing reader, the real-time edge
-        itself is more informative, because the value that it saw is the problem.
+        `earlier` and `later` are operation indices. The result normally orders the writes of their
+        two values. If `later` is the read that revealed the violation, only the real-time edge is
+        shown.
         """
         before, after = self._find_value_writer(earlier), self._find_value_writer(later)
         edges = []
@@ -354,9 +370,11 @@ class _RegisterConflictExplainer:
         return edges
 
     def _overwrite_edges(self, a: int, c: int, back: int) -> list[DependencyEdge]:
-        """Return an edge that orders `back` before the write of `c`'s value, if needed.
+        """Return a plot edge stating that operation `back` came before `c`'s value was written.
 
-        `back` is in the block of `a`, all of which must precede the block of `c`.
+        `back` and `a` use values of one compare-and-set chain, all of which precedes that write.
+        The list is empty if other edges already show this. All three arguments are operation
+        indices.
         """
         after = self._find_value_writer(c)
         if after is None or back < 0:
@@ -370,7 +388,7 @@ class _RegisterConflictExplainer:
         return [DependencyEdge(chained, after, "rw", label)]
 
     def _is_failing_reader(self, i: int) -> bool:
-        """Return whether operation `i` cannot be linearized and observed a value."""
+        """Return whether operation `i` revealed the violation and is not a plain write."""
         return (
             self._register.ops[i].op_id == self._last_op.op_id and self._register.kind[i] != WRITE
         )
@@ -427,7 +445,10 @@ class _RegisterConflictExplainer:
         return edges
 
     def _version_order_edge(self, before: int, after: int, pair: tuple[int, int]) -> DependencyEdge:
-        """Create an edge between two writes, labeled with the `pair` that orders them."""
+        """Create a plot edge stating that the write `before` preceded the write `after`.
+
+        The label cites the evidence: `pair[0]` returned before `pair[1]` was called.
+        """
         a, b = (self._describe_with_value(i) if i >= 0 else "the start" for i in pair)
         label = f"{a} returned before {b} was called"
         return DependencyEdge(
@@ -448,7 +469,10 @@ class _RegisterConflictExplainer:
         return self._find_writer(self._register.old[i])
 
     def _describe_real_time_pairs(self, *pairs: tuple[int, ...]) -> str:
-        """Describe the failing operation and its predecessor, or else all `pairs`."""
+        """Describe a violation in terms of `(a, b)` pairs in which a returned before b's call.
+
+        If some b is the operation that revealed the violation, only its pair is described.
+        """
         for a, b in pairs:
             if a >= 0 and self._register.ops[b].op_id == self._last_op.op_id:
                 return phrases.format_after(

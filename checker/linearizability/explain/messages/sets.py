@@ -32,7 +32,10 @@ from weaklink.harness.history.history import History
 
 
 def format_headline(context: HeadlineContext) -> str | None:
-    """Return the headline for a grow-only set, list or string, or None if none applies."""
+    """Summarize a violation of a grow-only set, list or string in one line.
+
+    Returns None if no specific description fits.
+    """
     ops, explanation, culprit = context.ops, context.explanation, context.culprit
     if any(op.f not in (*READ_OPS, "add", "append", "contains") for op in ops):
         return None  # Elements may have been removed.
@@ -86,6 +89,10 @@ def format_headline(context: HeadlineContext) -> str | None:
 def _describe_missing(
     subject: str, missing: Sequence[Any], acknowledged: Sequence[Any]
 ) -> str | None:
+    """State that `subject` did not return the `missing` elements, or return None if none are.
+
+    `acknowledged` lists all elements whose addition had been acknowledged.
+    """
     if len(missing) == 1:
         value = formatting.format_value(missing[0])
         return f"{subject} did not return {value}, which had been acknowledged"
@@ -174,6 +181,7 @@ def _describe_late(history: History, high: Operation, low: Operation, last_op: O
 
 
 def _describe_lost(history: History, violation: Contradiction, last_op: Operation) -> str:
+    """Describe a response that contradicts the adds and removes of one set element."""
     removes = [op for op in violation.ops if op.f == "remove"]
     phrase = describe_op(history, last_op)
     value_text = formatting.format_value(violation.ops[0].value)
@@ -187,7 +195,10 @@ def _describe_lost(history: History, violation: Contradiction, last_op: Operatio
 
 
 def _build_edges(violation: Contradiction, ops: tuple[Operation, ...]) -> list[DependencyEdge]:
-    """Return the reduced real-time edges, and edges for whether each response saw each add."""
+    """Return the plot edges for a set violation.
+
+    They show the real-time order of the operations, and whether each read or lookup saw each add.
+    """
     edges = real_time_edges(violation.ops)
     for add in ops:
         if add.f != "add":
@@ -205,7 +216,7 @@ def _build_edges(violation: Contradiction, ops: tuple[Operation, ...]) -> list[D
 
 
 def _reports_present(op: Operation, add: Operation) -> bool | None:
-    """Return whether the result of `op` includes the element of `add`; None if it does not say."""
+    """Return whether `op` reported the element of `add` as present, or None if it did not say."""
     if not op.is_certain:
         return None
     if op.f == "read":

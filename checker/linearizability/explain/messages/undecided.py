@@ -42,7 +42,7 @@ class UndecidedKey(Struct, frozen=True):
 def summarize_undecided_key(
     history: History, key: Any, ops: Sequence[Operation], progress: KeyProgress
 ) -> UndecidedKey:
-    """Convert the progress on a key from ranks and IDs to the history's times and indices."""
+    """Summarize for the user how far the check of an undecided key got, and what slowed it."""
     proved_ops = [op for op in ops if op.ret <= progress.proved_rank]
     last_op = max(proved_ops, key=lambda op: op.ret, default=None)
     proved_until = history.ops[history.partner[last_op.op_id]].time if last_op else None
@@ -76,6 +76,7 @@ def format_undecided(
 
 
 def _format_progress(history: History, key: UndecidedKey) -> str:
+    """Describe how much of an undecided key's history has been proved linearizable."""
     if key.proved_until is None:
         return f"nothing is proved yet ({key.operations:,} operations)"
     until = f"until {format_duration(key.proved_until)}" if history.is_timed else "so far"

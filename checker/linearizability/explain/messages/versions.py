@@ -31,7 +31,7 @@ _CODE_BY_KIND = {
 
 
 def format_headline(context: HeadlineContext) -> str | None:
-    """Return the headline for a versioned register, or None if none applies."""
+    """Summarize a versioned register's violation in one line; None if no wording fits."""
     if context.explanation.kind == append_only.OUT_OF_ORDER and context.culprit.f in READ_OPS:
         return f"stale read: {context.serving_node() or 'a read'} returned an old version"
     return {
@@ -53,6 +53,7 @@ def explain_violation(
 
 
 def _describe_violation(history: History, violation: Contradiction, last_op: Operation) -> str:
+    """Return a sentence that describes an invalid, duplicate or inconsistent register version."""
     op_texts = [describe_op(history, op).full_text for op in violation.ops]
     version = f"version {violation.value}"
     if violation.kind == INVALID_RESPONSE:

@@ -66,9 +66,10 @@ AbstractSearch = tuple[NativeFrontierSearch, Any]
 def beam_search(
     model: Model, steps: TabulatedSteps, meter: MemoryMeter, progress: SearchProgress
 ) -> ResumableSearch:
-    """Search for a linearization and a refutation in turn; see the module docstring.
+    """Decide linearizability by alternately seeking a linearization and a proof that none exists.
 
-    The non-linearizable prefix that it reports is not necessarily the shortest.
+    Periodically yields its memory use. Returns None if the history is linearizable, and otherwise
+    the event number of a return that no linearization gets past, not necessarily the first.
     """
     dfs = None
     if steps.tables.bits <= depth_first.MAX_OPEN_OPS:
@@ -101,7 +102,7 @@ class _BeamSearch:
         self._furthest_failure, self._attempts = -1, 0
 
     def run(self, dfs: depth_first.NativeDepthFirstSearch | None) -> Generator[int, None, int]:
-        """Return a step that ends a non-linearizable prefix, or -1 if the key is linearizable.
+        """Search for a linearization; return -1 if one exists, else the index of a failing return.
 
         If `dfs` is given, the search resumes from where that depth-first search gave up.
         """
@@ -123,10 +124,10 @@ class _BeamSearch:
         return step
 
     def _handle_dead_end(self, failed_step: int, work: int) -> Generator[int, None, int]:
-        """Try to prove that no configuration can pass `failed_step`, and backtrack if that fails.
+        """Try to prove that no linearization gets past return `failed_step`, or else backtrack.
 
-        `work` is the number of configurations that the failed attempt explored. Returns the refuted
-        step, or -1.
+        Returns the index of a return that provably fails, or -1. `work` is the number of partial
+        linearizations that the failed attempt explored.
         """
         self._furthest_failure = max(self._furthest_failure, failed_step)
         self._attempts += 1
@@ -138,6 +139,11 @@ class _BeamSearch:
         return step
 
     def _advance_beam(self) -> Generator[int, None, int]:
+        """Advance the search over the next stretch of history, keeping only the best candidates.
+
+        More are kept after each failed attempt. Saves checkpoints, and returns DONE, EXHAUSTED (no
+        candidate is left) or FULL (out of memory).
+        """
         search = self._search
         is_easy = self._attempts == 0
         until = min(
@@ -177,7 +183,7 @@ class _BeamSearch:
         return status
 
     def _backtrack(self) -> None:
-        """Restore a checkpoint before the furthest dead end, further back on each attempt."""
+        """Rewind the search to before the furthest point of failure, further on each attempt."""
         distance = (
             BACKTRACK_STEPS << self._attempts if self._attempts < MAX_BEAM_ATTEMPTS else UNLIMITED
         )
@@ -189,6 +195,7 @@ class _BeamSearch:
         self._search.restore(self._checkpoints[-1])
 
     def _add_checkpoint(self, checkpoint: FrontierCheckpoint) -> None:
+        """Store a point that the search can backtrack to, thinning out old ones if needed."""
         if checkpoint.step <= self._checkpoints[-1].step:
             return  # the checkpoint that this run started from
         self._checkpoints.append(checkpoint)
@@ -199,10 +206,11 @@ class _BeamSearch:
     def _refute_with_windows(
         self, failed_step: int, attempts: int, work: int
     ) -> Generator[int, None, int]:
-        """Return a step at which a window around `failed_step` has no configuration left, or -1.
+        """Try to prove a violation by checking only a short stretch of history near `failed_step`.
 
-        More `attempts` mean longer windows and more abstractions. `work` is the number of
-        configurations that the last beam explored, and limits the effort spent on each window.
+        Returns the index of a return that no linearization gets past, or -1. More `attempts` mean
+        longer stretches and more simplified models. `work` is the effort of the last failed search,
+        and limits the effort here.
         """
         size = INITIAL_WINDOW_STEPS << (2 * (attempts - 1)) if attempts else 0
         for distinguished in range(min(attempts, 3)):  # the exact model, then abstractions
@@ -231,9 +239,10 @@ class _BeamSearch:
     def _abstraction_factories(
         self, distinguished: int
     ) -> Iterator[Callable[[], AbstractSearch | None]]:
-        """Yield a factory for each abstraction that keeps `distinguished` states distinct.
+        """Yield functions that each build a search under a simplified version of the model.
 
-        For 0, the only factory returns the search of the exact model.
+        Each version keeps `distinguished` states distinct and merges the rest. For 0, the only
+        function returns the search of the exact model.
         """
         tables = self._steps.tables
         if distinguished == 0:
@@ -246,7 +255,10 @@ class _BeamSearch:
 
 
 def _make_relaxed_search(model: Model, steps: TabulatedSteps) -> AbstractSearch | None:
-    """Build a search of the key under `Model.relax`, or return None if that is unavailable."""
+    """Build a search under the more permissive model from `Model.relax`, or return None.
+
+    The result also maps each return in that search to its index in `steps`.
+    """
     relaxed = model.relax(steps.ops.classes)
     relaxed_steps = relaxed and tabulate_steps(
         as_model(relaxed[0]), steps.ops.with_classes(relaxed[1])
@@ -284,14 +296,15 @@ def state_partitions(state_count: int, distinguished: int) -> Iterator[Any]:
 
 
 def project_onto_blocks(tables: SearchTables, blocks: Any) -> AbstractSearch | None:
-    """Build a search of the abstract model whose states are the blocks of a partition.
+    """Build a search under a simplified model in which groups of states are merged.
 
-    `blocks` maps each state to its block. Operations that are irrelevant to the abstract model are
-    dropped. Returns None if some class leads from one block to two different blocks.
+    `blocks` maps each state to its group. The result also has the original index of each remaining
+    return; irrelevant operations are dropped. Returns None if some operation leads from one group
+    to two different groups.
 
-    Otherwise every sequence that is legal in the original table is legal on blocks, because the
-    block after an operation depends only on the block before it. So a history that is not
-    linearizable on blocks is not linearizable at all. Few blocks mean few configurations. For
+    Otherwise every sequence that is legal in the original table is legal on groups, because the
+    group after an operation depends only on the group before it. So a history that is not
+    linearizable on groups is not linearizable at all. Few groups mean few configurations. For
     example, if a register distinguishes only the value v, all compare-and-sets to v form one class,
     and those between other values merely observe that the value is not v.
     """

@@ -35,7 +35,11 @@ def copy_row(source: Any, j: int, target: Any, i: int) -> None:
 
 
 def _find_bucket(rows: Any, j: int, heads: Any, generation: int) -> tuple[Any, Any]:
-    """Return the hash bucket of row `j`, and the 1-based first row of its chain (0 if empty)."""
+    """Return the hash bucket of `rows[j]`, and the 1-based index of the first row stored there.
+
+    The index is 0 if the bucket is empty, or was last written in an older `generation` of the table
+    `heads`.
+    """
     h = rows[j, STATE] * HASH_GOLDEN
     for w in range(rows.shape[1] // 3):
         h = (h ^ rows[j, w]) * HASH_MIX
@@ -45,10 +49,11 @@ def _find_bucket(rows: Any, j: int, heads: Any, generation: int) -> tuple[Any, A
 
 
 def insert_row(rows: Any, heads: Any, n: int, generation: int) -> int:
-    """Link row `n` into the set of rows 0 to n - 1, unless one of them dominates it.
+    """Add the search state `rows[n]` to a hash set, unless a stored row makes it redundant.
 
-    Rows that it dominates become tombstones. Returns the number of rows visited plus one, negated
-    if the row was not inserted.
+    Stored rows that it makes redundant are marked as deleted. Returns the number of rows compared
+    plus one, negated if the row was not added. `heads` is the hash table, and `generation` marks
+    its live entries.
     """
     visited, width = 1, rows.shape[1] // 3
     bucket, first = _find_bucket(rows, n, heads, generation)
@@ -75,11 +80,11 @@ def insert_row(rows: Any, heads: Any, n: int, generation: int) -> int:
 
 
 def merge_similar_rows(rows: Any, heads: Any, n: int, max_distance: int, generation: int) -> int:
-    """Merge similar rows among the first `n`, in place, and return the number of rows left.
+    """Merge similar search states among `rows[:n]` in place, and return how many remain.
 
-    A row is merged into an earlier one with the same state and `done` if they differ in at most
-    `max_distance` bits. The merged row has the union of `good` and the intersection of `used`.
-    `generation` must be new.
+    Two rows merge if they have the same model state and finished updates, and differ in at most
+    `max_distance` other bits. The merged row allows everything that either did. `generation` must
+    not have been used with the hash table `heads` before.
     """
     kept, width = 0, rows.shape[1] // 3
     for j in range(n):

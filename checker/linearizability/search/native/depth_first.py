@@ -132,7 +132,11 @@ class NativeDepthFirstSearch:
         self._regs = self._workspace.regs
 
     def run_slice(self) -> int:
-        """Run one slice of work, and return DONE, REFUTED, GAVE_UP or PAUSED."""
+        """Run the search for a bounded amount of work, and return its status.
+
+        The status is DONE (linearizable), REFUTED (not linearizable), GAVE_UP (stalled) or PAUSED
+        (call again).
+        """
         return int(
             compile_kernel(depth_first_kernel)(
                 CHOICES_PER_SLICE, MAX_STALLED_CHOICES, self._tables, self._workspace
@@ -141,20 +145,21 @@ class NativeDepthFirstSearch:
 
     @property
     def step(self) -> int:
-        """The furthest step reached."""
+        """The largest number of returns that any partial linearization has got past so far."""
         return int(max(self._regs[STEP], self._regs[FURTHEST]))
 
     @property
     def explored(self) -> int:
-        """The number of choice points explored."""
+        """The number of branching points that the search has visited so far."""
         return int(self._regs[EXPLORED])
 
     def checkpoints(self) -> list[FrontierCheckpoint]:
-        """Return some remaining choice points as beam search checkpoints, in step order.
+        """Return some of the search's open branching points, from which a beam search can resume.
 
-        They are about CHECKPOINT_DISTANCE steps before the furthest step, twice as far, and so on.
-        If choice points were forgotten, the oldest remaining step is skipped, because its first
-        choices may be among them and could not be revised.
+        They are in history order, about CHECKPOINT_DISTANCE returns before the furthest one
+        reached, twice as far, and so on. If older branching points were forgotten, the oldest
+        remaining return is skipped, because its first choices may be among them and could not be
+        revised.
         """
         regs, choices = self._regs, self._workspace.choices
         saved = choices[np.arange(regs[BOTTOM], regs[TOP]) & (len(choices) - 1)]
@@ -171,7 +176,7 @@ class NativeDepthFirstSearch:
         return [self._make_checkpoint(saved[firsts[i]]) for i in reversed(indices)]
 
     def _make_checkpoint(self, choice: Any) -> FrontierCheckpoint:
-        """Convert the first choice point of a step to a frontier with one configuration."""
+        """Convert a saved branching point to a checkpoint from which a beam search can resume."""
         k, state, linearized, settled = map(int, choice[:TRIED])
         tables = self._tables
         done = good = used = 0
@@ -198,7 +203,10 @@ def _lowest_set_bit(bits: Any) -> Any:
 
 
 def _mark_visited(visited: Any, k: int, state: int, linearized: Any, settled: Any) -> Any:
-    """Record a configuration in the lossy `visited` cache, and return whether it was new."""
+    """Record a search state in the `visited` cache, and return whether it was new.
+
+    The cache is a fixed-size hash table, so an evicted state counts as new again.
+    """
     packed = np.uint64(k + 1) | np.uint64(state) << _STATE_SHIFT
     h = (packed ^ linearized * HASH_GOLDEN ^ (settled + ONE) * HASH_MIX) * HASH_GOLDEN
     i = np.int64((h ^ h >> HALF_WORD) & np.uint64(len(visited) - 1))
@@ -208,7 +216,7 @@ def _mark_visited(visited: Any, k: int, state: int, linearized: Any, settled: An
 
 
 def _assign_slot(tables: SearchTables, ws: DepthFirstWorkspace, slot: int, op: Any) -> None:
-    """Put operation `op` into `slot`, and update the masks that describe the slots."""
+    """Assign bit position `slot` to operation `op`, and update the search's bit masks in `ws`."""
     c = tables.class_of[op]
     bit = ONE << np.uint64(slot)
     bits, kind, table = ws.bits, tables.kinds[c], tables.next
@@ -224,9 +232,10 @@ def _assign_slot(tables: SearchTables, ws: DepthFirstWorkspace, slot: int, op: A
 
 
 def _matching_ops(tables: SearchTables, ws: DepthFirstWorkspace, state: Any, ops: Any) -> Any:
-    """Return the subset of the mask `ops` that matches `state`.
+    """Return the operations in the bit mask `ops` that are consistent with model state `state`.
 
-    These are the observers and updates that are legal in it, and the blind writes that lead to it.
+    These are the reads and conditional updates that are legal in it, and the overwrites that lead
+    to it.
     """
     if len(tables.next) <= MAX_CACHED_STATES:
         return ws.matches[state] & ops
@@ -250,13 +259,11 @@ def _choose_next_op(
     tried: Any,
     returning_slot: int,
 ) -> Any:
-    """Choose the best operation to linearize next, among those in `pending` but not in `tried`.
+    """Choose the best operation to linearize next, from the bit mask `pending` minus `tried`.
 
-    Within a class, the operation that returns first is chosen (R2). `returning_slot` is the slot of
-    the operation that returns at this step.
-
-    Returns:
-        `score << 6 | slot`, or -1 if no operation is useful (R4).
+    Returns `score << 6 | bit position`, or -1 if no operation is useful. The score rewards
+    satisfying reads and the operation that returns next, whose bit position is `returning_slot`.
+    Ties go to the operation that returns first.
     """
     observers, blinds = ws.bits[OBSERVERS] & pending, ws.bits[BLIND_WRITES] & pending
     returning_bit = ONE << np.uint64(returning_slot)
@@ -292,12 +299,12 @@ def _choose_next_op(
 def depth_first_kernel(
     limit: int, max_stalled: int, tables: SearchTables, ws: DepthFirstWorkspace
 ) -> int:
-    """Resume the search in `ws`, and explore at most `limit` choice points.
+    """Continue the depth-first linearization search in `ws` for up to `limit` branching points.
 
     Returns:
-        DONE if a linearization was found, REFUTED if nothing can pass the furthest step, or PAUSED
-            at `limit`. GAVE_UP after `max_stalled` choice points without progress, or when
-            backtracking reaches a forgotten choice point.
+        DONE if a linearization was found, REFUTED if none exists, or PAUSED at `limit`. GAVE_UP
+            after `max_stalled` branching points without progress, or when backtracking reaches one
+            that was forgotten.
     """
     regs, bits = ws.regs, ws.bits
     choices, slot_op, slot_class = ws.choices, ws.slot_op, ws.slot_class

@@ -147,9 +147,10 @@ class SearchPacer:
         return (self._meter.limit - self._meter.used + self._used) * BYTES_PER_CONFIG
 
     def spend(self, work: int, memory_bytes: int = 0) -> Iterator[int]:
-        """Account for `work` configurations explored, and yield once if that ends the slice.
+        """Count `work` against the current time slice, and yield once if the slice is used up.
 
-        The yielded value is `memory_bytes`, converted to a number of configurations.
+        The yielded value reports `memory_bytes` to the scheduler, as an equivalent number of stored
+        search states.
         """
         self.work_left -= work
         if self.work_left <= 0:
@@ -174,21 +175,24 @@ class NativeFrontierSearch:
 
     @property
     def step(self) -> int:
-        """The next step to process. If the frontier is empty, the step before it failed."""
+        """The index of the next return to process; after a failure, one past the failing one."""
         return int(self._regs[STEP])
 
     @property
     def is_lossy(self) -> bool:
-        """Whether rows have been truncated or merged."""
+        """Whether partial linearizations were discarded or merged, so the search is inexact."""
         return bool(self._regs[LOSSY])
 
     @property
     def memory_bytes(self) -> int:
-        """The approximate memory used by the configurations."""
+        """The approximate memory that the stored partial linearizations use, in bytes."""
         return int(3 * (self._workspace.front.nbytes + self._workspace.heap.nbytes))
 
     def checkpoint(self) -> FrontierCheckpoint:
-        """Return a copy of the current frontier. The search must be between two steps."""
+        """Return a copy of the current partial linearizations, to pass to `restore` later.
+
+        The search must not be in the middle of processing a return.
+        """
         return FrontierCheckpoint(
             self.step, self._workspace.front[: self._regs[FRONT]].copy(), self.is_lossy
         )
@@ -203,11 +207,13 @@ class NativeFrontierSearch:
         ]
 
     def window_start(self, k: int) -> FrontierCheckpoint:
-        """Return a frontier that over-approximates every possible configuration before step `k`.
+        """Return a checkpoint that starts the search at return `k` with no assumption on the past.
+
+        If the search fails from there, the whole history is not linearizable. For `k` = 0, it is
+        the exact initial frontier.
 
         It has a row for each state, with all observers satisfied, all writes settled and nothing
-        used. Each open update may or may not have happened. For step 0, it is the exact initial
-        frontier.
+        used. Each open update may or may not have happened.
 
         Proof (compare R5): any completion of a real configuration also works for the row with the
         same state. Observers that are already satisfied are skipped. A write that was used returns
@@ -249,9 +255,10 @@ class NativeFrontierSearch:
     def run_slice(
         self, limit: int, until: int, max_rows: int, mode: int, max_bytes: int, interval: int = 0
     ) -> int:
-        """Run `frontier_kernel` for one slice, growing the arrays as needed, and return its status.
+        """Run `frontier_kernel` for up to `limit` units of work, growing its arrays as needed.
 
-        Returns FULL only if growing would exceed `max_bytes`.
+        Returns the kernel's status: DONE, EXHAUSTED, PAUSED, or FULL if growing would exceed
+        `max_bytes`.
         """
         while True:
             status: int = compile_kernel(frontier_kernel)(
@@ -270,10 +277,11 @@ class NativeFrontierSearch:
         budget: int = UNLIMITED,
         interval: int = 0,
     ) -> Generator[int, None, int]:
-        """Search up to step `until`, yielding after each slice, and return the kernel's status.
+        """Search up to return number `until`, yielding periodically, and return the final status.
 
-        Returns PAUSED after about `budget` configurations. Saves a checkpoint every `interval`
-        steps, or none if that is 0. For `max_rows` and `mode`, see the module docstring.
+        The status is DONE, EXHAUSTED (no linearization is left), FULL (out of memory) or PAUSED
+        (`budget` is spent). Partial linearizations beyond `max_rows` are dropped or merged,
+        according to `mode`. A checkpoint is saved every `interval` returns, unless that is 0.
         """
         self.work = self._regs[CHECKPOINTS] = 0
         status = PAUSED
@@ -292,14 +300,17 @@ class NativeFrontierSearch:
         return status
 
     def report_progress(self, progress: SearchProgress, steps: TabulatedSteps) -> None:
-        """Record this search's progress through `steps`. Only valid if no rows were merged."""
+        """Record in `progress` how far the search got and where it did the most work.
+
+        Do not call this after a search in MERGE mode, whose progress proves nothing.
+        """
         regs = self._regs
         progress.record_explored(steps, int(regs[PEAK_STEP]), int(regs[PEAK]))
         progress.record_explored(steps, min(self.step, self.step_count - 1), int(regs[EXPLORED]))
         progress.record_reached(steps, self.step if regs[FRONT] else self.step - 1)
 
     def _grow(self) -> None:
-        """Double the row capacity. A step in progress is restarted."""
+        """Double the space for partial linearizations, and restart the return being processed."""
         old = self._workspace.front
         self._workspace = self._workspace._replace(**_allocate_rows(2 * len(old), old.shape[1]))
         self._workspace.front[: len(old)] = old
@@ -309,7 +320,12 @@ class NativeFrontierSearch:
 def make_workspace(
     state_count: int, class_count: int, bits: int, capacity: int
 ) -> FrontierWorkspace:
-    """Allocate a workspace for `bits` slots and `capacity` rows, which must be a power of two."""
+    """Allocate the arrays for a compiled frontier search.
+
+    They hold `capacity` partial linearizations (a power of two) over at most `bits` concurrent
+    operations. The model's transition table has `state_count` states and `class_count` distinct
+    operations.
+    """
     width = max(1, -(-bits // 64))
     return FrontierWorkspace(
         regs=np.zeros(REGISTER_COUNT, np.int64),
@@ -328,6 +344,7 @@ def make_workspace(
 
 
 def _allocate_rows(capacity: int, row_words: int) -> dict[str, Any]:
+    """Allocate the FrontierWorkspace arrays that grow with `capacity`, keyed by field name."""
     sets = {
         group: np.zeros((capacity, row_words), np.uint64) for group in ("front", "kept", "queue")
     }
@@ -350,14 +367,14 @@ def frontier_kernel(
     tables: SearchTables,
     workspace: FrontierWorkspace,
 ) -> int:
-    """Advance the frontier to step `until`, exploring at most about `limit` configurations.
+    """Extend all partial linearizations up to return number `until`, for about `limit` work.
 
-    Saves a checkpoint every `interval` steps (none if 0), and leaves the work done in `regs[WORK]`.
-    A frontier above `max_rows` is reduced according to `mode`: TRUNCATE or MERGE.
+    Returns DONE on reaching `until`, EXHAUSTED if none is left, PAUSED at `limit`, or FULL if the
+    arrays in `workspace` must grow. Partial linearizations beyond `max_rows` are dropped (TRUNCATE)
+    or merged (MERGE), according to `mode`.
 
-    Returns:
-        DONE at step `until`, EXHAUSTED if the step before `regs[STEP]` left no row, PAUSED at
-            `limit`, or FULL if the row arrays must grow.
+    Saves a checkpoint every `interval` returns (none if 0), and leaves the work done in
+    `regs[WORK]`. After EXHAUSTED, the failing return is `regs[STEP] - 1`.
     """
     regs, masks, groups, active, slots, reopened, counts, saved_info, saved_rows = workspace[:9]
     front, kept, queue, heads, heap = workspace[9:]
@@ -456,7 +473,10 @@ def frontier_kernel(
 
 
 def _toggle_masks(op: Any, tables: SearchTables, masks: Any) -> Any:
-    """Toggle an operation's bit in `masks`, and return its group (-1 for an observer)."""
+    """Add operation `op` to the bit masks of in-progress operations, or remove it if present.
+
+    Returns the ID of its group of interchangeable operations, or -1 if it is read-only.
+    """
     c, slot = tables.class_of[op], tables.slot[op]
     kind, word, bit = tables.kinds[c], slot >> 6, ONE << np.uint64(slot & 63)
     if tables.must[op] != MAY:
@@ -469,7 +489,10 @@ def _toggle_masks(op: Any, tables: SearchTables, masks: Any) -> Any:
 def _open_op(
     op: Any, regs: Any, tables: SearchTables, masks: Any, groups: Any, active: Any, slots: Any
 ) -> None:
-    """Add a newly called operation to the masks, and to its group in return order."""
+    """Register the newly called operation `op` as in progress in the search's arrays.
+
+    It is added to `masks`, and to the linked list of identical operations, in return order.
+    """
     group = _toggle_masks(op, tables, masks)
     if group < 0:
         return
@@ -493,7 +516,10 @@ def _open_op(
 def _close_op(
     op: Any, regs: Any, tables: SearchTables, masks: Any, groups: Any, active: Any, slots: Any
 ) -> None:
-    """Remove a returned operation from the masks and from its group, in which it is the first."""
+    """Unregister the returned operation `op` from the search's arrays of in-progress operations.
+
+    It must be the first in its linked list of identical operations.
+    """
     group = _toggle_masks(op, tables, masks)
     if group < 0:
         return
@@ -506,16 +532,21 @@ def _close_op(
 
 
 def _satisfy_observer(slot: int, configs: Any, rows: int, masks: Any) -> None:
-    """Mark a newly called observer as satisfied in each row whose state allows it (R1)."""
+    """Mark a newly called read as done in each partial linearization whose state it matches.
+
+    `slot` is the read's bit position, and `configs[:rows]` are the partial linearizations.
+    """
     word, bit = slot >> 6, ONE << np.uint64(slot & 63)
     for j in range(rows):
         configs[j, masks.shape[2] + word] |= masks[OBSERVER, configs[j, STATE], word] & bit
 
 
 def _try_retire_in_all(configs: Any, rows: int, field: int, word: int, bit: Any) -> bool:
-    """Clear the returning operation's bit and return True, if all rows have linearized it.
+    """If every partial linearization includes a returning operation, clear its bit in all.
 
-    This fast path needs no dominance check, because the rows still differ in the same bits.
+    Returns whether that was so. `field`, `word` and `bit` locate the operation in each of
+    `configs[:rows]`. This fast path needs no redundancy check, because the rows still differ in the
+    same bits.
     """
     width = configs.shape[1] // 3
     for j in range(rows):
@@ -532,10 +563,10 @@ def _begin_step(
     regs: Any, field: int, word: int, bit: Any, masks: Any, front: Any, kept: Any, queue: Any,
     heads: Any, heap: Any,
 ) -> None:  # fmt: skip
-    """Start a step by distributing the frontier's rows to `kept` and `queue`.
+    """Start processing a return by sorting the partial linearizations in `front` into two sets.
 
-    A row is kept if the returning operation is linearized in it, and queued otherwise. A row in
-    which it is only settled (R3) goes to both.
+    Those that include the returning operation go to `kept`, and the others go to `queue` to be
+    extended. One in which it is a write that may have been overwritten unobserved goes to both.
     """
     width = masks.shape[2]
     regs[GENERATION] += 1
@@ -553,7 +584,10 @@ def _begin_step(
 
 
 def _enqueue(regs: Any, queue: Any, heap: Any, masks: Any) -> None:
-    """Push the next `queue` row onto the heap, favoring satisfied observers, then unused ops."""
+    """Schedule the newest partial linearization in `queue` for expansion, via `heap`.
+
+    Those with more satisfied reads come first, and then those that have consumed fewer writes.
+    """
     j, priority, width = regs[QUEUED], _PRIORITY_OFFSET, masks.shape[2]
     for w in range(width):
         priority += popcount(queue[j, 2 * width + w])
@@ -564,7 +598,10 @@ def _enqueue(regs: Any, queue: Any, heap: Any, masks: Any) -> None:
 
 
 def _next_candidate(i: Any, configs: Any, j: int, slots: Any) -> Any:
-    """Return a group's first slot, from `i` on, that row `j` has not linearized, or -1 (R2)."""
+    """Return the first operation in a linked list that `configs[j]` has not linearized, or -1.
+
+    Operations are identified by bit position. The list starts at `i`, and its links are in `slots`.
+    """
     used = 2 * (configs.shape[1] // 3)
     while i >= 0 and (configs[j, i >> 6] | configs[j, used + (i >> 6)]) >> np.uint64(i & 63) & ONE:
         i = slots[i, 0]
@@ -572,7 +609,10 @@ def _next_candidate(i: Any, configs: Any, j: int, slots: Any) -> Any:
 
 
 def _can_update(state: Any, configs: Any, j: int, masks: Any) -> bool:
-    """Return whether an open update that row `j` has not linearized is legal in `state`."""
+    """Return whether the partial linearization `configs[j]` can apply an update in `state`.
+
+    Only in-progress conditional updates, such as compare-and-sets, that it has not used yet count.
+    """
     width = masks.shape[2]
     for w in range(width):
         if masks[UPDATE, state, w] & ~(configs[j, w] | configs[j, 2 * width + w]):
@@ -581,7 +621,10 @@ def _can_update(state: Any, configs: Any, j: int, masks: Any) -> bool:
 
 
 def _is_useful(state: Any, configs: Any, j: int, masks: Any) -> bool:
-    """Return whether writing `state` satisfies an observer or enables an update in row `j` (R4)."""
+    """Return whether overwriting with `state` helps the partial linearization `configs[j]`.
+
+    It helps if it makes a waiting read or conditional update legal.
+    """
     width = masks.shape[2]
     for w in range(width):
         if masks[OBSERVER, state, w] & ~configs[j, width + w]:
@@ -590,10 +633,10 @@ def _is_useful(state: Any, configs: Any, j: int, masks: Any) -> bool:
 
 
 def _coarsen_row(configs: Any, j: int, word: int, bit: Any, masks: Any) -> None:
-    """Replace row `j` with a coarser row that dominates it and many others (R5).
+    """Make the partial linearization `configs[j]` more permissive, so that it subsumes others.
 
-    All open observers become satisfied and all writes settled, except for the returning operation,
-    and nothing is marked as used.
+    All in-progress reads and overwrites count as satisfied, except the returning operation (at
+    `word` and `bit`), and no write counts as consumed.
     """
     width = masks.shape[2]
     old_bit = configs[j, width + word] & bit
@@ -607,10 +650,11 @@ def _end_step(
     regs: Any, field: int, word: int, bit: Any, max_rows: int, mode: int, counts: Any, front: Any,
     kept: Any, heads: Any,
 ) -> None:  # fmt: skip
-    """Finish a step: make `kept` the new frontier, and reduce it to `max_rows` according to `mode`.
+    """Finish processing a return: copy the surviving partial linearizations to `front`.
 
-    The returned operation's bit is cleared for reuse. Rows can only differ in that bit if the
-    operation may have been settled, so only then is dominance checked again.
+    They come from `kept`. Any beyond `max_rows` are dropped or merged, according to `mode`. The
+    returned operation's bit is cleared for reuse. Rows can only differ in that bit if it is an
+    optional or overwritten write, so only then is redundancy checked again.
     """
     regs[GENERATION] += 1
     rows: Any = np.int64(0)  # With a literal, Numba would compile each callee a second time.
@@ -639,7 +683,10 @@ def _end_step(
 
 
 def _keep_best_rows(configs: Any, rows: int, max_rows: int, counts: Any) -> Any:
-    """Move the `max_rows` best rows to the start of `configs`, and return their count."""
+    """Move the `max_rows` most promising partial linearizations to the start of `configs`.
+
+    Returns their count. `counts` is scratch space for a histogram of scores.
+    """
     for score in range(len(counts)):
         counts[score] = 0
     for j in range(rows):
@@ -659,9 +706,10 @@ def _keep_best_rows(configs: Any, rows: int, max_rows: int, counts: Any) -> Any:
 
 
 def _score_row(configs: Any, j: int) -> Any:
-    """Score the progress of row `j`, from 0 to 448 for each mask word.
+    """Score how promising the partial linearization `configs[j]` is; higher is better.
 
-    Finished updates and satisfied observers raise the score, and used operations lower it.
+    Finished updates and satisfied reads raise the score, and consumed writes lower it. The range is
+    0 to 448 for each word of mask width.
     """
     width = configs.shape[1] // 3
     score = 64 * width
@@ -672,7 +720,10 @@ def _score_row(configs: Any, j: int) -> Any:
 
 
 def _save_checkpoint(regs: Any, configs: Any, saved_info: Any, saved_rows: Any) -> None:
-    """Save the frontier as a checkpoint, if it fits and this step is not saved yet."""
+    """Copy the current partial linearizations to `saved_rows`, for later backtracking.
+
+    Does nothing if they do not fit, or if a checkpoint for the current return exists already.
+    """
     n, rows = regs[CHECKPOINTS], regs[FRONT]
     if (
         n < len(saved_info)

@@ -41,7 +41,11 @@ _GET, _PUT, _APPEND, _CAS, _REFUSED, _DELETE = range(len(OP_NAMES))
 
 
 def build_string_table(classes: Sequence[OpClass], max_entries: int) -> StateArrays | None:
-    """Build the state table for `classes`, or return None if it exceeds `max_entries`."""
+    """Build the transition table of a string key for the distinct operations in `classes`.
+
+    Returns None if it would have more than `max_entries` entries, or if the values are not all
+    strings.
+    """
     encoded = classes if isinstance(classes, OpClassTable) else build_class_table(classes)
     chars = encoded.objects.packed_strings
     if chars is None or 2 * len(encoded) > max_entries:
@@ -61,10 +65,10 @@ def string_offsets(chars: Any) -> Any:
 def string_table_kernel(
     classes: Any, f_codes: Any, chars: Any, offsets: Any, max_entries: int
 ) -> StateArrays:
-    """Build the state table from the columns of an `OpClassTable`.
+    """Build the transition table of a string key, merging strings that no operation tells apart.
 
-    `f_codes` has the codes of OP_NAMES, and `chars` and `offsets` hold the packed strings. The
-    result has no rows if it would exceed `max_entries` entries.
+    `classes` has the columns of an `OpClassTable`, `f_codes` the codes of OP_NAMES, and `chars` and
+    `offsets` the packed strings. The result has no rows if it would exceed `max_entries` entries.
     """
     count = classes.shape[1]
     max_states = max(MERGED, max_entries // max(1, count))
@@ -164,9 +168,9 @@ def _add_state(spans: Any, table: Any, state: int, begin: int, end: int) -> None
 
 
 def _intern_state(chars: Any, spans: Any, table: Any, n: int, begin: int, end: int) -> int:
-    """Return the state of `chars[begin:end]`, adding it as state `n` if it is new.
+    """Return the state ID of the string `chars[begin:end]`, adding it as state `n` if it is new.
 
-    If the table is full, returns the last state.
+    If the transition table is full, returns the last state ID.
     """
     state = min(_find_state(chars, spans, n, begin, end), len(spans) - 1)
     if state == n:

@@ -76,15 +76,18 @@ class TabulatedSteps:
         self.ops, self.step_count = ops, len(self.tables.returns)
 
     def return_rank(self, k: int) -> int:
-        """Return the rank of the return at step `k`."""
+        """Return the position of the key's `k`-th return among all its calls and returns."""
         return int(self.ops.columns[1][self._kept[self.tables.returns[k]]])
 
     def return_ranks(self) -> Any:
-        """Return the rank of each step's return, as an array."""
+        """Return an array with the position of each return among the key's calls and returns."""
         return as_array(self.ops.columns[1])[self._kept[self.tables.returns]]
 
     def open_history_indices(self, k: int) -> list[int]:
-        """Return the operation IDs open at step `k`: indeterminate first, then by return."""
+        """Return the IDs of the operations that are in progress at the key's `k`-th return.
+
+        Indeterminate operations come first, then the others in order of return.
+        """
         ops = open_ops_at(self.tables, k, self.tables.called[k])
         ops = ops[np.argsort(self.tables.must[ops] != MAY, kind="stable")]
         return [self.ops[i].op_id for i in self._kept[ops]]
@@ -93,7 +96,10 @@ class TabulatedSteps:
 def tabulate_steps(
     model: Model, ops: OperationTable, max_model_calls: int = MAX_TABLE_ENTRIES
 ) -> TabulatedSteps | None:
-    """Build a key's tables for the compiled searches, or return None if it has too many states."""
+    """Convert a key's operations and transitions to arrays for the compiled searches.
+
+    Returns None if the object has too many states.
+    """
     states = build_state_table(model, ops, max_model_calls)
     return None if states is None else TabulatedSteps(states, ops)
 
@@ -128,15 +134,19 @@ def build_state_table(
 
 
 def open_ops_at(tables: SearchTables, k: int, called: int) -> Any:
-    """Return the operations among the first `called` still open at step `k`, in return order."""
+    """Return the indices of the operations in progress at the `k`-th return, in return order.
+
+    Only the first `called` operations are considered.
+    """
     ops = np.flatnonzero(tables.order[:called] >= k)
     return ops[np.argsort(tables.order[ops])]
 
 
 def _register_table_kernel(kind: Any, old: Any, new: Any, value_count: int) -> StateArrays:
-    """Build a register's transition table from each class's kind, old value and new value.
+    """Build a register's transition table, with a row per value and a column per operation.
 
-    There is one state for each value that may be written, even if it is unreachable.
+    For each distinct operation, `kind` is its type (READ, WRITE, CAS and so on), `old` the value
+    that it reads or expects, and `new` the value that it writes. Unreachable values get a row too.
     """
     kinds, targets = np.empty(len(kind), np.int32), np.empty(len(kind), np.int32)
     table = np.empty((value_count, len(kind)), np.int32)
