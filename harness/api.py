@@ -19,12 +19,12 @@ from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.build import load_built_plan
-from weaklink.harness.runner.built_plan import BuiltPlan
-from weaklink.harness.runner.isolation import run_in_subprocess, run_in_user_namespace
+from weaklink.harness.runner.plan_builder import BuiltPlan
 from weaklink.harness.runner.plan_info import simulates_user_code
 from weaklink.harness.runner.repro_command import format_repro_command
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.runner.subprocess_run import run_in_subprocess, run_in_user_namespace
 from weaklink.harness.store.run_result import RunResult
 
 

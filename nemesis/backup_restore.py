@@ -19,7 +19,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.nemesis import completion, target
+from weaklink.nemesis import fault_report, target
 from weaklink.nemesis.membership import ActionGenerator
 from weaklink.nemesis.options import FaultDefinition, TargetedOptions
 
@@ -77,9 +77,9 @@ class BackupRestoreNemesis:
         pairs = list(zip(actions, results, strict=True))
         nodes = tuple(a.node for a, r in pairs if isinstance(a, Backup | StartNode) and r.applied)
         if op.f == "restore":
-            return completion.complete_stop(op, "restore", results, targets=nodes)
+            return fault_report.complete_stop(op, "restore", results, targets=nodes)
         description = f"of {' '.join(nodes)}"
-        return completion.complete_start(
+        return fault_report.complete_start(
             op,
             "restore",
             results,

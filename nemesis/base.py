@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from weaklink.harness.contracts.nemesis import Action, ActionResult
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.nemesis import completion
+from weaklink.nemesis import fault_report
 
 
 class NodeFaultNemesis:
@@ -46,10 +46,10 @@ class NodeFaultNemesis:
         nodes = get_action_nodes(applied)
         if op.f != self._start_f:
             self._affected = tuple(node for node in self._affected if node not in nodes)
-            return completion.complete_stop(op, self._kind, results, targets=nodes)
+            return fault_report.complete_stop(op, self._kind, results, targets=nodes)
         self._affected = tuple(sorted({*self._affected, *nodes}))
         description = self._describe(applied)
-        return completion.complete_start(
+        return fault_report.complete_start(
             op,
             self._kind,
             results,

@@ -41,7 +41,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.faults.triggers import SCHEDULE_KEYS, ScheduleOptions
 from weaklink.harness.history.op import Op
-from weaklink.nemesis import completion
+from weaklink.nemesis import fault_report
 from weaklink.nemesis.options import FaultDefinition
 from weaklink.nemesis.package import NemesisPackage, schedule_fault
 
@@ -88,13 +88,13 @@ class CustomNemesis:
         nodes = tuple(dict.fromkeys(node for action in applied for node in _affected_nodes(action)))
         if op.f == STOP_FAULT:
             self._undo_actions = [action for action in self._undo_actions if action not in applied]
-            return completion.complete_stop(op, CUSTOM_FAULT, results, targets=nodes)
+            return fault_report.complete_stop(op, CUSTOM_FAULT, results, targets=nodes)
         self._undo_actions = [*_invert_actions(reversed(applied)), *self._undo_actions]
         description, skip_reason = (
             " ".join((self._name, *nodes)),
             "the fault function returned no actions",
         )
-        return completion.complete_start(
+        return fault_report.complete_start(
             op,
             CUSTOM_FAULT,
             results,

@@ -29,7 +29,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.nemesis import completion, target
+from weaklink.nemesis import fault_report, target
 from weaklink.nemesis.base import NodeFaultNemesis, get_action_nodes
 from weaklink.nemesis.membership import MAX_ATTEMPTS, ActionGenerator, KillAndWipeNemesis
 from weaklink.nemesis.options import FaultDefinition, TargetedOptions
@@ -94,7 +94,7 @@ class DiskNemesis(NodeFaultNemesis):
         started = get_action_nodes([a for a, r in pairs if r.applied and isinstance(a, StartNode)])
         self._affected = tuple(node for node in self._affected if node not in healed)
         self._crashed = tuple(node for node in self._crashed if node not in started)
-        return completion.complete_stop(op, "disk", results, targets=healed or started)
+        return fault_report.complete_stop(op, "disk", results, targets=healed or started)
 
 
 def make_slow_disk_nemesis(delay: Nanos) -> DiskNemesis:
@@ -219,11 +219,11 @@ class CorruptionNemesis:
         ]
         # Tell the kill nemesis which nodes it must restart later.
         self._kill_nemesis.complete_op(op, [a for a, _ in kills], [r for _, r in kills])
-        evidence = completion.sum_evidence(results)
+        evidence = fault_report.sum_evidence(results)
         reported = [r for a, r in pairs if isinstance(a, CorruptRecord)] or [r for _, r in pairs]
         suffix = "last record damaged" if self._last_record else "record damaged"
         description = " ".join((*damaged, suffix))
-        return completion.complete_start(
+        return fault_report.complete_start(
             op,
             "disk",
             reported,

@@ -20,7 +20,7 @@ from weaklink.harness.contracts.nemesis import (
     command_ended_state,
 )
 from weaklink.harness.history.op import Op
-from weaklink.nemesis import completion
+from weaklink.nemesis import fault_report
 from weaklink.nemesis.options import FaultDefinition, FaultOptions
 
 
@@ -47,7 +47,7 @@ class ExecNemesis:
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         """Return the action that starts the user's command (`run`) or awaits its exit (`ran`)."""
-        package = completion.get_package_name(op)
+        package = fault_report.get_package_name(op)
         if op.f == "run":
             return (
                 () if self._is_running else (StartCommand(package, self._command, self._timeout),)
@@ -58,10 +58,10 @@ class ExecNemesis:
         """Report the command line that was started (`run`), or how the command exited (`ran`)."""
         if op.f == "ran":
             self._is_running = False
-            return completion.complete_stop(op, "run", results, targets=())
+            return fault_report.complete_stop(op, "run", results, targets=())
         self._is_running = True
         description = " ".join(self._command)
-        return completion.complete_start(
+        return fault_report.complete_start(
             op,
             "run",
             results,

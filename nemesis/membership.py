@@ -20,7 +20,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, NEMESIS, Op, invoke
-from weaklink.nemesis import completion, target
+from weaklink.nemesis import fault_report, target
 from weaklink.nemesis.options import FaultDefinition, FaultOptions, TargetedOptions
 from weaklink.nemesis.process import ProcessNemesis, make_kill_nemesis
 
@@ -115,7 +115,7 @@ class MembershipNemesis:
 
     def _grow(self, view: ClusterView) -> ActionGenerator:
         """Yield the actions that add back the running nodes that this fault removed."""
-        self._skip_reason = completion.NOTHING_TO_HEAL
+        self._skip_reason = fault_report.NOTHING_TO_HEAL
         for node in self._removed:
             if not view.is_running(node):
                 self._skip_reason = f"{node} is not running"
@@ -136,16 +136,16 @@ class MembershipNemesis:
             for action, result in pairs
             if isinstance(action, RunAdminOp) and result.applied
         )
-        counts = completion.count_evidence(actions, results)
+        counts = fault_report.count_evidence(actions, results)
         if op.f == "grow":
-            return completion.complete_stop(
+            return fault_report.complete_stop(
                 op, "member", results, targets=nodes, skip_reason=self._skip_reason, evidence=counts
             )
         remaining = next((r.evidence["value"] for r in reversed(results) if r.applied), None)
         description = f"{' '.join(nodes)} out"
         if isinstance(remaining, list | tuple):
             description += f", {' '.join(map(str, remaining))} left"
-        return completion.complete_start(
+        return fault_report.complete_start(
             op,
             "member",
             results,
@@ -239,14 +239,14 @@ class KillAndWipeNemesis:
         inner_completion = self._kill_nemesis.complete_op(
             op, [a for a, _ in pairs], [r for _, r in pairs]
         )
-        counts = completion.count_evidence(actions, results)
+        counts = fault_report.count_evidence(actions, results)
         if op.f == "kill":
-            return completion.replace_evidence(
+            return fault_report.replace_evidence(
                 inner_completion, {**counts, PENDING_WIPES: counts.get("killed", 0)}
             )
         targets = inner_completion.value.get("targets", ())
         fault = inner_completion.value["fault"]
-        return completion.complete_stop(op, fault, results, targets=targets, evidence=counts)
+        return fault_report.complete_stop(op, fault, results, targets=targets, evidence=counts)
 
 
 BEGIN_MOVE, FINISH_MOVE = "begin-move", "move-range"
@@ -289,7 +289,7 @@ class ShardMoveNemesis:
 
     def _finish_move(self) -> ActionGenerator:
         """Yield the action that waits for the current move of hash slots to finish, if any."""
-        self._skip_reason = completion.NOTHING_TO_HEAL
+        self._skip_reason = fault_report.NOTHING_TO_HEAL
         if (
             self._moving is not None
             and (yield _make_move_action(FINISH_MOVE, self._moving)).applied
@@ -304,12 +304,12 @@ class ShardMoveNemesis:
         begun = [r.evidence["value"] for r in results if r.applied and r.evidence.get("value")]
         if op.f == "stop-move":
             evidence = {"moved": 1} if any(r.applied for r in results) else {}
-            return completion.complete_stop(
+            return fault_report.complete_stop(
                 op, "move", results, targets=(), skip_reason=self._skip_reason, evidence=evidence
             )
         description = "slots {} to {} from chain {} to {}".format(*begun[-1]) if begun else ""
         reported = [r for r in results if not r.applied or r.evidence.get("value")]
-        return completion.complete_start(
+        return fault_report.complete_start(
             op,
             "move",
             reported,

@@ -26,7 +26,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.nemesis import completion, target
+from weaklink.nemesis import fault_report, target
 from weaklink.nemesis.options import FaultDefinition, FaultOptions, NodeTargets
 
 PARTITION_SHAPES = ("majorities-ring", "bridge", "one-way")
@@ -46,7 +46,7 @@ class _LinkNemesis:
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
         """Return the action that starts or heals the fault, or none if it does not apply."""
-        tag = completion.get_package_name(op)
+        tag = fault_report.get_package_name(op)
         if op.f.startswith("stop"):
             return [HealLinks(tag)] if self._is_active else []
         if self._is_active:
@@ -68,9 +68,9 @@ class _LinkNemesis:
         if op.f.startswith("stop"):
             self._is_active = self._is_active and not applied
             targets = self._targets if results else ()
-            return completion.complete_stop(op, self.kind, results, targets=targets)
+            return fault_report.complete_stop(op, self.kind, results, targets=targets)
         self._is_active = self._is_active or applied
-        return completion.complete_start(
+        return fault_report.complete_start(
             op,
             self.kind,
             results,

@@ -20,7 +20,7 @@ from weaklink.harness.contracts.nemesis import (
 from weaklink.harness.faults.injection import choose_admin_node
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import NEMESIS, Op, invoke
-from weaklink.nemesis import completion
+from weaklink.nemesis import fault_report
 from weaklink.nemesis.membership import ActionGenerator, retry_action
 from weaklink.nemesis.options import FaultDefinition
 from weaklink.nemesis.rolling_restart import (
@@ -72,9 +72,9 @@ class ReplaceNemesis:
         )
         if op.f == "replace":
             return inner_completion
-        counts = completion.count_evidence(actions, results)
+        counts = fault_report.count_evidence(actions, results)
         targets = inner_completion.value.get("targets", ())
-        return completion.complete_stop(op, "replace", results, targets=targets, evidence=counts)
+        return fault_report.complete_stop(op, "replace", results, targets=targets, evidence=counts)
 
 
 class ReplaceOptions(RollingOptions):

@@ -27,7 +27,7 @@ from weaklink.harness.contracts.nemesis import (
 from weaklink.harness.generator import FOREVER
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
-from weaklink.nemesis import completion, target
+from weaklink.nemesis import fault_report, target
 from weaklink.nemesis.membership import ActionGenerator
 from weaklink.nemesis.options import FaultDefinition, TargetedOptions
 from weaklink.nemesis.process import ProcessNemesis
@@ -220,12 +220,12 @@ class UpgradeNemesis:
         )
         if op.f != "upgrade":
             nodes = tuple(node for node in changed if node not in self._upgraded)
-            return completion.complete_stop(op, "upgrade", results, targets=nodes)
+            return fault_report.complete_stop(op, "upgrade", results, targets=nodes)
         nodes = tuple(node for node in changed if node in self._upgraded)
         if not nodes:
             results = [result for result in results if not result.applied]
         description = " ".join(nodes)
-        return completion.complete_start(
+        return fault_report.complete_start(
             op,
             "upgrade",
             results,

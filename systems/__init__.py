@@ -41,7 +41,7 @@ SEEDED_BUG_MODULES: dict[str, tuple[str, ...]] = {
     "zookeeper": ("bench.bugs.zookeeper", "bench.bugs.zookeeper_rare", "bench.bugs.raft"),
 }
 
-# Systems that add custom commands to `weaklink shell` (see harness.shell.command_set).
+# Systems that add custom commands to `weaklink shell` (see harness.shell.command_set_interface).
 SHELL_COMMAND_SETS: dict[str, str] = {
     "zookeeper": "weaklink.systems.zookeeper.shell:ZooKeeperCommandSet"
 }

@@ -18,7 +18,7 @@ from weaklink.checker.base.op_queries import (
     sort_by_completion,
 )
 from weaklink.checker.base.violation import ConsistencyRule, Violation, format_process, make_edge
-from weaklink.checker.workloads.independent import (
+from weaklink.checker.workloads.per_key_base import (
     NO_READS,
     IndependentChecker,
     KeyResult,

@@ -14,7 +14,7 @@ from weaklink.checker.base.violation import (
     make_edge,
     total_suffix,
 )
-from weaklink.checker.workloads.independent import (
+from weaklink.checker.workloads.per_key_base import (
     NO_READS,
     IndependentChecker,
     KeyResult,

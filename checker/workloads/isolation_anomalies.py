@@ -28,7 +28,7 @@ from weaklink.checker.base.violation import (
     total_suffix,
 )
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.checker.workloads.independent import (
+from weaklink.checker.workloads.per_key_base import (
     MAX_LISTED_ERRORS,
     NO_READS,
     IndependentChecker,

@@ -24,7 +24,7 @@ from weaklink.checker.base.violation import (
     make_edge,
     total_suffix,
 )
-from weaklink.checker.workloads.independent import (
+from weaklink.checker.workloads.per_key_base import (
     MAX_LISTED_ERRORS,
     IndependentChecker,
     KeyResult,

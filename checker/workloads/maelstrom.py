@@ -15,7 +15,7 @@ from weaklink.checker.base.violation import (
     format_process,
     result_from_violations,
 )
-from weaklink.checker.workloads.independent import IndependentChecker, KeyResult, parse_amount
+from weaklink.checker.workloads.per_key_base import IndependentChecker, KeyResult, parse_amount
 from weaklink.checker.workloads.sets import SetFullChecker
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode

@@ -16,7 +16,7 @@ from weaklink.checker.base.violation import (
     total_suffix,
 )
 from weaklink.checker.linearizability.encode.operations import FOREVER
-from weaklink.checker.workloads.independent import IndependentChecker, KeyResult
+from weaklink.checker.workloads.per_key_base import IndependentChecker, KeyResult
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History

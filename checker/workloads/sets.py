@@ -25,7 +25,7 @@ from weaklink.checker.base.violation import (
     make_edge,
     total_suffix,
 )
-from weaklink.checker.workloads.independent import (
+from weaklink.checker.workloads.per_key_base import (
     IndependentChecker,
     KeyResult,
     freeze_element,

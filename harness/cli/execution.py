@@ -27,7 +27,7 @@ from weaklink.harness.cli.terminal import write_traceback
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.built_plan import BuiltPlan, as_plan
+from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind, system_name
 from weaklink.harness.runner.process_pool import available_cpus, imap_unordered
 from weaklink.harness.runner.run import run_plan

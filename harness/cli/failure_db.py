@@ -21,7 +21,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.build import load_saved_plan
 from weaklink.harness.runner.system_config import effective_system
 from weaklink.harness.store import campaign_stats
-from weaklink.harness.store.ownership import FAILURE_DATABASE, check_replaceable
+from weaklink.harness.store.file_ownership import FAILURE_DATABASE, check_replaceable
 from weaklink.harness.store.run_directory import (
     PLAN_FILE,
     SHRUNK_PLAN_FILE,

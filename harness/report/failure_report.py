@@ -57,12 +57,12 @@ from weaklink.harness.report.plots.swimlanes import (
 )
 from weaklink.harness.report.warnings import INVARIANTS_CHECK, describe_seeded_bugs
 from weaklink.harness.store.causal_trace import TraceStep, load_causal_trace
-from weaklink.harness.store.legacy_format import current_or_former_path
-from weaklink.harness.store.node_logs import LogLine, read_all_logs
-from weaklink.harness.store.ownership import (
+from weaklink.harness.store.file_ownership import (
     check_failure_report_files,
     delete_former_failure_report,
 )
+from weaklink.harness.store.legacy_format import current_or_former_path
+from weaklink.harness.store.node_logs import LogLine, read_all_logs
 from weaklink.harness.store.run_directory import (
     FAILURE_REPORT_FILE,
     SHRUNK_PLAN_FILE,

@@ -11,7 +11,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_FAILED, EXIT_OK
 from weaklink.harness.report.warnings import explain_outcome, order_invariants_first
-from weaklink.harness.store.ownership import JUNIT_REPORT, check_replaceable
+from weaklink.harness.store.file_ownership import JUNIT_REPORT, check_replaceable
 from weaklink.harness.store.run_result import RunResult
 
 # Characters that XML 1.0 cannot represent, even when escaped.

@@ -32,8 +32,8 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.parser import ParsedPlan, PlanSource, parse_plan
 from weaklink.harness.plan.schema import LogRules, Plan
 from weaklink.harness.plan.yaml_source import FieldOverride
-from weaklink.harness.runner.built_plan import BuiltPlan, PlanBuilder
 from weaklink.harness.runner.components import build_driver, build_upgraded_system, system_spec
+from weaklink.harness.runner.plan_builder import BuiltPlan, PlanBuilder
 from weaklink.harness.runner.seeded_bugs import without_bug
 from weaklink.harness.runner.system_config import log_rules
 from weaklink.nemesis.package import compose_packages

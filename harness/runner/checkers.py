@@ -14,7 +14,7 @@ from weaklink.harness.base.plugins import import_object
 from weaklink.harness.contracts.checker import Checker, OnlineChecker
 from weaklink.harness.contracts.properties import PythonProperty
 from weaklink.harness.contracts.system import is_import_path, short_name
-from weaklink.harness.runner.built_plan import BuiltPlan, CheckablePlan
+from weaklink.harness.runner.plan_builder import BuiltPlan, CheckablePlan
 from weaklink.harness.runner.validation import fault_kind
 
 

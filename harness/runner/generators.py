@@ -15,7 +15,7 @@ from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.workload import Workload
 from weaklink.harness.mutation.op_semantics import READ_OPS, find_custom_read_ops, is_read
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.built_plan import BuiltPlan
+from weaklink.harness.runner.plan_builder import BuiltPlan
 from weaklink.nemesis.package import NemesisPackage
 
 

@@ -23,7 +23,7 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.ssh_target import mask_passwords
 from weaklink.harness.plan.yaml_source import FieldOverride
 from weaklink.harness.runner.build import load_built_plan, load_plan
-from weaklink.harness.runner.built_plan import BuiltPlan
+from weaklink.harness.runner.plan_builder import BuiltPlan
 
 T = TypeVar("T")
 

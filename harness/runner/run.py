@@ -44,9 +44,9 @@ from weaklink.harness.report.warnings import (
     warn_uniform_failures,
 )
 from weaklink.harness.runner import build, plan_info, seeded_bugs
-from weaklink.harness.runner.built_plan import BuiltPlan, as_plan
 from weaklink.harness.runner.health_check import OperationHealthCheck
 from weaklink.harness.runner.log_monitor import LogMonitor, find_forbidden_lines
+from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions, StatusCallback
 from weaklink.harness.store.causal_trace import TRACE_FILE as TRAIL
 from weaklink.harness.store.error_findings import error_to_finding, summarize_errors

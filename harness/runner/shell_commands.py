@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.contracts.system import is_import_path
-from weaklink.harness.shell.command_set import CommandSet
+from weaklink.harness.shell.command_set_interface import CommandSet
 from weaklink.harness.shell.default_commands import DefaultCommandSet
 from weaklink.systems import SHELL_COMMAND_SETS, get_system_traits
 

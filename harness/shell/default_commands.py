@@ -15,7 +15,7 @@ from weaklink.harness.contracts.system import System
 from weaklink.harness.history.formatting import truncate_end
 from weaklink.harness.history.node_state import NodeState
 from weaklink.harness.history.op import INFO, OK, Op
-from weaklink.harness.shell.command_set import AccessSet, CommandUsage, ShellRequest
+from weaklink.harness.shell.command_set_interface import AccessSet, CommandUsage, ShellRequest
 
 # Capitalized names are parameters. KEY is the operation's key, and the others form its value.
 KNOWN_COMMANDS = (

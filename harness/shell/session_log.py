@@ -13,7 +13,7 @@ from weaklink.harness.contracts.nemesis import ClusterView
 from weaklink.harness.history.formatting import truncate_end
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import INFO, OK, Op
-from weaklink.harness.shell.command_set import CommandSet
+from weaklink.harness.shell.command_set_interface import CommandSet
 
 # Errors that the state of the cluster may explain.
 AVAILABILITY_ERRORS = ("timeout", "unavailable", "connection-lost", "not-leader")

@@ -33,12 +33,12 @@ from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.renames import RENAMED_CHECKERS
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.plan.yaml_source import UnexpandedEnviron
-from weaklink.harness.store.legacy_format import translate_fields
-from weaklink.harness.store.ownership import (
+from weaklink.harness.store.file_ownership import (
     ForeignFileError,
     check_results_directory,
     check_run_link,
 )
+from weaklink.harness.store.legacy_format import translate_fields
 from weaklink.harness.store.run_result import CheckOutcome, RunResult
 
 T = TypeVar("T")

@@ -13,7 +13,7 @@ from weaklink.harness.base.errors import UserError, suggest_spelling
 from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import INFO, OK, Op, failed_index, ok
-from weaklink.harness.shell.command_set import (
+from weaklink.harness.shell.command_set_interface import (
     CONNECT,
     SESSION_ABANDONED,
     AccessSet,
@@ -69,7 +69,7 @@ ERROR_MESSAGES = {
 
 
 class ZooKeeperCommandSet:
-    """The shell's command set for the bundled ZooKeeper (see harness.shell.command_set).
+    """The shell's command set for the bundled ZooKeeper (see harness.shell.command_set_interface).
 
     A partitioned server serves reads until the session times out, so the session timeout is long
     enough to observe this interactively. The operation timeout is short.

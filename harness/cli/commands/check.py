@@ -42,7 +42,7 @@ from weaklink.harness.history.op import OK
 from weaklink.harness.report.ascii_timeline import anomaly_to_dict, format_timeline
 from weaklink.harness.runner.plan_loader import find_run_directory, parse_duration_option
 from weaklink.harness.runner.process_pool import available_cpus
-from weaklink.harness.store.ownership import replacing_files
+from weaklink.harness.store.file_ownership import replacing_files
 from weaklink.harness.store.run_directory import ensure_inside, sanitize_file_name
 
 if TYPE_CHECKING:

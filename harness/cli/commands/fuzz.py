@@ -25,8 +25,8 @@ from weaklink.harness.cli.commands.run import write_reports
 from weaklink.harness.cli.commands.shrink import ShrinkResult, shrink_saved_run
 from weaklink.harness.cli.execution import ExecutorConfig, as_run_result, run_catching_errors
 from weaklink.harness.cli.failure_db import FailedRuns, SavedExample
-from weaklink.harness.cli.legacy_results import convert_signatures
 from weaklink.harness.cli.progress import LINE_INTERVAL_S
+from weaklink.harness.cli.signature_migration import convert_signatures
 from weaklink.harness.cli.terminal import echo, echo_progress
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver_kind import DriverMode
@@ -44,10 +44,10 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.tunables import SettingValue
 from weaklink.harness.report import junit
 from weaklink.harness.runner import plan_info, plan_loader
-from weaklink.harness.runner.isolation import run_timeout
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.repro_command import executable_name, format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.error_findings import error_to_finding
 from weaklink.harness.store.run_directory import (

@@ -24,7 +24,7 @@ from weaklink.harness.base.errors import (
 from weaklink.harness.base.exit_codes import combine_run_exit_codes
 from weaklink.harness.base.options import OptionCode, format_path, options_type
 from weaklink.harness.cli.commands import run
-from weaklink.harness.cli.legacy_results import convert_signatures, has_same_components
+from weaklink.harness.cli.signature_migration import convert_signatures, has_same_components
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.harness.runner import build, plan_loader

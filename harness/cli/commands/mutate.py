@@ -35,10 +35,10 @@ from weaklink.harness.mutation.op_semantics import find_custom_read_ops
 from weaklink.harness.mutation.permitted_anomalies import explain_why_permitted
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner import build, components, plan_info, plan_loader as load
-from weaklink.harness.runner.isolation import run_timeout
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.repro_command import format_repro_command
 from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.store.run_result import RunResult
 
 TRIAL_RUNS = 3  # The number of runs that test a suggested change to the plan.

@@ -17,7 +17,7 @@ from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind, system_name
 from weaklink.harness.runner.recheck import recheck_run, saved_error_and_notes
 from weaklink.harness.runner.repro_command import format_replay_command
-from weaklink.harness.store.ownership import check_report_files
+from weaklink.harness.store.file_ownership import check_report_files
 from weaklink.harness.store.run_directory import StoredRun, ensure_inside
 
 

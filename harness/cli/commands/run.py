@@ -26,18 +26,17 @@ from weaklink.harness.cli.execution import (
     as_run_result,
     run_catching_errors,
 )
-from weaklink.harness.cli.legacy_results import convert_signatures, has_same_components
 from weaklink.harness.cli.progress import show_count_progress, show_run_progress
+from weaklink.harness.cli.signature_migration import convert_signatures, has_same_components
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.system import all_node_ids
-from weaklink.harness.history.comparison import normalize_events
+from weaklink.harness.history.replay_comparison import normalize_events
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.report import junit
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.build import load_saved_plan
-from weaklink.harness.runner.built_plan import BuiltPlan, as_plan
-from weaklink.harness.runner.isolation import run_in_user_namespace, run_timeout
+from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.plan_info import build_plan_system, driver_kind
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.repro_command import (
@@ -46,6 +45,7 @@ from weaklink.harness.runner.repro_command import (
     format_repro_command,
 )
 from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.runner.subprocess_run import run_in_user_namespace, run_timeout
 from weaklink.harness.store.run_directory import HISTORY_FILE, safe_read_bytes
 from weaklink.harness.store.run_result import CheckOutcome, RunResult
 

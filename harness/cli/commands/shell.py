@@ -33,7 +33,7 @@ from weaklink.harness.plan.ssh_target import parse_ssh_target
 from weaklink.harness.runner import components, plan_loader, shell_commands
 from weaklink.harness.runner.repro_command import executable_name
 from weaklink.harness.shell import fault_commands, parser, session_log
-from weaklink.harness.shell.command_set import (
+from weaklink.harness.shell.command_set_interface import (
     CONNECT,
     ENDED_SESSION_STATES,
     CommandSet,

@@ -21,7 +21,7 @@ from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.execution import as_run_result, run_catching_errors
-from weaklink.harness.cli.legacy_results import (
+from weaklink.harness.cli.signature_migration import (
     convert_signatures,
     has_same_components,
     load_results_with_findings,
@@ -44,12 +44,12 @@ from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.report.failure_report import ShrinkSummary, save_shrink_summary
 from weaklink.harness.runner import build, plan_info, plan_loader
-from weaklink.harness.runner.isolation import run_timeout
 from weaklink.harness.runner.process_pool import imap_unordered
 from weaklink.harness.runner.repro_command import format_repro_command
 from weaklink.harness.runner.run import run_checkers, run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
-from weaklink.harness.store.ownership import RUN_DIRECTORY_NAME
+from weaklink.harness.runner.subprocess_run import run_timeout
+from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME
 from weaklink.harness.store.run_directory import (
     CHOICES_FILE,
     SHRUNK_PLAN_FILE,

@@ -20,7 +20,7 @@ from weaklink.harness.contracts.driver import DriverConfig, InvokeCommand
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.nemesis import CLIENTS, Action, ActionResult, ClusterView
 from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, temporary_event_loop
-from weaklink.harness.drivers.live.environment import LiveEnvironment
+from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.history.node_state import NodeId, NodeState

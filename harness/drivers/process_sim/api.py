@@ -296,4 +296,4 @@ def _build_call_command(function: Callable[..., object], args: Sequence[Any]) ->
             "so that another process can import it"
         )
     call_args = [file, function.__module__, name, pickle.dumps(args).hex()]
-    return [sys.executable, "-m", "weaklink_guest.call_main", *call_args]
+    return [sys.executable, "-m", "weaklink_guest.function_runner", *call_args]

@@ -141,7 +141,7 @@ def test_saved_plan_with_unmarked_component_says_what_to_mark(weaklink: RunPlanF
     outcome = weaklink(PLAN)
     del register_workload.__weaklink__  # type: ignore[attr-defined]  # as another program finds it
     with pytest.raises(
-        PlanError, match=r"plan.yaml:\d+: .*register is not marked for use in plans"
+        PlanError, match=r"plan.yaml:\d+: .*register_workload is not marked for use in plans"
     ):
         weaklink(outcome.directory / "plan.yaml")
 

@@ -247,7 +247,7 @@ def test_task_directory_is_copied_to_worker_and_back(
     Path("run").mkdir()
     Path("run/plan.yaml").write_text("a")
     task = ShrinkTask("", Path("run").absolute(), 0)
-    assert list(cluster.imap_unordered(dask.address, user_module.on_report, [task], 0)) == [
+    assert list(cluster.imap_unordered(dask.address, user_module.noted, [task], 0)) == [
         (0, task, None)
     ]
     assert Path("run/shrunk.yaml").read_text() == "a, smaller"

@@ -19,7 +19,7 @@ from weaklink.harness.report.failure_report import (
 )
 from weaklink.harness.store.campaign_stats import load_tallies
 from weaklink.harness.store.causal_trace import load_causal_trace
-from weaklink.harness.store.ownership import ForeignFileError
+from weaklink.harness.store.file_ownership import ForeignFileError
 from weaklink.harness.store.run_directory import load_results
 from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import load_triage

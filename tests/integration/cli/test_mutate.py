@@ -54,7 +54,9 @@ def test_weak_plan_gets_suggestions_for_surviving_mutations(
         "dropped  SURVIVED" in output
         and "write `read_ratio: 0.5` under `workload`: then 2" in output
     )
-    assert "its data   SURVIVED" in output and "{fault: kill, targets: all, interval: 4s}" in output
+    assert (
+        "its data     SURVIVED" in output and "{fault: kill, targets: all, interval: 4s}" in output
+    )
 
 
 def test_plan_that_expects_a_violation_is_rejected(

@@ -175,7 +175,7 @@ def test_function_is_called_from_a_script_without_a_suffix(tmp_path: Path) -> No
     script = tmp_path / "tool"
     script.write_text("def greet(name): print('hello', name)")
     call = [str(script), "__main__", "greet", pickle.dumps(["n1"]).hex()]
-    assert run_with_guest_path("-m", "weaklink_guest.call_main", *call) == "hello n1\n"
+    assert run_with_guest_path("-m", "weaklink_guest.function_runner", *call) == "hello n1\n"
 
 
 @pytest.mark.real

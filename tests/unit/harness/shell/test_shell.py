@@ -22,7 +22,7 @@ from weaklink.harness.contracts.system import System
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
 from weaklink.harness.shell import fault_commands
-from weaklink.harness.shell.command_set import AccessSet, CommandUsage, ShellRequest
+from weaklink.harness.shell.command_set_interface import AccessSet, CommandUsage, ShellRequest
 from weaklink.harness.shell.parser import (
     HealCommand,
     NodeFaultCommand,

@@ -13,7 +13,12 @@ from weaklink.harness.contracts.nemesis import DropLinks, HealLinks
 from weaklink.harness.drivers.sim.driver import SimDriver
 from weaklink.harness.history.op import Op, fail, info, invoke, observation, ok
 from weaklink.harness.runner import components
-from weaklink.harness.shell.command_set import CONNECT, SESSION_ABANDONED, AccessSet, ShellRequest
+from weaklink.harness.shell.command_set_interface import (
+    CONNECT,
+    SESSION_ABANDONED,
+    AccessSet,
+    ShellRequest,
+)
 from weaklink.harness.testing.scenario import InjectActions, RunOp, WaitFor, run_scenario
 from weaklink.systems.zookeeper.shell import ZooKeeperCommandSet
 

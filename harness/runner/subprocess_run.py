@@ -9,7 +9,7 @@ from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.built_plan import BuiltPlan, as_plan
+from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.process_pool import imap_unordered
 from weaklink.systems import REGISTRY
 

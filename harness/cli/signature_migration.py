@@ -32,7 +32,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.errors import UserError, WeaklinkError
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.cli.execution import as_run_result, error_signature, run_catching_errors
-from weaklink.harness.cli.legacy_records import (
+from weaklink.harness.cli.legacy_failure_text import (
     can_recheck,
     is_same_failure,
     parse_recorded_error,
@@ -42,18 +42,22 @@ from weaklink.harness.cli.legacy_records import (
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
-from weaklink.harness.history.comparison import normalize_events
+from weaklink.harness.history.replay_comparison import normalize_events
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.runner.isolation import run_timeout
 from weaklink.harness.runner.process_pool import imap_unordered
 from weaklink.harness.runner.recheck import recheck_run
 from weaklink.harness.runner.run import run_signature
 from weaklink.harness.runner.run_options import Retention, RunOptions
+from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.runner.system_config import effective_system
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.error_findings import error_to_finding
-from weaklink.harness.store.ownership import FAILURE_DATABASE, RUN_DIRECTORY_NAME, check_replaceable
+from weaklink.harness.store.file_ownership import (
+    FAILURE_DATABASE,
+    RUN_DIRECTORY_NAME,
+    check_replaceable,
+)
 from weaklink.harness.store.run_directory import (
     HISTORY_FILE,
     PLAN_FILE,

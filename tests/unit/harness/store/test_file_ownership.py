@@ -12,7 +12,7 @@ from weaklink.harness.cli import failure_db
 from weaklink.harness.cli.main import main
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.report import junit
-from weaklink.harness.store.ownership import (
+from weaklink.harness.store.file_ownership import (
     ForeignFileError,
     check_report_files,
     check_results_directory,

@@ -1,6 +1,6 @@
 """Call a function that is defined in a file.
 
-Usage: `python -m weaklink_guest.call_main FILE MODULE NAME ARGUMENTS`, where ARGUMENTS is a
+Usage: `python -m weaklink_guest.function_runner FILE MODULE NAME ARGUMENTS`, where ARGUMENTS is a
 hex-encoded pickle.
 """
 

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 from tests.support.paths import DATA
 from weaklink.harness import report
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.cli import legacy_results
+from weaklink.harness.cli import signature_migration
 from weaklink.harness.cli.execution import run_catching_errors
-from weaklink.harness.cli.legacy_records import is_same_failure
-from weaklink.harness.cli.legacy_results import convert_signatures, load_results_with_findings
+from weaklink.harness.cli.legacy_failure_text import is_same_failure
 from weaklink.harness.cli.main import main
+from weaklink.harness.cli.signature_migration import convert_signatures, load_results_with_findings
 from weaklink.harness.contracts.findings import Finding, IdentityValue
 from weaklink.harness.plan.parser import read_plan
 from weaklink.harness.plan.schema import Plan, dump_plan
@@ -102,7 +102,7 @@ def test_untrusted_plan_is_not_replayed_but_can_be_converted_later(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     with monkeypatch.context() as patched:
-        patched.setattr(legacy_results, "_replay", pytest.fail)
+        patched.setattr(signature_migration, "_replay", pytest.fail)
         convert_signatures(RESULTS, lambda plan: False)
     assert {OLD_INVARIANT, OLD_ERROR} <= known_failures().keys()
     convert_signatures(RESULTS, lambda plan: plan.name == "layouts")
@@ -271,7 +271,7 @@ def test_crashes_with_one_old_signature_are_converted_separately(
     tally.directories += run_dirs
     tally.failures[old].runs += len(copies)
     write_json(path, tally)
-    monkeypatch.setattr(legacy_results, "_rechecked_signature", lambda *_: "")
+    monkeypatch.setattr(signature_migration, "_rechecked_signature", lambda *_: "")
 
     convert_signatures(RESULTS, lambda plan: False)
 
@@ -295,12 +295,14 @@ def test_run_with_another_record_does_not_inherit_a_signature() -> None:
 
 
 def test_number_of_replays_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    for number in range(legacy_results.MAX_REPLAYS + 1):
+    for number in range(signature_migration.MAX_REPLAYS + 1):
         copy_run("layouts", number, '"cause": "', f'"cause": "x{"x" * number} ')
     replayed: list[Path] = []
-    monkeypatch.setattr(legacy_results, "_reproduce", lambda run_dir, *_: replayed.append(run_dir))
+    monkeypatch.setattr(
+        signature_migration, "_reproduce", lambda run_dir, *_: replayed.append(run_dir)
+    )
     convert_signatures(RESULTS, lambda plan: plan.name == "layouts")
-    assert len(replayed) == legacy_results.MAX_REPLAYS
+    assert len(replayed) == signature_migration.MAX_REPLAYS
 
 
 @pytest.mark.parametrize(
@@ -340,7 +342,7 @@ def test_error_of_a_node_is_converted_from_its_record(event: str, code: str) -> 
 
 def test_one_trusted_run_converts_all_runs_with_its_signature() -> None:
     original = saved_run("layouts")
-    for day in range(legacy_results.MAX_REPLAYS_PER_RECORD):
+    for day in range(signature_migration.MAX_REPLAYS_PER_RECORD):
         shrunk = shutil.copytree(original, original.with_name(f"2027010{day + 1}T000000.000+0000"))
         (shrunk / "plan.yaml").write_text(dump_plan(replace(saved_plan("layouts"), seed=99)))
     convert_signatures(RESULTS, lambda plan: plan.name == "layouts" and plan.seed != 99)
