@@ -29,12 +29,15 @@ KILL_FAULT = ComponentSpec(
 SNAPSHOT_SETTINGS = {"innodb_snapshot_isolation": True}
 PAGE_HEADER = """# Isolation levels of real databases
 
-Nine clients run transactions that read lists and append to them, on all nodes that accept writes.
+This page shows which isolation guarantees PostgreSQL and Galera provided in tests. Nine clients \
+send transactions to all nodes that accept writes. Each transaction reads lists and appends to \
+them.
 
 - *Expected* is the [consistency model](../reference/isolation-levels.md) that the configured \
 level should provide. Galera's `serializable` allows write skew between nodes, so only snapshot \
 isolation is expected.
-- *Observed* is the strongest model that no run violated, without faults and with node kills. \
+- *Observed* is the strongest model that no run violated. One column is for runs without faults, \
+and one for runs that kill nodes. \
 Bold means that the expected model was violated.
 - *Anomalies* lists the [anomalies](../reference/isolation-levels.md#anomalies) that rule out \
 stronger models.

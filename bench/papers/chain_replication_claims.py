@@ -108,9 +108,9 @@ def _measure_recovery(runner: ExperimentRunner) -> ClaimMeasurement:
         and kills > 0
         and invariant_checks > 0
         and all_have_verdict(runs, "linearizable"),
-        note=f"{len(runs)} runs. Two invariants are checked during each run. A node's log is "
-        "a prefix of its predecessor's, except while the two synchronize after a "
-        "reconfiguration. An entry that is committed on any node is in every log of the "
+        note=f"Two invariants are checked during each of {len(runs)} runs. First, a node's log is "
+        "a prefix of its predecessor's log, except while the two nodes synchronize after a "
+        "reconfiguration. Second, an entry that is committed on any node is in every log of the "
         "chain.",
     )
 
@@ -153,8 +153,8 @@ def _measure_read_distribution(runner: ExperimentRunner) -> ClaimMeasurement:
         and plain_fractions == [0, 0, 1]
         and min(fractions) > 0.3
         and clean_read.total == 2,
-        note=f"{len(fault_runs)} runs with partitions, slow links, kills and pauses. See the "
-        "claim craq-figure-5 for throughput.",
+        note=f"The experiment consists of {len(fault_runs)} runs with partitions, slow links, "
+        "kills and pauses. The experiment `craq-figure-5` measures throughput.",
     )
 
 
@@ -192,9 +192,10 @@ def _measure_split_brain(runner: ExperimentRunner) -> ClaimMeasurement:
         and all_have_verdict(runs, "linearizable")
         and len(chains) > 2
         and all(len(group) == 1 for group in chains.values()),
-        note=f"{len(split_brain_runs)} runs without managers and {len(runs)} with them. Two "
+        note=f"The experiment has {len(split_brain_runs)} runs without configuration managers and "
+        f"{len(runs)} runs with them. Two "
         "managers elect a leader through the ZooKeeper-like service, which has three "
-        "servers that use Raft. They change the chain only with a version-checked "
+        "servers that use Raft. The managers change the chain only with a version-checked "
         "write. Nodes serve requests only while they hold a lease.",
     )
 
@@ -245,8 +246,9 @@ def _measure_sharding(runner: ExperimentRunner) -> ClaimMeasurement:
         and moves > 0
         and all_have_verdict(move_runs, "linearizable")
         and all_have_verdict(txn_runs, "transactions"),
-        note="The sender of each traced reply is compared with the manager's layout. "
-        f"{len(move_runs) + len(txn_runs)} runs have migrations, partitions, kills, "
+        note="The experiment checks that each reply comes from the chain to which the manager "
+        f"assigned the key. Its {len(move_runs) + len(txn_runs)} runs with faults include key "
+        "migrations, partitions, kills, "
         "pauses and lossy links. For throughput, an update takes an arbitrary 5 ms at "
         "each node; the claim is only that throughput doubles with the number of chains.",
         data={"writes_per_s": rates, "moves": moves},

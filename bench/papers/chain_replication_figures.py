@@ -121,9 +121,10 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
         note="The experiment uses the paper's times (section 5.1) and its 25 clients. The "
         "paper gives no numbers for this figure, so the results are compared with its "
         "text. The dashed lines show the capacity of the busiest server. Weak chain is "
-        "CRAQ with `read_mode: eventual` and round-robin reads. Primary/backup is the "
-        "toy system with all requests sent to the primary; it runs ten times as fast as "
-        "the paper's (see its plan). Weak primary/backup, which the paper found equal "
+        "CRAQ with `read_mode: eventual` and round-robin reads. Primary/backup is the bundled "
+        "`toy` system with all requests sent to the primary; it runs ten times as fast as the "
+        "paper's system (see the plan `cr-throughput-primary`). Weak primary/backup, which the "
+        "paper found equal "
         "to weak chain, is not implemented.",
         plots=("cr-throughput.png",),
         data={f"{name} {n}": rates for (name, n), rates in measured.items()},
@@ -227,13 +228,16 @@ def _measure_outage(runner: ExperimentRunner) -> ClaimMeasurement:
         f"of the {waits['middle']:g})",
         how=SIMULATION,
         holds=all(seed_waits == PAPER_OUTAGE_DELAYS for seed_waits in waits_by_seed),
-        note="Each message takes one delay, and processing takes no time. Delays are counted "
+        note="Time is measured in message delays: every message takes the same time to arrive, "
+        "and processing takes no time. Delays are counted "
         "from the manager's broadcast of the new chain, and are the same for "
-        f"{len(SEEDS)} seeds. *Tail*: until clients with pending updates receive the new "
-        "tail's reply. *Head*: one measured delay to notify the new head, and one for a "
+        f"{len(SEEDS)} seeds. If the tail fails, the outage lasts until clients with pending "
+        "updates receive the new tail's reply. If the head fails, it takes one measured delay to "
+        "notify the new head, and one for a "
         "redirect to reach a client. The paper's master notifies all clients, but our "
         "manager does not, so a client of the failed head tries another node only after "
-        "a quarter of its timeout. *Middle*: the paper counts the four messages of its "
+        "a quarter of its timeout. If a middle node fails, the paper counts the four messages of "
+        "its "
         "figure 3 (master, successor, master, predecessor, successor). Our protocol "
         f"needs {phases['middle']['caught_up']:g}, because the successor contacts its "
         "predecessor directly; the fourth delay is the reply to the waiting client.",

@@ -243,8 +243,9 @@ def _compare_systems(runner: ExperimentRunner) -> ClaimMeasurement:
         holds=all(run.verdict("linearizable") == "valid" for run in runs.values())
         and min(speedups) > 1
         and messages["CRAQ", "read"].total < messages["Raft", "read"].total,
-        note="Each system has three nodes. The table shows messages per operation for a "
-        "client of a non-leader node, read / write latency with one client, and the "
+        note="Each system has three nodes. The results are the messages per operation for a "
+        "client that is connected to a non-leader node, the read and write latencies with one "
+        "client, and the "
         f"throughput of 30 clients with {REPORTED_READ_PERCENTAGE} % reads. A message "
         "takes 0.5 ms to process and 2 ms to deliver. These times are arbitrary, so "
         "only the relative throughput is meaningful. The claim holds if every history "

@@ -159,13 +159,14 @@ def _measure_mixed_load(runner: ExperimentRunner) -> ClaimMeasurement:
         and _is_within_tolerance(dirty, PAPER_DIRTY_FRACTION)
         and all(a.reads >= b.reads for a, b in pairwise(measured)),
         note="The results must be within 10 % of the paper's. The service time of a read, "
-        "48.7 us, comes from the paper. Two times are calibrated to figure 8: a version "
-        "query costs the tail 0.19 of a read, and its reply costs the querying node 26 "
-        "us. So is the number of readers, 100 per node. Queueing delays determine the "
+        "48.7 us, comes from the paper. Three inputs are calibrated to figure 8: a version query "
+        "takes the tail 0.19 times as long as a read, the reply takes the querying node 26 us, "
+        "and each node has 100 readers. Queueing delays determine the "
         "write rate at which the object is almost always dirty, so the horizontal "
         "position of the curve and its end (250 writes per second) depend on this "
-        "calibration. The protocol accounts for the rest: the clean and dirty fractions "
-        "match together with the total, and throughput approaches twice that of the "
+        "calibration. The other results follow from the protocol: the fractions of clean and "
+        "dirty reads match the paper's, as does the total, and throughput approaches twice that "
+        "of the "
         "plain chain. The object size (500 bytes) is modeled only through the service "
         "times.",
         plots=("craq-figure-6-8.png",),
@@ -268,7 +269,8 @@ def _measure_latency(runner: ExperimentRunner) -> ClaimMeasurement:
         note="Only the order of the medians must match. The network latency of 0.22 ms is "
         "calibrated to a clean read, and the service times are those of figures 5 and "
         "8. A dirty read takes twice as long because the protocol adds a round trip. "
-        "Our writes are faster than the paper's, and grow less with the chain. Our tail "
+        "Our writes are faster than the paper's, and their latency grows less with the length of "
+        "the chain. Our tail "
         "replies directly to the client, as in chain replication, so a write crosses "
         "the network n + 1 times. The paper's 2.05 and 4.51 ms suggest that its replies "
         "travel back up the chain.",

@@ -48,8 +48,9 @@ def _measure_linearizability(runner: ExperimentRunner) -> ClaimMeasurement:
         how=SIMULATION,
         holds=all_have_verdict(runs, "linearizable")
         and all_have_verdict(stale_runs, "linearizable", Verdict.INVALID),
-        note="The claim is a definition. The experiment shows that two systems satisfy it, "
-        "and that a system without this guarantee does not. The first anomaly: "
+        note="The claim is the definition of linearizability. The experiment shows that CRAQ and "
+        "Raft satisfy it, and that ZooKeeper's plain reads do not. The checker reported this as "
+        "ZooKeeper's first anomaly: "
         f"{stale_runs[0].checks['linearizable'].message}.",
     )
 
@@ -76,7 +77,7 @@ def _measure_slow_replica(runner: ExperimentRunner) -> ClaimMeasurement:
         "between it and another node takes 50 ms longer. A chain write enters and "
         "leaves that replica, which adds 100 ms. For the quorum systems, only writes "
         "sent to the other two nodes are counted, because the slow follower forwards "
-        "its clients' writes over a slow link. The claim slow-node slows a node's "
+        "its clients' writes over a slow link. The experiment `slow-node` slows a node's "
         "processing instead of its links.",
         plots=("slow-replica.png",),
         data={name: {"before_ms": a, "during_ms": b} for name, (a, b) in medians.items()},

@@ -98,7 +98,8 @@ def _measure_slow_replica(runner: ExperimentRunner) -> ClaimMeasurement:
             run.verdict("node-crashes") == run.verdict("faults-applied") == "valid"
             for run in runs.values()
         ),
-        note="This runs shortened plans of the claim slow-replica with real processes. "
+        note="This experiment runs shorter versions of the `slow-replica` plans with real "
+        "processes. "
         "Proxies delay every message on one replica's links by 50 ms. For Raft, only "
         "writes sent to the other two nodes are counted.",
         data={name: {"before_ms": a, "during_ms": b} for name, (a, b) in latencies_ms.items()},
@@ -158,12 +159,13 @@ def _measure_zookeeper_failover(runner: ExperimentRunner) -> ClaimMeasurement:
         and all(
             run.verdict(name) == "valid" for name in ("zookeeper", "node-crashes", "faults-applied")
         ),
-        note=f"Five servers, ten clients and 30 % writes. The baseline of {baseline:,.0f} "
+        note="The experiment uses five servers, ten clients and 30 % writes. The baseline of "
+        f"{baseline:,.0f} "
         "operations per second is limited by this machine and its clients. The "
         "experiment therefore does not measure a server's share of the throughput, "
         "because the clients move their load to the remaining servers. The stall after "
         "a leader failure includes failure detection (an election timeout of 0.3 to 0.6 "
-        "s), which the paper's 200 ms does not.",
+        "s), whereas the paper's 200 ms excludes it.",
         plots=("live-zookeeper.png",),
         data={
             "before": baseline,

@@ -57,7 +57,8 @@ def _measure_local_reads(runner: ExperimentRunner) -> ClaimMeasurement:
         and all(m == 2 * (n - 1) for n, m in zip(ENSEMBLE_SIZES, leader_sent, strict=True))
         and stale_reads > 0
         and all_have_verdict(guarantee_runs, "zookeeper"),
-        note="Messages are counted per operation for one client of a follower. Each "
+        note="Messages are counted per operation for one client that is connected to a follower. "
+        "Each "
         "additional server adds read capacity, but increases the leader's work per "
         "write. A read is stale if its zxid precedes that of a write to the same key "
         "that was acknowledged before the read began.",
@@ -82,8 +83,8 @@ def _measure_client_order(runner: ExperimentRunner) -> ClaimMeasurement:
         f"moves between servers: {'none' if in_order else 'SOME'} out of order",
         how=SIMULATION,
         holds=in_order and moves > 0 and all(detecting_seeds.values()),
-        note=f"{len(runs)} runs with kills, partitions and slow links, verified by the "
-        "`zookeeper` checker. Seeded bugs confirm that the checker detects violations: "
+        note=f"The `zookeeper` checker verified {len(runs)} runs with kills, partitions and slow "
+        "links. Seeded bugs confirm that the checker detects violations: "
         + " and ".join(
             f"`{bug}` is detected with seed {seed}" for bug, seed in detecting_seeds.items()
         )
@@ -170,7 +171,8 @@ def _measure_counter(runner: ExperimentRunner) -> ClaimMeasurement:
         and acknowledged <= value <= acknowledged + unknown
         and herd.checks["counter"].data["total"] == 30
         and detecting_seed > 0,
-        note=f"{len(runs)} runs with kills, partitions and pauses. Each acknowledged "
+        note=f"The experiment consists of {len(runs)} runs with kills, partitions and pauses. "
+        "Each acknowledged "
         "increment produced a distinct value. With a seeded bug that omits the version, "
         f"the checker reports lost increments with seed {detecting_seed}.",
     )
@@ -197,9 +199,10 @@ def _measure_herd_effect(runner: ExperimentRunner) -> ClaimMeasurement:
         and torn_count > 0
         and all_have_verdict(torn_runs, "atomicity", Verdict.INVALID)
         and all_have_verdict(repair_runs, "atomicity"),
-        note="The claim lock-counts covers larger n, and docs/benchmarks/herd-effect.md "
-        "explains each term. In one of seven critical sections, the holder crashes partway "
-        "through its three writes.",
+        note="The experiment `lock-counts` covers more clients, and "
+        "docs/benchmarks/herd-effect.md derives the message counts. To test atomicity, the lock "
+        "holder makes three writes, and crashes partway through them in one of seven critical "
+        "sections.",
     )
 
 

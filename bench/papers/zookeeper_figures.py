@@ -95,15 +95,17 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
         and all(crossover is not None for crossover in crossovers)
         and fitted_crossover is not None
         and abs(fitted_crossover - PAPER_CROSSOVER) <= CROSSOVER_TOLERANCE,
-        note="Three conditions must hold. Each larger ensemble has higher read and lower "
-        "write throughput, so consecutive curves cross once. The endpoints are within "
-        "20 % of table 1. The curves for 3 and 5 servers cross within 10 percentage "
+        note="Three conditions must hold. First, each larger ensemble has higher read and lower "
+        "write throughput, so consecutive curves cross once. Second, the endpoints of each curve "
+        "(no reads and only reads) are within 20 % of table 1. Third, the curves for 3 and 5 "
+        "servers cross within 10 percentage "
         "points of 60 %; we assume that the paper means this first crossing. The "
         "service times are fitted to the endpoints (30 us per read, and 18.9 + 7.8 N us "
         "per write at the leader), so matching those is not evidence. Crossings are "
         "sensitive to the endpoints: the linear fit gives 42 us per write for 3 "
         "servers, where the paper's 21,000 per second imply 48 us, and this moves the "
-        "first crossing much later. These two sizes are therefore also run with service "
+        "first crossing much later. The ensembles of 3 and 5 servers are therefore also run with "
+        "service "
         "times fitted to their own endpoints, and the protocol determines the curves in "
         "between. Larger ensembles cross later with either fit.",
         plots=("zookeeper-figure-5.png",),
