@@ -88,7 +88,10 @@ class LedgerClient(OpAdapter):
 def _make_ledger_factory(
     name: str, checker: Checker, settings: LedgerSettings
 ) -> Callable[..., Workload]:
-    """Return a factory for the workload `name`, which adds and reads entries by key."""
+    """Return a function that builds a workload which adds entries to keys and reads them back.
+
+    `settings` determines how entries are stored, and how a read combines them.
+    """
 
     def build_workload(options: LedgerOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
         keys, read_ratio = numbered_keys(options.keys), options.read_ratio

@@ -70,6 +70,7 @@ class EtcdOpGenerator:
         self._watch_starts: dict[Any, int] = {}  # The start revision of each process's open watch.
 
     def __call__(self, ctx: gen.Context) -> Op:
+        """Return a random etcd request: a read, transaction, lease change, compaction or watch."""
         (f,) = self._rng.choices([*OP_WEIGHTS], [*OP_WEIGHTS.values()])
         if f == etcd_report.WATCH_F:
             return self.watch_remaining(ctx) if self._rng.random() < 0.5 else self._random_watch()
@@ -127,7 +128,7 @@ class EtcdOpGenerator:
             self._last_seen |= {kv.key: kv for kv in (output.range and output.range.kvs) or ()}
 
     def watch_remaining(self, ctx: gen.Context) -> Op:
-        """Return a watch on all keys, from the first revision that no such watch has seen."""
+        """Return an operation that watches all keys, from where the last such watch stopped."""
         request = etcd_report.WatchRequest(
             "", self._first_unwatched, True, self._progress_notify, with_prev_kv=True
         )
@@ -144,6 +145,7 @@ class EtcdOpGenerator:
         return invoke(etcd_report.WATCH_F, to_builtins(request))
 
     def _random_revision(self) -> int:
+        """Return one of the most recent etcd revisions that clients have seen, at random."""
         return max(1, self._revision - self._rng.randrange(RECENT_REVISIONS))
 
     def _random_range(self) -> RangeRequest:
@@ -170,11 +172,15 @@ class EtcdOpGenerator:
         )
 
     def _random_steps(self) -> tuple[TxnOperation, ...]:
-        """Return operations on distinct keys, since etcd rejects two changes to one key."""
+        """Return one to three random reads, puts or deletes for an etcd transaction.
+
+        Their keys are distinct, since etcd rejects two changes to one key.
+        """
         keys = self._rng.sample(self._keys, min(self._rng.choice((1, 1, 3)), len(self._keys)))
         return tuple(map(self._random_step, keys))
 
     def _random_step(self, key: str) -> TxnOperation:
+        """Return a random read, delete or put of `key`, for use in an etcd transaction."""
         roll = self._rng.random()
         if roll < 0.2:
             return TxnOperation(etcd_report.RANGE, range=RangeRequest(key))

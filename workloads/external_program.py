@@ -104,7 +104,7 @@ class ProgramQueueOptions(QueueOptions):
 def build_queue_workload(
     options: ProgramQueueOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """Build the workload. At the end, one client drains the queues."""
+    """Build a workload that enqueues and dequeues values, and finally drains the queues."""
     base = QUEUE_WORKLOADS["total-queue"](options, nodes=nodes, rng=rng)
     return replace(
         base,
@@ -153,9 +153,10 @@ def build_bank_workload(options: BankOptions, *, nodes: Sequence[NodeId], rng: R
 def build_cas_register_workload(
     options: RegisterOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """Build a `cas-register` workload that writes instead of comparing with a missing value.
+    """Build a `cas-register` workload in which no compare-and-set expects a missing value.
 
-    Few programs support compare-and-set on a missing value, and some treat null as no condition.
+    Such an operation becomes a plain write, because few programs support it, and some treat null as
+    no condition.
     """
     base = register.build_cas_register_workload(options, nodes=nodes, rng=rng)
     return replace(base, generator=gen.map(_replace_null_cas_with_write, base.generator))

@@ -73,7 +73,7 @@ class KafkaOpGenerator:
         self._values = count(1)
 
     def assign(self, ctx: gen.Context) -> Op:
-        """Return an operation that assigns a random, non-empty subset of the logs."""
+        """Return an operation that subscribes a consumer to a random subset of the logs."""
         keys = self._rng.sample(self._keys, self._rng.randint(1, len(self._keys)))
         return invoke("assign", sorted(keys))
 
@@ -104,7 +104,7 @@ class KafkaOptions(WorkloadOptions):
 def build_kafka_workload(
     options: KafkaOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """Build a workload of producers and consumers."""
+    """Build a Kafka-style workload, in which clients send messages to logs and poll them."""
     keys = numbered_keys(options.keys)
     source = KafkaOpGenerator(keys, options.poll_ratio, rng)
     poll = gen.until_ok(gen.repeat(invoke("poll", [["poll"]]), FINAL_READ_ATTEMPTS))

@@ -127,6 +127,7 @@ class KvOpGenerator:
         }
 
     def __call__(self, ctx: gen.Context) -> Op:
+        """Return a read or an update of a random key, suited to that key's data type."""
         rng, mix = self._rng, self._mix
         keys = self._keys[: mix.hot_keys] if rng.random() < mix.hot_ratio else self._keys
         key = keys[int(rng.random() * len(keys))]
@@ -169,6 +170,7 @@ def build_kv_workload(options: KvOptions, *, nodes: Sequence[NodeId], rng: Rando
 
 
 def _select_checkers(options: KvOptions) -> dict[str, Checker]:
+    """Return the checker, by name, for the consistency that `options.read_mode` guarantees."""
     if options.read_mode in (UNSET, "strong"):
         return {"linearizable": LinearizabilityChecker(KvModel())}
     checker = BoundedStalenessChecker(

@@ -68,6 +68,7 @@ RpcSpecs = Mapping[str, RpcSpec]
 
 
 def _no_fields(op: Op) -> Mapping[str, Any]:
+    """Return an empty request body, for Maelstrom RPCs that take no arguments."""
     return {}
 
 
@@ -302,7 +303,7 @@ def build_lin_kv_workload(
 
 
 def _delay_until_recovered(generator: Any) -> Any:
-    """Delay `generator` by the recovery time that Maelstrom guarantees to programs."""
+    """Delay `generator` by 10 s, the time that Maelstrom gives nodes to recover from faults."""
     return gen.phases(gen.sleep(RECOVERY_TIME), generator)
 
 
@@ -392,12 +393,17 @@ class MaelstromTxnGenerator:
         self._write_counts = {next(self._fresh_keys): 0 for _ in range(options.keys)}
 
     def __call__(self, ctx: gen.Context) -> Op:
+        """Return a transaction with a random number of reads and writes."""
         return invoke(
             "txn",
             [self._next_micro_op() for _ in range(self._rng.randint(1, self._max_txn_length))],
         )
 
     def _next_micro_op(self) -> list[Any]:
+        """Return a random read or write for a transaction, as `[f, key, value]`.
+
+        A key that has reached its maximum number of writes is replaced by a new one.
+        """
         key = self._rng.choice(list(self._write_counts))
         if self._rng.random() < 0.5:
             return ["r", key, None]
@@ -410,6 +416,11 @@ class MaelstromTxnGenerator:
 
 
 def _make_txn_factory(name: str, write_f: str) -> Callable[..., Workload]:
+    """Return a function that builds the Maelstrom transaction workload `name`.
+
+    `write_f` is the name of its write micro-operation: "append" or "w".
+    """
+
     def build_workload(
         options: MaelstromTransactionsOptions, *, nodes: Sequence[NodeId], rng: Random
     ) -> Workload:

@@ -67,7 +67,11 @@ class LogBackedQueueClient(OpAdapter):
 
 
 def replay_queue_log(log: Iterable[Sequence[Any]]) -> tuple[deque[Any], dict[str, Any]]:
-    """Replay a queue's log, and return the queued values and the unacknowledged ones by take ID.
+    """Replay a log of puts, takes and acknowledgments, and return the queue's final state.
+
+    Returns:
+        The values that are still queued, and the values that were taken but not acknowledged, by
+            the ID of the take.
 
     >>> log = [["put", 5], ["take", "a"], ["take", "b"], ["put", 6], ["put", 7], ["take", "c"]]
     >>> replay_queue_log(log)

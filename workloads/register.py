@@ -62,6 +62,7 @@ class RegisterOpGenerator:
         self._recent_values: dict[int, list[Any]] = {key: [None] for key in keys}  # newest last
 
     def __call__(self, ctx: gen.Context) -> Op:
+        """Return a read, write or compare-and-set of a random register."""
         key = self._keys[int(self._rng.random() * len(self._keys))]
         roll = self._rng.random()
         if roll < self._mix.read_ratio:
@@ -74,6 +75,7 @@ class RegisterOpGenerator:
         )
 
     def _choose_expected_value(self, recent_values: Sequence[Any]) -> Any:
+        """Choose the value that a compare-and-set expects: usually the latest, sometimes older."""
         if self._rng.random() < STALE_CAS_PROBABILITY:
             return recent_values[int(self._rng.random() * len(recent_values))]
         return recent_values[-1]
@@ -105,10 +107,12 @@ class FeedbackGenerator(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: gen.Context) -> gen.GeneratorStep:
+        """Return the wrapped generator's next operation and this generator's next state."""
         step = self.inner.op(ctx)
         return (step[0], FeedbackGenerator(self.listener, step[1])) if step else None
 
     def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
+        """Pass a history event to the listener. The wrapped generator does not receive it."""
         self.listener.on_event(event)
         return self
 
@@ -168,6 +172,7 @@ def build_cas_register_workload(
 def _build_workload(
     name: str, nodes: Sequence[NodeId], rng: Random, options: RegisterOptions, cas_ratio: float
 ) -> Workload:
+    """Build a register workload in which `cas_ratio` of the updates are compare-and-sets."""
     keys, read_ratio = numbered_keys(options.keys), options.read_ratio
     source = RegisterOpGenerator(
         keys, RegisterOpMix(read_ratio, (1 - read_ratio) * (1 - cas_ratio)), rng
@@ -223,6 +228,7 @@ class PinnedReadGenerator:
         self._roles: dict[NodeId, str] = {}
 
     def __call__(self, ctx: gen.Context) -> Op:
+        """Return a read of a random key, sent to the target node or one with the target role."""
         key, node = self._keys[int(self._rng.random() * len(self._keys))], self._target
         if node not in self._nodes:
             candidates = [
@@ -240,10 +246,11 @@ class PinnedReadGenerator:
 def route_reads(
     ops: Any, options: ReadRoutingOptions, keys: Sequence[int], nodes: Sequence[NodeId], rng: Random
 ) -> tuple[Any, frozenset[str]]:
-    """Apply the read routing options to the generator `ops`.
+    """Wrap the operation generator `ops`, so that reads go to the nodes that `options` select.
 
     Returns:
-        The new generator, and the roles that its dedicated readers target.
+        The new generator, and the node roles (such as "leader") to which read-only clients send
+            their reads.
     """
     if options.round_robin_reads:
         ops = gen.map(RoundRobinReadRouter(nodes), ops)

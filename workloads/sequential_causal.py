@@ -68,9 +68,10 @@ class SequentialOptions(WorkloadOptions):
 def build_sequential_workload(
     options: SequentialOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """Build the `sequential` workload.
+    """Build a workload that writes keys in order and reads them in reverse order.
 
-    The first reads go to each node in turn, since the clients might otherwise never use one.
+    It checks sequential consistency. The first reads go to each node in turn, so that every node is
+    used.
     """
     subkey_count, read_ratio = options.parts, options.read_ratio
     last_key, unvisited_nodes = 0, iter(nodes)
@@ -107,7 +108,11 @@ class CausalWorkloadClient(OpAdapter):
         self._last_positions: dict[Any, Any] = {}  # The position of the last response, by key.
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Read or write a register, and record the previous position in `observed`."""
+        """Read or write a register, and link the completion to the previous one on its key.
+
+        The completion's `observed` field holds the earlier response's position in the system's
+        order, or "init" if there is none.
+        """
         response: Op = yield SubOp("write" if op.f == "write" else "read", op.value, key=op.key)
         if response.type != OK:
             return propagate_failure(op, response)
@@ -123,9 +128,9 @@ class CausalOptions(WorkloadOptions):
 def build_causal_workload(
     options: CausalOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
-    """Build the `causal` workload.
+    """Build a workload that alternates reads and writes of each key, to check causal order.
 
-    The first keys go to each node in turn, since the clients might otherwise never use one.
+    The first keys go to each node in turn, so that every node is used.
     """
     steps = ("read-init", None), ("write", 1), ("read", None), ("write", 2), ("read", None)
 

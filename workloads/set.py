@@ -48,6 +48,7 @@ class ReadUntilConverged(Struct, frozen=True):
         return replace(self, current_round=next_round, rounds_left=self.rounds_left - 1).op(ctx)
 
     def _has_divergence(self) -> bool:
+        """Return whether two nodes last returned different elements for the same set."""
         distinct = {(key, elements) for (key, _), elements in self.last_reads.items()}
         return len(distinct) > len({key for key, _ in distinct})
 

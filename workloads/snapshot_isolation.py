@@ -153,10 +153,10 @@ class AdyaInsertClient(OpAdapter):
     """
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Insert a row unless either table already has one for the key.
+        """Insert a row into one of two tables, unless either already has one for its key.
 
-        The other table is read first. In a system that processes keys in order, two competing
-        inserts then start on opposite tables, which makes them more likely to overlap.
+        The table that is not written is read first. In a system that processes keys in order, two
+        competing inserts then start on opposite tables, which makes them more likely to overlap.
         """
         key, rows = op.value
         table, other_table = (
@@ -176,7 +176,7 @@ class AdyaOptions(WorkloadOptions):
 
 
 def build_adya_workload(options: AdyaOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-    """Build a workload of conditional inserts."""
+    """Build a workload of pairs of mutually exclusive inserts, which detects write skew."""
     return Workload(
         name="adya",
         required_operations=frozenset({"txn"}),

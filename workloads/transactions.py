@@ -23,11 +23,13 @@ MAX_TXN_LENGTH = 4
 
 
 def _validate_levels(text: str) -> str:
+    """Return a comma-separated list of isolation levels unchanged, or raise if one is unknown."""
     TransactionChecker(text)
     return text
 
 
 def _validate_anomalies(text: str) -> str:
+    """Return the name of a transaction anomaly, such as G1a, or raise if it is unknown."""
     TransactionChecker(allow=text)
     return text
 
@@ -77,10 +79,12 @@ class TxnOpGenerator:
         self._values = count(1)
 
     def __call__(self, ctx: gen.Context) -> Op:
+        """Return a transaction with a random number of reads and writes."""
         length = 1 + int(self._rng.random() * self._max_length)
         return invoke("txn", [self._next_micro_op() for _ in range(length)])
 
     def _next_micro_op(self) -> list[Any]:
+        """Return a random read or write for a transaction, as `[f, key, value]`."""
         rng = self._rng
         key = self.keys[int(rng.random() * len(self.keys))]
         is_read = rng.random() < self._read_ratio
@@ -110,6 +114,7 @@ def build_rw_register_workload(
 
 
 def _build_workload(name: str, write_f: str, rng: Random, options: TransactionsOptions) -> Workload:
+    """Build a workload of transactions whose write operation is `write_f` ("append" or "w")."""
     checker = TransactionChecker(options.level, allow=",".join(options.allow))
     source = TxnOpGenerator(options.keys, options.read_ratio, options.max_txn_length, rng, write_f)
     return Workload(

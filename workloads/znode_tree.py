@@ -93,7 +93,7 @@ class ZnodeOpGenerator:
         return self._random_read(-1, node)
 
     def on_event(self, event: Op) -> None:
-        """Update the estimated tree and the pending syncs from a history event."""
+        """Learn from a completed operation which znodes exist, and which client just synced."""
         if not isinstance(event.process, int):
             return
         if event.type == "invoke":
@@ -110,6 +110,7 @@ class ZnodeOpGenerator:
     # --- reads
 
     def _random_read(self, process: Any, node: Any) -> Op:
+        """Return a random `exists`, `getData` or `getChildren` for `process` to send to `node`."""
         rng, tree = self._rng, self.tree
         f = rng.choice(READ_OPS)
         if f == "getChildren":
@@ -121,7 +122,7 @@ class ZnodeOpGenerator:
         return invoke(f, [path, True] if watch else path, process=process, node=node)
 
     def _random_path(self, prefer_existing: bool) -> str:
-        """Return a random path that probably exists if `prefer_existing`, else a missing one."""
+        """Return a random znode path that probably exists, or probably not, as requested."""
         tree, rng = self.tree, self._rng
         roll = rng.random()
         if roll < 0.1:
@@ -144,6 +145,7 @@ class ZnodeOpGenerator:
         return invoke(*self._random_single_update())
 
     def _random_single_update(self) -> tuple[str, list[Any]]:
+        """Return the name and arguments of a random `create`, `setData` or `delete`."""
         roll = self._rng.random()
         if len(self.tree.extra_paths) > MAX_EXTRA_ZNODES and roll < 0.6:
             return "delete", [self._rng.choice(self.tree.extra_paths), ANY_VERSION]
@@ -156,6 +158,7 @@ class ZnodeOpGenerator:
         return "delete", [path, self._random_version(path)]
 
     def _random_create(self) -> tuple[str, list[Any]]:
+        """Return `("create", arguments)` for a random persistent, ephemeral or sequential znode."""
         rng, tree = self._rng, self.tree
         roll = rng.random()
         if roll < 0.25:
@@ -169,6 +172,10 @@ class ZnodeOpGenerator:
         return self._make_create(path, "e" if rng.random() < 0.4 else "")
 
     def _make_create(self, path: str, flags: str) -> tuple[str, list[Any]]:
+        """Return `("create", arguments)` for a znode at `path` with unique data.
+
+        `flags` has "e" for ephemeral, and "s" for sequential.
+        """
         return "create", [path, self._next_data(), flags] if flags else [path, self._next_data()]
 
     def _next_data(self) -> Any:
@@ -185,7 +192,10 @@ class ZnodeOpGenerator:
         )
 
     def _random_multi(self) -> list[MultiSubOp]:
-        """Return two to four sub-operations. A third of multis include one meant to fail."""
+        """Return two to four random operations for a ZooKeeper `multi` transaction.
+
+        About a third of the transactions include an operation that is meant to fail.
+        """
         rng = self._rng
         sub_ops: list[MultiSubOp] = []
         for _ in range(rng.choice((2, 2, 3, 4))):
@@ -195,6 +205,7 @@ class ZnodeOpGenerator:
         return sub_ops[:4]
 
     def _random_sub_ops(self) -> list[MultiSubOp]:
+        """Return one random operation for a `multi` transaction, or two on the same znode."""
         rng, tree = self._rng, self.tree
         roll = rng.random()
         if roll < 0.2:
@@ -215,6 +226,7 @@ class ZnodeOpGenerator:
         return [[f, *value]]
 
     def _make_failing_sub_op(self) -> MultiSubOp:
+        """Return a step that should abort a `multi`: a wrong version check or duplicate create."""
         path = self._random_path(prefer_existing=True)
         if self._rng.random() < 0.5:
             return ["check", path, self.tree.versions.get(path, 0) + 7]
@@ -255,6 +267,7 @@ class _FinalTreeReads:
         self._done = False
 
     def __call__(self, ctx: gen.Context) -> Any:
+        """Return a generator of the final reads of all znodes on the first call, then None."""
         if self._done:
             return None
         self._done = True
@@ -308,7 +321,10 @@ class ZnodeTreeEstimate:
         return [path for path in self.versions if path not in fixed]
 
     def record_completion(self, completion: Op, request: Any) -> None:
-        """Update the estimate from the completion of an operation invoked with `request`."""
+        """Update which znodes are believed to exist, and their versions, from a completion.
+
+        `request` is the value with which the operation was invoked.
+        """
         if completion.type == OK:
             if completion.f == "multi":
                 for sub_op, result in zip(request, completion.value, strict=True):
@@ -327,6 +343,7 @@ class ZnodeTreeEstimate:
             )
 
     def _record_success(self, f: str, path: str, result: Any) -> None:
+        """Record the existence and version of a znode, as shown by the successful operation `f`."""
         if f == "create":
             self.versions[result[0]] = 0
         elif f == "delete" or (f == "exists" and result is None):
@@ -337,6 +354,7 @@ class ZnodeTreeEstimate:
             self.versions[path] = result[1]["version"]
 
     def _record_failure(self, path: str, code: str) -> None:
+        """Record whether a znode exists, if the error `code` is "no-node" or "node-exists"."""
         if code == "no-node":
             self.versions.pop(path, None)
         elif code == "node-exists":

@@ -73,6 +73,7 @@ def format_timeline(
 
 
 def _format_heading(anomaly: Anomaly, count: int) -> str:
+    """Format the line above an ASCII timeline that shows `count` of an anomaly's operations."""
     subject = "one operation" if count == 1 else f"{count} operations"
     omitted = (
         len({*anomaly.counterexample, anomaly.violating_op}) - count + anomaly.omitted_op_count
@@ -110,6 +111,7 @@ def describe_start_states(start_states: Sequence[str]) -> str:
 def _build_rows(
     anomaly: Anomaly, op_indices: list[int], calls: Mapping[int, Call], timed: bool
 ) -> list[AsciiTimelineRow]:
+    """Build a row of the text timeline for each of the history indices `op_indices`."""
     ends = {i: get_return_time(calls[i]) for i in op_indices}
     events = sorted(
         [(calls[i].invoke.time, 0, i) for i in op_indices]
@@ -138,7 +140,7 @@ def _build_rows(
 
 
 def _format_remark(anomaly: Anomaly, index: int, call: Call, timed: bool) -> str:
-    """Format the last column of a row: the operation's interval, and why it is marked."""
+    """Format an operation's interval and its role in the anomaly, for the text timeline."""
     remarks = [format_call_interval(call)] if timed else []
     if index == anomaly.violating_op:
         remarks.append(sanitize_line(anomaly.violation_label) or "cannot be linearized")
@@ -180,6 +182,7 @@ def _describe_cas_chain(fold: FoldedChain) -> str:
 
 
 def _to_ascii(text: str) -> str:
+    """Replace symbols such as arrows with ASCII, and make the text one printable line."""
     for symbol, replacement in _ASCII_REPLACEMENTS:
         text = text.replace(symbol, replacement)
     return sanitize_line(text)
@@ -209,6 +212,7 @@ def anomaly_to_dict(anomaly: Anomaly, calls: Mapping[int, Call]) -> dict[str, ob
 
 
 def _call_to_dict(anomaly: Anomaly, index: int, call: Call) -> dict[str, object]:
+    """Convert the counterexample operation at history index `index` to JSON-compatible data."""
     completion = call.completion
     return {
         "index": index,

@@ -82,11 +82,12 @@ def _is_resource_exhaustion(code: str, fields: Mapping[str, Any]) -> bool:
 
 
 def _has_resource_exhaustion(outcome: CheckOutcome) -> bool:
+    """Return whether a check's findings show that the machine ran out of memory, disk or ports."""
     return any(_is_resource_exhaustion(f.code, f.identity | f.details) for f in outcome.findings)
 
 
 def attribute_error(error: ErrorInfo) -> FailureAttribution:
-    """Attribute an error that prevented a run from finishing."""
+    """Guess whether the system, plan, harness or machine caused an error that aborted a run."""
     if _is_resource_exhaustion(error.code, error.fields):
         return FailureAttribution(MACHINE, "The machine ran out of a resource that the run needs.")
     if error.code == ErrorCode.UNCLASSIFIED:
@@ -119,7 +120,7 @@ def attribute_verdict(
     history: History,
     notes: Sequence[RunNote],
 ) -> FailureAttribution:
-    """Attribute the unexpected verdict of the check `check_name`."""
+    """Guess whether the system, plan, harness or machine caused a check's unexpected verdict."""
     if outcome.verdict == Verdict.VALID:
         return FailureAttribution(
             PLAN,
@@ -167,6 +168,7 @@ def attribute_verdict(
 
 
 def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribution:
+    """Guess whether the plan, harness or machine is the reason that a check reached no verdict."""
     if outcome.has_code(FindingCode.CHECKER_CRASHED):
         return FailureAttribution(
             HARNESS, "A checker crashed. Please report it, unless it is a custom checker."
@@ -196,6 +198,7 @@ def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribu
 
 
 def _explain_system_failure(check_name: str, outcome: CheckOutcome, anomaly: Anomaly | None) -> str:
+    """Return a sentence that says why a failed check points to a bug in the system under test."""
     if check_name == INVARIANTS_CHECK:
         return (
             "The violation is in the nodes' internal state, so it does not depend on what "
@@ -225,7 +228,10 @@ def find_ruled_out_causes(
     *,
     is_simulated: bool,
 ) -> Iterator[str]:
-    """Yield a sentence for each alternative explanation that the run's evidence rules out."""
+    """Yield a sentence for each cause of a failure that the run's evidence rules out.
+
+    Examples of such causes are clock skew, a crashed node and a bug in a checker.
+    """
     verdicts = {name: outcome.verdict for name, outcome in outcomes.items()}
     fault_starts = [
         e

@@ -290,6 +290,7 @@ def _load_report(run_dir: Path) -> FailureReport:
 
 
 def _save_report(run_dir: Path, report: FailureReport) -> None:
+    """Write a failure report as JSON, Markdown and HTML, including any saved shrink summary."""
     from markdown_it import MarkdownIt
     from markupsafe import Markup
 
@@ -337,7 +338,7 @@ def _describe_other_failures(check: str, failures: Mapping[str, CheckOutcome]) -
     if other_anomalies:
         lines.insert(
             0,
-            f"{check}: {len(other_anomalies):,} more. The next: "
+            f"{check}: {len(other_anomalies):,} more found. The next anomaly: "
             f"{sanitize_line(other_anomalies[0])[: 2 * MAX_LINE_CHARS]}",
         )
     return tuple(lines)
@@ -346,6 +347,7 @@ def _describe_other_failures(check: str, failures: Mapping[str, CheckOutcome]) -
 def _describe_operations(
     anomaly: Anomaly, calls: Mapping[int, Call], history: History, faults: Sequence[FaultInterval]
 ) -> tuple[ReportedOperation, ...]:
+    """Return the failure report's entry for each operation of an anomaly's counterexample."""
     positions, operations = dict(anomaly.position_labels), []
     violation = sanitize_line(anomaly.violation_label) or "cannot be linearized"
     for i in select_counterexample_ops(anomaly, calls, MAX_OPERATIONS):
@@ -372,11 +374,15 @@ def _describe_operations(
 
 
 def _format_position(position: Any) -> str:
+    """Format an operation's position in the system's own order, such as a revision or zxid."""
     return f"position {format_unquoted(position)}"
 
 
 def _describe_call_in_full(call: Call) -> str:
-    """Describe an operation with long values, and append its error if the label truncates it."""
+    """Describe an operation and its result, with higher length limits than its usual label.
+
+    If the usual label is truncated, the operation's error is appended.
+    """
     description = format_call_label(call, MAX_LINE_CHARS // 2, MAX_OPERATIONS)
     needs_error = call.last_op.error is not UNSET and (
         description != format_call_label(call) or description.endswith("...")
@@ -545,7 +551,8 @@ def _select_log_lines(lines: Sequence[LogLine], failure_time: Nanos) -> tuple[Lo
 def _render_markdown(run_dir: Path, report: FailureReport, link_filename: str) -> str:
     """Render a failure report as Markdown.
 
-    `link_filename` is the file that links to other runs' reports point to. "" omits all links.
+    A link to another run's report points to the file `link_filename` in that run's directory. If
+    `link_filename` is "", all links are omitted.
     """
     shrink_summary, shrunk_command, other_link = report.shrinking, "", ""
     if shrink_summary is not None:

@@ -95,6 +95,7 @@ def format_job_summary(triage: TriageReport, links: GitHubLinks, notes: list[str
 
 
 def _format_group_details(group: FailureGroup, links: GitHubLinks) -> list[str]:
+    """Return the Markdown blocks that describe one group of failures in a job summary."""
     parts = [
         f"### {group.state.capitalize()}: {escape_markdown(group.summary)}",
         escape_markdown(group.explanation) + _format_issue_link(group, " [Issue]({})"),
@@ -118,10 +119,12 @@ def _format_group_details(group: FailureGroup, links: GitHubLinks) -> list[str]:
 
 
 def _format_issue_link(group: FailureGroup, template: str) -> str:
+    """Insert the URL of a failure group's issue into `template`. Return "" if it has no issue."""
     return template.format(group.link) if _URL_PATTERN.fullmatch(group.link) else ""
 
 
 def _format_image(group: FailureGroup, links: GitHubLinks) -> list[str]:
+    """Return the Markdown image of a failure group's plot in a list, or [] if it has none."""
     url = links.image_urls.get(group.signature)
     return [f"![A plot of the failure]({url})"] if url else []
 
@@ -163,10 +166,10 @@ def draft_issue(group: FailureGroup, links: GitHubLinks) -> IssueDraft:
 
 
 def format_issue_marker(signature: str) -> str:
-    """Return the hidden comment that identifies the issue for a failure signature."""
+    """Return the HTML comment that marks a GitHub issue as being about this failure signature."""
     return f"<!-- weaklink {hashlib.sha256(signature.encode()).hexdigest()[:16]} -->"
 
 
 def find_issue_markers(body: str) -> list[str]:
-    """Return the hidden signature markers in the body of an issue."""
+    """Return the HTML comments in a GitHub issue's body that identify failure signatures."""
     return _MARKER_PATTERN.findall(body)

@@ -57,6 +57,7 @@ def _group_by_plan(results: Sequence[RunResult]) -> Mapping[str, list[RunResult]
 def _count_results(
     runs: Sequence[RunResult], skipped_exit_codes: Collection[int]
 ) -> dict[str, str]:
+    """Return the JUnit attributes that total `runs`: tests, failures, errors, skipped and time."""
     skipped = sum(run.exit_code in skipped_exit_codes for run in runs)
     return {
         "tests": str(len(runs)),

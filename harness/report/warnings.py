@@ -86,7 +86,7 @@ def is_unknown_from_early_stop(outcome: CheckOutcome, outcomes: Mapping[str, Che
 
 
 def explain_outcome(outcome: CheckOutcome, outcomes: Mapping[str, CheckOutcome]) -> str:
-    """Return a verdict's message, with a prefix if the run's early stop may explain it."""
+    """Return a check's message, noting if an invariant violation cut the check short."""
     message = outcome.message or ""
     return (
         f"the run was stopped early: {message}"
@@ -175,7 +175,7 @@ def warn_duplicate_deliveries(results: Mapping[str, CheckResult]) -> list[RunNot
 
 
 def warn_lost_majority(history: History, nodes: Sequence[NodeId]) -> list[RunNote]:
-    """Return a note if faults left no majority of the nodes and no operation succeeded then."""
+    """Return a warning if faults took down a majority of nodes and no client was served."""
     ok_times = sorted(op.time for op in history.ops if op.type == OK)
     outages = [
         outage
@@ -203,6 +203,7 @@ def _describe_if_all_failed(ops: Sequence[Op]) -> str:
 
 
 def _format_error(error: Any) -> str:
+    """Format an operation's error, a tag or a list of a tag and details, as one line."""
     text = ": ".join(map(str, error)) if isinstance(error, (list, tuple)) else str(error)
     return " ".join(text.split())
 

@@ -109,7 +109,7 @@ def make_client_factory(
 
 
 def find_keyless_operations(options: ClientOptions) -> frozenset[str]:
-    """Return the operations whose requests do not contain `{key}`."""
+    """Return the names of the operations whose request templates have no `{key}` placeholder."""
     statements = options.sql.statements if options.sql else {}
     requests = options.http or options.redis or options.text or statements
     return frozenset(f for f in requests if not re.search(rb"\{key\b", json.encode(requests[f])))

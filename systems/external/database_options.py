@@ -30,7 +30,7 @@ NATS_DEFAULT_SYNC_INTERVAL = "2m"
 
 
 def _parse_sync_interval(value: str | float) -> str:
-    """Return the text for the configuration file, which NATS parses itself."""
+    """Validate NATS's `sync_interval` ("always" or a duration), and return it as text."""
     if value == "always":
         return "always"
     nanos = convert_value(Period, value)

@@ -150,11 +150,15 @@ class EtcdSystem(ExternalSystem):
         self.node_settings = replace(self.node_settings, requirements=(server,))
 
     def url(self, node: NodeAddress) -> str:
-        """Return the URL of the JSON gateway."""
+        """Return the base URL of a node's HTTP API (etcd's JSON gateway)."""
         return f"http://{node.endpoint('client')}"
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """Return the same command for every start: a member with data ignores the cluster flags."""
+        """Return the command that starts an etcd member.
+
+        Restarts use the same command, because a member that has data ignores the initial cluster
+        flags.
+        """
         return LaunchSpec(
             (
                 *(self.binary, "--name", node.name, "--data-dir", f"{directory}/data"),
@@ -173,7 +177,10 @@ class EtcdSystem(ExternalSystem):
     def backup(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
     ) -> Sequence[str]:
-        """Save a snapshot of what this member has applied, which may lag behind the others."""
+        """Return a command that saves a snapshot of the data on `node` to `file`.
+
+        The node's data may lag behind that of other nodes.
+        """
         return (
             "etcdctl",
             "--endpoints",
@@ -186,12 +193,12 @@ class EtcdSystem(ExternalSystem):
     def restore(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
     ) -> Sequence[str]:
-        """Create the member's data from the snapshot, as a member of a new cluster."""
+        """Return a command that restores a node from the snapshot `file`, in a new cluster."""
         restore_args = file, "--name", node.name, *_initial_cluster_flags(node, addresses)
         return "sh", "-c", RESTORE_SCRIPT, f"{directory}/data", *restore_args
 
     async def ready(self, node: NodeAddress) -> bool:
-        """Try a linearizable read, which needs a leader with a majority."""
+        """Return True if `node` can serve a linearizable read, and raise an error otherwise."""
         await _post_once(node, "kv/range", {"key": _encode_base64("ready")})
         return True
 
@@ -230,7 +237,7 @@ class EtcdSystem(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """Create a client with its own connection. There is no session to open."""
+        """Create a client with a separate HTTP connection to `node`."""
         return EtcdClient(self, node, addresses)
 
 
@@ -281,6 +288,7 @@ class EtcdClient:
     # Registers and sets
 
     async def _read(self, op: Op) -> Op:
+        """Read the register `op.key`, and record its last-modified revision as the position."""
         response = await self._get({"key": _encode_base64(f"k{op.key}")})
         value, revision = _first_value_and_revision(response)
         return ok(op, value, position=revision)
@@ -289,6 +297,10 @@ class EtcdClient:
         return await self._put(op, f"k{op.key}")
 
     async def _cas(self, op: Op) -> Op:
+        """Compare and set a register in one etcd transaction.
+
+        On a mismatch, the operation fails and records the value that it found.
+        """
         old, new = op.value
         key = _encode_base64(f"k{op.key}")
         compare: dict[str, Any] = {"key": key, "result": "EQUAL"}
@@ -308,24 +320,29 @@ class EtcdClient:
         return fail(op, "precondition-failed", observed=value, position=revision)
 
     async def _add(self, op: Op) -> Op:
+        """Add `op.value` to the set `op.key`, by writing one etcd key for the element."""
         return await self._put(op, f"s{op.key}/{op.value}")
 
     async def _put(self, op: Op, key: str) -> Op:
+        """Write `op.value` to the etcd key `key`, and return an ok completion."""
         request = {"key": _encode_base64(key), "value": _encode_value(op.value)}
         return ok(op, op.value, position=_header_revision(await self._post("kv/put", request)))
 
     async def _elements(self, op: Op) -> Op:
+        """Read all elements of the set `op.key`, with one range request."""
         start, end = f"s{op.key}/", f"s{op.key}0"  # "0" follows "/" in ASCII.
         response = await self._get({"key": _encode_base64(start), "range_end": _encode_base64(end)})
         return ok(op, sort_elements(_decode_value(kv) for kv in response.get("kvs", ())))
 
     async def _get(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Send a range request with the configured read consistency, and return etcd's response."""
         serializable = self._etcd.serializable_reads
         return await self._post("kv/range", {**request, "serializable": serializable})
 
     # Operations of the `etcd-robustness` workload
 
     async def _range(self, op: Op) -> Op:
+        """Perform the range read that `op.value` describes in etcd's robustness report format."""
         query = convert(op.value["Range"], report.RangeRequest)
         try:
             response = await self._get(_range_request(query))
@@ -334,6 +351,7 @@ class EtcdClient:
         return _ok_with_output(op, response, range=_parse_range_result(response))
 
     async def _transact(self, op: Op) -> Op:
+        """Perform the transaction that `op.value` describes in etcd's robustness report format."""
         txn = convert(op.value["Txn"], report.TxnRequest)
         request = {
             "compare": [_compare_request(condition) for condition in txn.conditions or ()],
@@ -352,16 +370,19 @@ class EtcdClient:
         )
 
     async def _grant(self, op: Op) -> Op:
+        """Create the lease whose ID is in `op.value`, with a TTL that outlasts the run."""
         request = {"ID": op.value["LeaseGrant"]["LeaseID"], "TTL": LONG_LEASE_TTL_S}
         return _ok_with_output(
             op, await self._post("lease/grant", request), lease_grant=report.LeaseGrantRequest()
         )
 
     async def _revoke(self, op: Op) -> Op:
+        """Revoke the lease whose ID is in `op.value`, which deletes the keys attached to it."""
         response = await self._post("lease/revoke", {"ID": op.value["LeaseRevoke"]["LeaseID"]})
         return _ok_with_output(op, response, lease_revoke=report.LeaseRevokeRequest())
 
     async def _compact(self, op: Op) -> Op:
+        """Make etcd discard its history before the revision in `op.value`."""
         request = {"revision": op.value["Compact"]["Revision"]}
         try:
             response = await self._post("kv/compaction", request)
@@ -416,6 +437,7 @@ class EtcdClient:
     # Membership
 
     async def _replace_node(self, op: Op) -> Op:
+        """Remove the node `op.value` from the cluster, and add it back as a new member."""
         peer_url = f"http://{self._addresses[op.value].endpoint('peer')}"
         members = (await self._post("cluster/member/list", {}))["members"]
         matching = [member for member in members if peer_url in member["peerURLs"]]
@@ -442,6 +464,7 @@ class EtcdClient:
     # Locks
 
     async def _lock(self, op: Op) -> Op:
+        """Acquire the lock `op.key` under a new lease, and complete with its fencing token."""
         grant = await self._post("lease/grant", {"TTL": str(self._etcd.options.lease)})
         lease = grant["ID"]
         keepalive = asyncio.create_task(self._keep_lease_alive(lease))
@@ -463,6 +486,7 @@ class EtcdClient:
         return ok(op, {"token": token}, position=_header_revision(owner), session=lease)
 
     async def _unlock(self, op: Op) -> Op:
+        """Release the lock `op.key`. The operation fails if the client no longer holds the lock."""
         if op.key not in self._held_locks:
             return fail(op, ["refused", "the client does not hold this lock"])
         key, lease, _ = self._held_locks.pop(op.key)
@@ -475,6 +499,7 @@ class EtcdClient:
         return ok(op, None, position=_header_revision(response), session=lease)
 
     async def _write_locked(self, op: Op) -> Op:
+        """Write a `[token, value]` pair only if the client still holds the lock with that token."""
         token, _ = op.value
         lock_key = next(
             (key for key, _, held_token in self._held_locks.values() if held_token == token), None
@@ -499,6 +524,7 @@ class EtcdClient:
                     await self._post("lease/keepalive", {"ID": lease})
 
     async def _post(self, path: str, request: Mapping[str, Any]) -> dict[str, Any]:
+        """Send a request to the etcd API endpoint `/v3/<path>`, and return the decoded response."""
         return await _post_json(self._http, path, request)
 
 
@@ -519,11 +545,13 @@ async def _post_json(
 
 
 def _range_request(query: report.RangeRequest) -> dict[str, Any]:
+    """Convert a range query to the JSON body that etcd's HTTP API expects."""
     keys = {"key": _encode_base64(query.start), "range_end": _encode_base64(query.end)}
     return keys | {"limit": query.limit, "revision": query.revision, "keys_only": query.keys_only}
 
 
 def _compare_request(condition: report.TxnCondition) -> dict[str, Any]:
+    """Convert a transaction's condition to an entry of `compare` for etcd's HTTP API."""
     key = _encode_base64(condition.key)
     if condition.expected_version:
         return {"key": key, "target": "VERSION", "version": condition.expected_version}
@@ -531,6 +559,7 @@ def _compare_request(condition: report.TxnCondition) -> dict[str, Any]:
 
 
 def _step_request(step: report.TxnOperation) -> dict[str, Any]:
+    """Convert a put, delete or range in a transaction to the JSON that etcd's HTTP API expects."""
     if step.type == report.PUT:
         put = {"key": _encode_base64(step.put.key), "value": _encode_base64(step.put.value.value)}
         return {"request_put": put | {"lease": step.put.lease}}
@@ -571,6 +600,7 @@ def _parse_key_value(kv: Mapping[str, Any]) -> report.EtcdKeyValue:
 
 
 def _parse_watch_response(result: Mapping[str, Any], elapsed: int) -> report.WatchResponse:
+    """Parse one message of an etcd watch, which arrived `elapsed` nanoseconds after its start."""
     events = []
     for event in result.get("events", ()):
         kv, is_put = _parse_key_value(event["kv"]), event.get("type") != "DELETE"
@@ -609,10 +639,12 @@ def _decode_base64(encoded: str) -> str:
 
 
 def _encode_value(value: Any) -> str:
+    """Encode a value as base64 of its JSON, for storage through etcd's HTTP API."""
     return b64encode(json.encode(value)).decode()
 
 
 def _decode_value(kv: Mapping[str, Any]) -> Any:
+    """Return the decoded value of a key-value pair from an etcd response."""
     return decode_stored_value(b64decode(kv["value"]))
 
 

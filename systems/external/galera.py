@@ -98,7 +98,11 @@ class GaleraSystem(sql.SqlDatabase):
         self._initialized: set[NodeId] = set()
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """Start a server. The first start also creates the user and the initial cluster state."""
+        """Return the command and configuration files that start a MariaDB server.
+
+        The files of a node's first start also create the database user and the initial cluster
+        state.
+        """
         members = ",".join(member.endpoint("group") for member in addresses.values())
         settings = {
             "datadir": f"{directory}/data",
@@ -132,11 +136,15 @@ class GaleraSystem(sql.SqlDatabase):
         return LaunchSpec(("sh", "-c", START_SCRIPT), files)
 
     def url(self, node: NodeAddress) -> str:
-        """Return the URL of the clients' database."""
+        """Return the database URL by which clients connect to `node`, with credentials."""
         return f"mysql://weaklink:{self._password}@{node.endpoint('client')}/weaklink"
 
     def _first_start_files(self, name: NodeId) -> dict[str, str]:
-        """Return the files of a node in a cluster that lost power before its first transaction."""
+        """Return the contents, by path, of the files that initialize a node on its first start.
+
+        They create the database and its user. They also imitate the state after a cluster-wide
+        power loss, so that the cluster forms without a bootstrap node.
+        """
         ids = {node: f"{i:08x}-0000-11f0-8000-{i:012x}" for i, node in enumerate(self.nodes, 1)}
         members = "".join(f"member: {member} 0\n" for member in ids.values())
         return {
@@ -151,7 +159,7 @@ class GaleraSystem(sql.SqlDatabase):
         }
 
     async def ready(self, node: NodeAddress) -> bool:
-        """Check that the node is in sync with the whole cluster, and has the tables."""
+        """Return whether `node` is in a cluster of all nodes, and has the workload's tables."""
         with closing(await self.connect(node)) as session:
             state = dict(await session.execute("show status like 'wsrep%%'"))
             if state["wsrep_ready"] != "ON" or state["wsrep_cluster_size"] != str(len(self.nodes)):
@@ -240,5 +248,5 @@ def translate_errors() -> Iterator[None]:
 
 
 def definite_error_code(error: Exception) -> str | None:
-    """Return the error tag if `error` guarantees a rollback, even at COMMIT, or else None."""
+    """Return an error tag such as "busy" if a MySQL error guarantees a rollback, or else None."""
     return ROLLBACK_ERRORS.get(error.args[0]) if error.args else None

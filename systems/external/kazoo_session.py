@@ -76,6 +76,7 @@ class CloseSessionRequest(wire.Close):  # type: ignore[misc]
     """
 
     def __bool__(self) -> bool:
+        """Return True, because kazoo does not deliver the reply to a falsy request."""
         return True
 
     @classmethod
@@ -118,6 +119,7 @@ class _InlineCallbackHandler(SequentialThreadingHandler):  # type: ignore[misc]
         self._running = False
 
     def dispatch_callback(self, callback: Any) -> None:
+        """Run a kazoo callback immediately in the calling thread, instead of queueing it."""
         callback.func(*callback.args)
 
 
@@ -128,9 +130,11 @@ class _FutureResult:
         self._session, self._future = session, future
 
     def set(self, value: Any = None) -> None:
+        """Pass the result of a successful ZooKeeper request to the waiting asyncio future."""
         self._session.deliver_reply(self._future, value, None)
 
     def set_exception(self, error: BaseException) -> None:
+        """Pass the error of a failed ZooKeeper request to the waiting asyncio future."""
         self._session.deliver_reply(self._future, None, error)
 
 
@@ -231,6 +235,10 @@ class KazooSession:
             self._loop.call_soon_threadsafe(_resolve_future, future, reply)
 
     def _on_state_change(self, state: str) -> None:
+        """Record that kazoo connected, disconnected or lost its ZooKeeper session.
+
+        After a reconnect within the same session, restore the watches.
+        """
         kazoo = self._kazoo
         if state == KazooState.CONNECTED:
             host, port = kazoo._connection._socket.getpeername()[:2]
@@ -251,7 +259,7 @@ class KazooSession:
             self._report_state("expired" if is_expired else "closed", False)
 
     def _restore_watches(self) -> None:
-        """Set all watches again, before any other request."""
+        """Restore the active ZooKeeper watches after a reconnect, before any other request."""
         kazoo = self._kazoo
         paths: dict[str, list[str]] = {"data": [], "exist": [], "child": []}
         for (kind, path), watcher in list(self._watches.items()):
@@ -267,6 +275,7 @@ class KazooSession:
                 kazoo._connection._write_sock.send(b"\0")
 
     def _on_watch_event(self, kind: str, path: str, event: Any) -> None:
+        """Record that a ZooKeeper watch on `path` fired. `kind` is "data", "exist" or "child"."""
         event_name = WATCH_EVENT_NAMES.get(event.type)
         if event_name is None:
             return  # A lost connection, which `_on_state_change` handles.
@@ -276,7 +285,7 @@ class KazooSession:
         )
 
     def _report_state(self, event: str, is_connected: bool) -> None:
-        """Update the connection state, and record a session event unless `event` is ""."""
+        """Update `is_connected`, and record a session event such as "expired", if given."""
         with contextlib.suppress(RuntimeError):
             update = self._connected.set if is_connected else self._connected.clear
             self._loop.call_soon_threadsafe(update)
@@ -289,6 +298,7 @@ class KazooSession:
             )
 
     def _emit_observation(self, op: Any) -> None:
+        """Pass a watch or session event from kazoo's thread to the event loop, to be recorded."""
         with contextlib.suppress(RuntimeError):
             self._loop.call_soon_threadsafe(lambda: self._on_observation(op))
 

@@ -67,11 +67,11 @@ class NatsSystem(ExternalSystem):
         self._sync_interval = options.sync_interval
 
     def url(self, node: NodeAddress) -> str:
-        """Return the client URL."""
+        """Return the nats:// URL by which clients connect to `node`."""
         return f"nats://{node.endpoint('client')}"
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """Start a server with a configuration file that lists all routes."""
+        """Return the command and configuration file that start a clustered NATS server."""
         routes = ", ".join(f"nats://{peer.endpoint('cluster')}" for peer in addresses.values())
         listen = f"listen: {node.endpoint('cluster')}, routes: [{routes}]"
         # Servers before 2.10 reject this setting, and always use 2m.
@@ -89,7 +89,10 @@ class NatsSystem(ExternalSystem):
         return LaunchSpec(("nats-server", "-c", "nats.conf"), {"nats.conf": "\n".join(lines)})
 
     async def ready(self, node: NodeAddress) -> bool:
-        """Create the stream if it is missing, and check that all its replicas are current."""
+        """Return whether all replicas of the JetStream stream are up to date.
+
+        The stream is created if it does not exist.
+        """
         from nats.js.errors import NotFoundError
 
         connection = await _connect(node)
@@ -130,6 +133,7 @@ class NatsClient:
         return replace(await self._invoke(op), node=self._node.name)
 
     async def _invoke(self, op: Op) -> Op:
+        """Perform an `add` or `elements` operation, and return its completion."""
         from nats.errors import Error
         from nats.js.errors import NoStreamResponseError
 
@@ -155,7 +159,7 @@ class NatsClient:
 
 
 async def _read_elements(stream: Any, prefix: str) -> list[Any]:
-    """Return the set elements that are encoded in the subjects that start with `prefix`.
+    """Return the elements of a set, which are stored as NATS subjects named `<prefix><element>`.
 
     A missing stream is looked up several times, because a new leader may not know it yet. If it is
     still missing, the set is empty.

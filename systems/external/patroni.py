@@ -63,7 +63,7 @@ class PatroniSystem(PostgresSystem):
         self._dynamic_config = options.dynamic
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """Start Patroni, which starts PostgreSQL."""
+        """Return the command and configuration that start Patroni, which starts PostgreSQL."""
         user = {"username": "postgres", "password": self._password}
         parameters = {"wal_log_hints": "on", "unix_socket_directories": "", **self._settings}
         configuration = {
@@ -102,7 +102,7 @@ class PatroniSystem(PostgresSystem):
         )
 
     async def role(self, node: NodeAddress) -> Role | None:
-        """Return the role that the server reports, with its timeline as the epoch."""
+        """Return whether `node` is leader or follower, with its PostgreSQL timeline as epoch."""
         with closing(await self.connect(node)) as session:
             rows = await session.execute("select timeline_id from pg_control_checkpoint()")
             return Role("follower" if await is_standby(session) else "leader", rows[0][0])
@@ -116,7 +116,7 @@ class PatroniSystem(PostgresSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """Create a client that looks for the primary, or one of `node` if it is pinned."""
+        """Create a client that connects to `node` if `pinned`, and otherwise to the primary."""
         if pinned:
             return await super().open_client(
                 client_id, node, addresses, on_observation, pinned=True
@@ -141,4 +141,5 @@ class PatroniSystem(PostgresSystem):
 
 
 def _listen_settings(node: NodeAddress, port_name: str) -> dict[str, str]:
+    """Return Patroni's `listen` and `connect_address` settings for one of a node's ports."""
     return {"listen": node.endpoint(port_name), "connect_address": node.endpoint(port_name)}

@@ -64,7 +64,7 @@ class NodePlaceholders:
         return self.by_node[node.name]
 
     def list_names(self, example: NodeAddress) -> list[str]:
-        """Return the placeholder names of a node that has the same ports as `example`."""
+        """Return the names of all placeholders available to a node with the ports of `example`."""
         scratch = NodePlaceholders(self._nodes, "", "")
         return [
             *self.service_placeholders,
@@ -84,9 +84,11 @@ class NodePlaceholders:
         return self._node_by_address.get(address.replace("localhost", "127.0.0.1"), name)
 
     def _format_peer(self, node: NodeAddress) -> str:
+        """Format one node as it appears in `{peers}` and `{members}`, using `peer_format`."""
         return render_text(self._peer_format, self._base_placeholders(node))
 
     def _base_placeholders(self, node: NodeAddress) -> PlaceholderValues:
+        """Return the placeholder values for a node's name, number, address and ports."""
         return {
             "node": node.name,
             "number": self._nodes.index(node.name) + 1,

@@ -108,7 +108,10 @@ class PostgresSystem(sql.SqlDatabase):
             )
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """Start a server. A standby first copies the primary."""
+        """Return the command and files that start PostgreSQL as the primary or a standby.
+
+        On its first start, a standby copies the primary's data.
+        """
         primary = addresses[self.nodes[0]]
         settings = {
             "listen_addresses": node.address,
@@ -136,7 +139,7 @@ class PostgresSystem(sql.SqlDatabase):
         return f"postgresql://postgres:{self._password}@{node.endpoint('client')}/postgres"
 
     async def ready(self, node: NodeAddress) -> bool:
-        """Check that all standbys stream from the primary, and that the node has the tables."""
+        """Return whether `node` has the tables and, if it is the primary, all its standbys."""
         with closing(await self.connect(node)) as session:
             if not await is_standby(session):
                 query = "select count(*) from pg_stat_replication where state = 'streaming'"
@@ -158,7 +161,7 @@ class PostgresSystem(sql.SqlDatabase):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """Create a client of the primary, or of `node` if it is pinned."""
+        """Create a client that connects to `node` if `pinned`, and otherwise to the primary."""
         if pinned:
             return sql.SqlClient(node, POSTGRES_DIALECT, lambda: self.connect(addresses[node]))
         primary = addresses[self.nodes[0]]
@@ -169,7 +172,10 @@ class PostgresSystem(sql.SqlDatabase):
     async def connect(
         self, node: NodeAddress, isolation: str = "repeatable read"
     ) -> PostgresSession:
-        """Open a session with `node`. The default level is the strongest that standbys support."""
+        """Open a SQL session with `node`, whose transactions use the level `isolation`.
+
+        The default level is the strongest that standbys support.
+        """
         settings = {"default_transaction_isolation": isolation}
         return await PostgresSession.connect(
             self.url(node), node, ssl=False, server_settings=settings
@@ -214,7 +220,9 @@ class PostgresSession:
 
 
 def _connection_defaults(url: str) -> dict[str, Any]:
-    """Return values for what the URL omits, which asyncpg would take from PG* and ~/.pgpass.
+    """Return asyncpg connection options that fill in the parameters that `url` omits.
+
+    Otherwise asyncpg would take them from PG* environment variables and ~/.pgpass.
 
     >>> _connection_defaults("postgresql://app@10.0.0.1:7000?sslmode=disable")
     {'password': '', 'database': 'app', 'target_session_attrs': 'any'}
@@ -273,5 +281,5 @@ def translate_errors() -> Iterator[None]:
 
 
 def definite_error_code(error: Exception) -> str | None:
-    """Return the error tag if `error` guarantees a rollback, even at COMMIT, or else None."""
+    """Return an error tag such as "busy" if a PostgreSQL error guarantees a rollback, else None."""
     return ROLLBACK_SQLSTATES.get(getattr(error, "sqlstate", None) or "")

@@ -127,6 +127,7 @@ class ProgramSystem(ExternalSystem):
         self._declare_settings(ports)
 
     def _declare_settings(self, ports: Mapping[str, int]) -> None:
+        """Set `capabilities`, `node_settings` and `client_settings` from the plan's options."""
         options = self._options
         # Nodes can be identified by address only if each is given the address that its peers use.
         knows_address = _PUBLIC_ADDRESS_PLACEHOLDER.search(msgspec.json.encode(options))
@@ -195,6 +196,7 @@ class ProgramSystem(ExternalSystem):
         yield from check_placeholders(("restore",), options.restore, [*known_names, "backup"])
 
     def _check_nodes(self) -> Iterator[OptionError]:
+        """Yield an error for each option that names a node that does not exist."""
         options, client = self._options, self._options.client
         node_references: dict[OptionPath, str] = {
             ("bootstrap_node",): options.bootstrap_node,
@@ -216,11 +218,17 @@ class ProgramSystem(ExternalSystem):
                 yield from check_node(path, node, self.nodes)
 
     def set_service_placeholders(self, placeholders: Mapping[str, str]) -> None:
-        """Set the placeholders of all services, as the node that is launched next sees them."""
+        """Set the values of placeholders that refer to services, such as `{db}`.
+
+        They apply to the nodes that are launched after this call.
+        """
         self._placeholders.service_placeholders = placeholders
 
     def implements(self, protocol: type) -> bool:
-        """Return whether a protocol is available; some need a section in the plan."""
+        """Return whether this system implements an optional interface, such as `SupportsRoles`.
+
+        Backups, roles and state dumps are available only if the plan configures them.
+        """
         configured: dict[type, object] = {
             SupportsBackup: self._options.backup and self._options.restore,
             SupportsRoles: self._options.role,
@@ -275,6 +283,7 @@ class ProgramSystem(ExternalSystem):
         directory: str,
         file: str,
     ) -> Sequence[str]:
+        """Fill in a backup or restore command for `node`, with `file` as `{backup}`."""
         placeholders = {
             **self._placeholders.register_node(node, addresses, directory),
             "backup": file,
@@ -310,9 +319,9 @@ class ProgramSystem(ExternalSystem):
     async def _poll_bootstrap_step(
         self, name: str, step: HttpRequest | CommandArgv | None, node: NodeAddress
     ) -> bool:
-        """Start or poll a `join` or `post_start` step, and return whether it is done.
+        """Start or poll a cluster setup step, and return whether it has finished.
 
-        A step that the plan omits counts as done.
+        `step` is the plan's `join` or `post_start` request or command. None counts as finished.
         """
         if not step:
             return True
@@ -365,6 +374,7 @@ class ProgramSystem(ExternalSystem):
 
     @property
     def _headers(self) -> Mapping[str, str]:
+        """The HTTP headers that the plan adds to every request."""
         return self._options.client.headers if self._options.client else {}
 
     def _resolve_node(self, name: str) -> NodeAddress | None:
@@ -372,15 +382,16 @@ class ProgramSystem(ExternalSystem):
         return self._client_addresses.get(self._placeholders.resolve_node_id(name))
 
     async def _http_get(self, node: NodeAddress, path: str) -> Any:
+        """GET `path` from `node`, and return the body: parsed if it is JSON, else as text."""
         response = await self._send_request(node, HttpRequest(get=path))
         return response.json() if response.content.strip()[:1] in (b"{", b"[") else response.text
 
     async def _send_request(self, node: NodeAddress, request: HttpRequest) -> httpx.Response:
-        """Send a request with the placeholders of `node`, and return the response.
+        """Send an HTTP request, filled in with the placeholder values of `node`.
 
         Raises:
-            httpx.HTTPError: If the request fails, or the status is an error that it does not
-                handle.
+            httpx.HTTPError: If the request fails, or gets an error status that `request` does not
+                list as expected.
         """
         target = self._listen_addresses.get(request.node, node)
         async with NodeHttpConnection(target, timeout_s=1.0, headers=self._headers) as http:
@@ -393,7 +404,10 @@ class ProgramSystem(ExternalSystem):
 
 
 def _check_standalone(options: ProgramOptions, *, listens: bool) -> Iterator[OptionError]:
-    """Yield the reasons why clients could not use a program that is the whole system."""
+    """Yield an error if a program has no `client` option, or is not given a port to listen on.
+
+    This applies only to a program that is tested alone, and not as one of several services.
+    """
     if options.client is None:
         message = "required, but missing; it describes the requests of the workload's operations"
         yield OptionError(("client",), message, OptionCode.MISSING_KEY)

@@ -25,6 +25,7 @@ def _parse_signal(name: str) -> str:
 
 
 def _parse_ports(names: list[str]) -> list[str]:
+    """Check that a program's port names are distinct and include "client", and return them."""
     if not all(isinstance(name, str) for name in names):
         raise ValueError("expected a list of names, such as [client, peer]")
     if len(set(names)) < len(names) or CLIENT_PORT not in names:

@@ -200,6 +200,7 @@ async def detect_protocol(node: NodeAddress) -> DetectedProtocol | None:
 async def _find_working_protocol(
     candidates_yaml: str, node: NodeAddress
 ) -> DetectedProtocol | None:
+    """Try each client configuration in a YAML list, and return the first that works on `node`."""
     for number, spec in enumerate(yaml.safe_load(candidates_yaml), start=1_000):
         description, workload = spec.pop("speaks"), spec.pop("workload", "register")
         protocol = DetectedProtocol(description, spec, workload)
@@ -211,9 +212,9 @@ async def _find_working_protocol(
 
 
 def make_probe_pairs(number: int) -> KeyValuePairs:
-    """Return two distinctive `(key, value)` pairs for the candidate with this number.
+    """Return two `(key, value)` pairs to write while testing candidate protocol `number`.
 
-    Each candidate has different pairs, which are the same in every round. A write that becomes
+    Each candidate has different pairs, which are the same in every attempt. A write that becomes
     visible late is therefore never credited to another candidate.
 
     >>> make_probe_pairs(0), make_probe_pairs(1)
@@ -231,6 +232,10 @@ def _common_http_candidates() -> Iterator[tuple[Sequence[str], Mapping[str, Any]
 
 
 def _make_request_spec(method: str, path: str, body: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Build the plan options of an HTTP request, such as `{"put": path, "json": ...}`.
+
+    A "query" entry in `body` is appended to the path.
+    """
     fields = {name: value for name, value in body.items() if name != "query"}
     return {method: path + body.get("query", ""), **fields}
 
@@ -342,9 +347,9 @@ async def _invoke_all(
 
 
 async def has_values_after_restart(protocol: DetectedProtocol, node: NodeAddress) -> bool:
-    """Poll a restarted node until it responds, and return whether it kept the probe values.
+    """Return whether a restarted node still has the values that `try_write` wrote to it.
 
-    Returns True if it never responds.
+    Polls the node until it responds. Returns True if it never does.
     """
     for _ in range(MAX_POLLS_AFTER_RESTART):
         is_present = await has_values(protocol, node)
@@ -391,7 +396,11 @@ async def probe_replication(
 
 
 async def describe_response(node: NodeAddress) -> str:
-    """Describe a program's banner or its response to an HTTP PUT, or return "" if it is silent."""
+    """Return a sentence that shows what an unrecognized server sends, or "" if nothing.
+
+    The sentence quotes the server's greeting on a new connection, or else its response to an HTTP
+    PUT.
+    """
     with suppress(OSError, TimeoutError):
         async with asyncio.timeout(RETRY_DELAY_S):
             reader, writer = await asyncio.open_connection(node.address, node.ports["client"])

@@ -101,7 +101,7 @@ class RabbitMQSystem(ExternalSystem):
         warnings.filterwarnings("ignore", "coroutine 'Connection.close' was never awaited")
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """Start a broker and its epmd."""
+        """Return the command and files that start RabbitMQ and its Erlang port mapper."""
         has_distinct_hosts = len({peer.address for peer in addresses.values()}) > 1
         # With distinct hosts, epmd must use the same port on all of them.
         epmd_port = (addresses[self.nodes[0]] if has_distinct_hosts else node).ports["epmd"]
@@ -142,6 +142,7 @@ class RabbitMQSystem(ExternalSystem):
         )
 
     def _render_config(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> str:
+        """Return the contents of rabbitmq.conf for `node`."""
         lines = [
             f"listeners.tcp.1 = {node.endpoint('client')}",
             "heartbeat = 5",  # Requeue a lost client's unacknowledged messages quickly.
@@ -161,11 +162,11 @@ class RabbitMQSystem(ExternalSystem):
         return "\n".join([*lines, ""])
 
     def url(self, node: NodeAddress) -> str:
-        """Return a URL that includes the credentials."""
+        """Return the AMQP URL by which clients connect to `node`, with credentials."""
         return f"amqp://{USER}:{self._password}@{node.endpoint('client')}/"
 
     def _render_definitions(self) -> str:
-        """Return the definitions file of a new cluster: the user and the mirroring policy."""
+        """Return the JSON file that defines RabbitMQ's user and queue mirroring policy."""
         permissions = dict.fromkeys(("configure", "write", "read"), ".*")
         mirror_policy = {
             "vhost": "/",
@@ -183,7 +184,10 @@ class RabbitMQSystem(ExternalSystem):
         return json.encode(definitions).decode()
 
     async def ready(self, node: NodeAddress) -> bool:
-        """Check that the broker is clustered with all others, by looking up a queue of each."""
+        """Return whether the broker `node` has formed a cluster with all other brokers.
+
+        Each broker declares a marker queue, which the others must be able to see.
+        """
         if node.name in self._started_nodes and len(self._started_nodes) < len(self.nodes):
             return False
         connection = await self.connect(node)
@@ -247,6 +251,7 @@ class RabbitMQClient:
         return replace(completion, node=self._node.name)
 
     async def _invoke(self, op: Op) -> Op:
+        """Perform an enqueue, dequeue or drain, and return its ok, fail or info completion."""
         from aio_pika.exceptions import CONNECTION_EXCEPTIONS
 
         try:
@@ -288,7 +293,10 @@ class RabbitMQClient:
 
 
 async def _consume(op: Op, queue: Any) -> Op:
-    """Dequeue one message or drain all of them, and acknowledge them at the end."""
+    """Perform a `dequeue` (one message) or `drain` (all), and return its ok completion.
+
+    The messages are acknowledged only after all of them have been received.
+    """
     values, last = [], None
     while (message := await queue.get(fail=False, timeout=None)) is not None:
         values.append(json.decode(message.body))
@@ -301,10 +309,10 @@ async def _consume(op: Op, queue: Any) -> Op:
 
 
 def classify_error(op: Op, error: BaseException) -> Op:
-    """Return the completion of an operation that raised `error` after it was sent.
+    """Return the fail or info completion of an operation that RabbitMQ did not confirm.
 
-    A returned message reached no queue, so the operation failed. A rejected message (basic.nack)
-    may have reached some, so the outcome is indeterminate, as for a lost connection.
+    If the broker returned the message as unroutable, the operation failed. After a rejection
+    (basic.nack) or a lost connection, the outcome is indeterminate.
     """
     from aio_pika.exceptions import DeliveryError, PublishError
 

@@ -122,9 +122,9 @@ class RedisSystem(ExternalSystem):
         self._password = database_password()
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """Start a server or a sentinel.
+        """Return the command and configuration file that start a Redis server or sentinel.
 
-        Both rewrite their configuration at run time, so an existing file is kept.
+        Redis rewrites its configuration at run time, so a restart keeps the existing file.
         """
         self._addresses = addresses
         is_sentinel = node.name in self.managers
@@ -148,10 +148,11 @@ class RedisSystem(ExternalSystem):
         )
 
     def url(self, node: NodeAddress) -> str:
-        """Return a URL that includes the password."""
+        """Return the redis:// URL by which clients connect to `node`, with the password."""
         return f"redis://:{self._password}@{node.endpoint('client')}/0"
 
     def _server_config(self, node: NodeAddress) -> list[str]:
+        """Return the configuration lines that make `node` the Redis primary or a replica."""
         primary = self._addresses[self.nodes[0]]
         replica_of = [f"replicaof {primary.address} {primary.ports['client']}"]
         announced = [
@@ -167,6 +168,7 @@ class RedisSystem(ExternalSystem):
         ]
 
     def _sentinel_config(self, node: NodeAddress) -> list[str]:
+        """Return the configuration lines that make `node` a sentinel of the Redis primary."""
         primary, (down_after_ms, failover_timeout_ms) = (
             self._addresses[self.nodes[0]],
             self._sentinel_timeouts_ms,
@@ -194,7 +196,11 @@ class RedisSystem(ExternalSystem):
         return bool(role[0] == "master" or role[3] == "connected")
 
     async def role(self, node: NodeAddress) -> Role | None:
-        """Return the role that the server reports. The epoch is from the sentinels' election."""
+        """Return whether a Redis server is the leader or a follower, or None for a sentinel.
+
+        A leader's epoch comes from the sentinels' configuration, and is 0 if they do not confirm
+        it.
+        """
         if node.name in self.managers:
             return None
         if (await self._query_node(node, "ROLE"))[0] != "master":
@@ -224,6 +230,7 @@ class RedisSystem(ExternalSystem):
         return values
 
     async def _query_node(self, node: NodeAddress, *args: Any) -> Any:
+        """Send the Redis command `args` to `node` on a new connection, and return the reply."""
         return await _execute_once(node, self._password, *args)
 
     async def open_client(
@@ -283,6 +290,7 @@ class RedisSentinelClient:
         return replace(completion, node=self._node)
 
     async def _invoke(self, op: Op) -> Op:
+        """Send an operation's Redis command, and return its ok, fail or info completion."""
         from redis.exceptions import RedisError, ResponseError
 
         try:
@@ -309,6 +317,7 @@ class RedisSentinelClient:
         return _complete_op(op, reply)
 
     async def _connect(self) -> Any:
+        """Connect to the client's fixed node, or else to the primary that a sentinel names."""
         if self._pinned_address is not None:
             address, port = self._pinned_address.address, self._pinned_address.ports["client"]
         else:
@@ -340,7 +349,7 @@ class RedisSentinelClient:
 
 
 def definite_error_code(error: Exception) -> str | None:
-    """Return the error tag if `error` guarantees that the command had no effect, or else None.
+    """Return an error tag if a Redis error guarantees that the command had no effect, else None.
 
     redis-py strips the server's error prefix from the message. The prefix survives in
     `status_code`, or only in the name of the exception class.
@@ -350,6 +359,7 @@ def definite_error_code(error: Exception) -> str | None:
 
 
 def _command_for_op(op: Op) -> Sequence[Any]:
+    """Return the Redis command and arguments that perform a register or set operation."""
     key = f"k{op.key}"
     if op.f == "read":
         return "GET", key
@@ -371,6 +381,7 @@ def _command_for_op(op: Op) -> Sequence[Any]:
 
 
 def _complete_op(op: Op, reply: Any) -> Op:
+    """Convert Redis's reply to the operation's completion: ok, or fail for a cas mismatch."""
     if op.f == "read":
         return ok(op, _decode_value(reply))
     if op.f == "elements":
@@ -381,6 +392,7 @@ def _complete_op(op: Op, reply: Any) -> Op:
 
 
 def _decode_value(text: str | None) -> Any:
+    """Decode a value read from Redis as JSON if possible. A missing value becomes None."""
     return decode_stored_value((text or "").encode())
 
 
@@ -404,6 +416,7 @@ async def _open_connection(address: str, port: int, password: str) -> Any:
 
 
 async def _execute(connection: Any, *args: Any) -> Any:
+    """Send the Redis command `args` on `connection`, and return the reply."""
     await connection.send_command(*args, check_health=False)
     return await connection.read_response()
 

@@ -79,13 +79,14 @@ def check_request(request: ServiceRequest, known_names: Collection[str]) -> Iter
 
 
 def _make_sql_factory(f: str, request: ServiceRequest, target: RequestTarget) -> SqlClientFactory:
+    """Create a factory of SQL clients that run the statement in `request` as operation `f`."""
     return SqlClientFactory(
         SqlClientOptions(url=protect_braces(target.url), statements={f: request.sql})
     )
 
 
 async def _open_client(f: str, request: ServiceRequest, target: RequestTarget) -> ExternalClient:
-    """Open a client whose operation `f` sends the request."""
+    """Open an SQL, Redis or HTTP client that sends `request` for each operation named `f`."""
     if request.kind is RequestKind.SQL:
         return await _make_sql_factory(f, request, target).open(target.node)
     if request.kind is RequestKind.REDIS:
@@ -97,12 +98,12 @@ async def _open_client(f: str, request: ServiceRequest, target: RequestTarget) -
 async def send_query(
     query: ServiceRequest, target: RequestTarget, placeholders: Mapping[str, Any]
 ) -> Any:
-    """Send a property's query, and return its result as JSON-compatible data.
+    """Send a query that checks one of the plan's properties, and return its result.
 
     Returns:
         The rows of an SQL statement, the reply to a Redis command, the value at `value_path` in an
-        HTTP response, or the output of a command. If `value_path` is `EXIT_STATUS`, a command's
-        result is its error message, or None if it succeeded.
+            HTTP response, or the output of a command. If `value_path` is `EXIT_STATUS`, a command's
+            result is its error message, or None if it succeeded.
 
     Raises:
         Exception: Whatever the client library raises if the query cannot be executed.
@@ -153,7 +154,7 @@ class ServiceClient:
         self._clients: dict[str, ExternalClient] = {}
 
     async def invoke(self, op: Op) -> Op:
-        """Send the request once."""
+        """Send the request that the plan defines for `op`, once, and return the completion."""
         request, target = self._requests[op.f], self._targets[op.f]
         if request.kind is RequestKind.RUN:
             return await _run_command_op(

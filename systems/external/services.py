@@ -150,7 +150,11 @@ class ServicesSystem(ExternalSystem):
         self._assign_clients(self._default_client_service())
 
     def bind_workload(self, options: Mapping[str, Any], /) -> None:
-        """Route the workload's custom operations, and assign the clients to its `service`."""
+        """Adapt this system to the workload's `options`.
+
+        This decides which service receives each user-defined operation, and which service the
+        clients connect to.
+        """
         errors: list[OptionError] = []
         service = options.get("service")
         if service and service not in [*self.services]:
@@ -168,6 +172,7 @@ class ServicesSystem(ExternalSystem):
         self._assign_clients(service or self._default_client_service())
 
     def _default_client_service(self) -> str:
+        """Return the name of the service that clients connect to if the workload names none."""
         for request in self._requests.values():
             if request.kind is not RequestKind.RUN:
                 return request.service
@@ -178,7 +183,10 @@ class ServicesSystem(ExternalSystem):
         return [*with_clients, *programs, *self.services][0]
 
     def _assign_clients(self, name: str) -> None:
-        """Make a service's nodes the `nodes` of the system, and all other nodes its `managers`."""
+        """Make the service `name` the one that clients connect to.
+
+        Its nodes become this system's `nodes`, and those of all other services its `managers`.
+        """
         service = self._adapters[name]
         self.name = name if len(self._adapters) > 1 else service.name
         self.nodes = tuple(service.nodes)
@@ -198,7 +206,10 @@ class ServicesSystem(ExternalSystem):
         )
 
     def implements(self, protocol: type) -> bool:
-        """Return whether a protocol is available; state dumps depend on the clients' service."""
+        """Return whether this system implements an optional interface, such as `SupportsRoles`.
+
+        State dumps are available only if the service that clients connect to provides them.
+        """
         return self._has_dumps if protocol is SupportsStateDump else super().implements(protocol)
 
     def _resolve_request(self, request: RequestT, placeholders: Collection[str]) -> RequestT:
@@ -247,7 +258,10 @@ class ServicesSystem(ExternalSystem):
         return candidates[0]
 
     def _accepted_request_kinds(self, name: str) -> Collection[RequestKind]:
-        """Return the kinds of request that a service may accept: all, if its URL does not tell."""
+        """Return the request protocols (HTTP, SQL, Redis) that the service `name` may accept.
+
+        If the scheme of a program's URL is not recognized, all are assumed possible.
+        """
         adapter = self._adapters[name]
         if not isinstance(adapter, ProgramSystem):
             return (
@@ -296,7 +310,10 @@ class ServicesSystem(ExternalSystem):
         return placeholders
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """Delegate to the node's service. A program also gets the other services' placeholders."""
+        """Return how to start `node`, as determined by the service that it belongs to.
+
+        A program's command and files may use placeholders for the URLs of other services.
+        """
         service = self.service_of(node.name)
         peers = {name: addresses[name] for name in all_node_ids(service) if name in addresses}
         if isinstance(service, ProgramSystem):
@@ -306,7 +323,7 @@ class ServicesSystem(ExternalSystem):
         return launch
 
     async def run_setup_task(self, name: str, addresses: NodeAddresses) -> None:
-        """Send the one-shot request `name`. Raise InfrastructureError unless it succeeds."""
+        """Send the start-up request `name`. Raise InfrastructureError unless it succeeds."""
         request = self._setup_requests[name]
         client = ServiceClient(
             {name: request},
@@ -330,9 +347,9 @@ class ServicesSystem(ExternalSystem):
         return await check_ready(self.service_of(node.name), node)
 
     async def role(self, node: NodeAddress) -> Role | None:
-        """Return the role that the node's service reports.
+        """Return a node's role, such as leader, within the service that it belongs to.
 
-        Each service with roles is a separate group, because each has a separate leader.
+        Each service has a separate leader, so each gets a different `Role.group`.
         """
         role = await fetch_role(self.service_of(node.name), node)
         groups = [name for name in self.services if self._adapters[name].roles]
@@ -340,7 +357,7 @@ class ServicesSystem(ExternalSystem):
         return role and replace(role, group=groups.index(name) if name in groups else len(groups))
 
     async def dump(self, node: NodeAddress) -> Any:
-        """Return the node's state if it belongs to the clients' service, or else None."""
+        """Return a node's data, or None unless it is in the service that clients connect to."""
         if not self._has_dumps or node.name not in self.nodes:
             return None
         return await fetch_state(self.service_of(node.name), node)
@@ -354,9 +371,11 @@ class ServicesSystem(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """Create a client of the clients' service, or one that sends custom operations.
+        """Create a client for the workload's operations.
 
-        The latter uses the node with the same index as `node` in each program service.
+        Without user-defined operations, this is an ordinary client of the service that `node`
+        belongs to. Otherwise the client sends each operation to its service, and uses the replica
+        with the same index as `node` if that service is a program.
         """
         if not self._requests:
             service_addresses = {
@@ -382,7 +401,7 @@ class ServicesSystem(ExternalSystem):
     async def run_query(
         self, query: ServiceRequest, addresses: NodeAddresses, placeholders: Mapping[str, Any]
     ) -> Any:
-        """Send a property's query to its service, and return the result."""
+        """Send a query that checks one of the plan's properties, and return its result."""
         target = self.resolve_target(replace(query, service=self._route_request(query)), addresses)
         return await send_query(query, target, {**self.url_placeholders(addresses), **placeholders})
 
@@ -411,6 +430,7 @@ def _unknown_service_error(path: OptionPath, name: str, known: Collection[str]) 
 
 
 def _check_names(services: Collection[str], jobs: Collection[str]) -> Iterator[OptionError]:
+    """Yield an error for each reserved service name, and one if all services are one-shot jobs."""
     for name in services:
         if name in RESERVED_NAMES:
             message = "this name is reserved for a placeholder or a fault target"
@@ -441,7 +461,7 @@ def _depends_transitively(
 def _declared_dependencies(
     path: OptionPath, service: ServiceOptions
 ) -> list[tuple[OptionPath, str]]:
-    """Return each name in a service's `depends_on`, with its path below `path`."""
+    """Return `(option path, service name)` for each entry in a service's `depends_on`."""
     if isinstance(service.depends_on, dict):
         return [((*path, name), name) for name in service.depends_on]
     return [] if service.depends_on is None else pair_with_paths(path, service.depends_on)
@@ -508,7 +528,7 @@ def _build_services(
 
 
 def _empty_placeholders(services: Mapping[str, Sequence[NodeId]]) -> dict[str, str]:
-    """Return the placeholders of these services, without values."""
+    """Map the name of each placeholder of these services, such as `db_host`, to ""."""
     return {
         placeholder: ""
         for name, nodes in services.items()

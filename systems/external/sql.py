@@ -121,6 +121,7 @@ class SqlDialect(Struct, frozen=True):
 
 
 def _micro_ops(op: Op) -> Sequence[Any]:
+    """Return an operation's `[f, key, value]` steps: those of a txn, or else just one."""
     return op.value if op.f == "txn" else [[op.f, op.key, op.value]]
 
 
@@ -284,6 +285,7 @@ class SqlClient:
             return replace(await self._invoke(op), node=self._node)
 
     async def _invoke(self, op: Op) -> Op:
+        """Run `op` as a transaction, and return its ok, fail or info completion."""
         self._is_committing = False
         try:
             if self._session is None:

@@ -116,7 +116,7 @@ class ApacheZooKeeperSystem(ExternalSystem):
         self.client_settings = replace(self.client_settings, timeout=options.timeout)
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
-        """Start a server with its `zoo.cfg` and `myid` files."""
+        """Return the command and files (`zoo.cfg`, `myid`) that start a ZooKeeper server."""
         lines = [
             f"tickTime={self.options.tick // MS}",
             f"snapCount={self.options.snapshot_every}",
@@ -143,7 +143,10 @@ class ApacheZooKeeperSystem(ExternalSystem):
         return await self.role(node) is not None
 
     async def role(self, node: NodeAddress) -> Role | None:
-        """Return the role from the `srvr` command, with the epoch of the last zxid."""
+        """Return whether `node` is the leader or a follower, or None if it is neither.
+
+        The epoch is that of the server's last zxid.
+        """
         fields = dict(
             part
             for line in (await _send_four_letter_word(node, "srvr")).splitlines()
@@ -153,7 +156,7 @@ class ApacheZooKeeperSystem(ExternalSystem):
         return Role(mode, int(fields["Zxid"], 16) >> 32) if mode in self.roles else None
 
     async def dump(self, node: NodeAddress) -> Any:
-        """Return the whole tree after a sync, without the owners of ephemeral znodes."""
+        """Return `[data, version]` for every znode on `node`, by path, after a sync."""
         addresses = {node.name: node}
         client = await self.open_client("dump", node.name, addresses, lambda op: None, pinned=True)
         try:
@@ -225,7 +228,7 @@ class ApacheZooKeeperClient:
                 return _with_position(_complete_without_reply(op, error), reply, seq)
 
     async def _send(self, session: KazooSession, request: Any) -> KazooReply:
-        """Send a request that an operation's generator yielded, and return the reply.
+        """Send one step of an operation to ZooKeeper, and return the reply.
 
         `request` is one of:
 
@@ -258,6 +261,7 @@ class ApacheZooKeeperClient:
     # Each operation is a generator that yields requests and receives their replies.
 
     def _start_op(self, op: Op) -> KazooOpCoroutine:
+        """Return a generator that yields the ZooKeeper requests of `op`, and completes it."""
         if op.f in ("read", "write", "cas"):
             return getattr(self, f"_{op.f}")(op)  # type: ignore[no-any-return]
         return _run_znode_op(op)
@@ -273,10 +277,12 @@ class ApacheZooKeeperClient:
         return decode_stored_value(reply.value[0]), reply.value[1]
 
     def _read(self, op: Op) -> KazooOpCoroutine:
+        """Yield the requests that read the register `op.key`, and return the completion."""
         value, _ = yield from self._get_register(op)
         return ok(op, value)
 
     def _write(self, op: Op) -> KazooOpCoroutine:
+        """Yield the requests that write the register `op.key`, creating its znode if needed."""
         path, data = _register_path(op), _encode_data(op.value)
         while True:
             reply = yield lambda watcher: _kazoo_serialization().SetData(path, data, ANY_VERSION)
@@ -288,6 +294,7 @@ class ApacheZooKeeperClient:
                 return fail(op, _error_code(reply))
 
     def _cas(self, op: Op) -> KazooOpCoroutine:
+        """Yield the requests of a compare-and-set: a read, then a version-checked write."""
         old, new = op.value
         path, data = _register_path(op), _encode_data(new)
         value, stat = yield from self._get_register(op)
@@ -332,16 +339,21 @@ def _run_znode_op(op: Op) -> KazooOpCoroutine:
 
 
 def _query_request(f: str, path: str) -> Any:
+    """Return a function that takes a watcher, and builds the kazoo request for the read `f`.
+
+    `f` is "exists", "getData" or "getChildren".
+    """
     names = {"exists": "Exists", "getData": "GetData", "getChildren": "GetChildren2"}
     return lambda watcher: getattr(_kazoo_serialization(), names[f])(path, watcher)
 
 
 def _create2_request(path: str, data: bytes, flags: str) -> Any:
-    """Return a builder for a Create2 request, whose reply has both the path and the Stat."""
+    """Return a function that builds kazoo's Create2 request, whose reply has a path and a Stat."""
     return lambda watcher: _kazoo_serialization().Create2(*_create_request(path, data, flags))
 
 
 def _create_request(path: str, data: bytes, flags: str) -> Any:
+    """Build kazoo's Create request. `flags` has "e" for ephemeral, and "s" for sequential."""
     from kazoo.security import OPEN_ACL_UNSAFE
 
     bits = (1 if "e" in flags else 0) | (2 if "s" in flags else 0)
@@ -349,6 +361,7 @@ def _create_request(path: str, data: bytes, flags: str) -> Any:
 
 
 def _multi_request(sub_ops: Any) -> Any:
+    """Build kazoo's transaction request from a list of `[f, path, *arguments]` operations."""
     requests: list[Any] = []
     for f, path, *rest in sub_ops:
         if f == "check":
@@ -365,7 +378,10 @@ def _multi_request(sub_ops: Any) -> Any:
 
 
 def _complete_multi(op: Op, reply: KazooReply) -> Op:
-    """Complete a multi with the result of each operation, or with the one that was rejected."""
+    """Convert the reply to a ZooKeeper `multi` transaction to the operation's completion.
+
+    An ok completion has the result of each step. A fail completion identifies the rejected step.
+    """
     if reply.error is not None:
         return fail(op, _error_code(reply))
     for index, part in enumerate(reply.value):
@@ -377,7 +393,10 @@ def _complete_multi(op: Op, reply: KazooReply) -> Op:
 
 
 def _convert_result(f: str, args: Any, value: Any) -> Any:
-    """Convert a kazoo result to the format of the bundled ZooKeeper system."""
+    """Convert kazoo's result for the operation `f` to the value that the history records.
+
+    The format is the same as for Weaklink's own ZooKeeper implementation.
+    """
     if f in ("sync", "close", "delete", "check"):
         return None
     if f == "create":  # Inside a multi, the server sends only the path.
@@ -392,7 +411,10 @@ def _convert_result(f: str, args: Any, value: Any) -> Any:
 
 
 def _convert_stat(stat: Any, path: str = "") -> dict[str, Any]:
-    """Convert a Stat to a dict with ZooKeeper's field names. The root's omits /zookeeper."""
+    """Convert kazoo's znode metadata (Stat) to a dict with ZooKeeper's field names.
+
+    For the root, the child counts exclude ZooKeeper's internal znode /zookeeper.
+    """
     is_root = path == "/"
     return {
         "czxid": stat.czxid,
@@ -457,6 +479,7 @@ async def _send_four_letter_word(node: NodeAddress, word: str) -> str:
 
 
 def _kazoo_serialization() -> Any:
+    """Import kazoo's module of wire protocol requests lazily, and return it."""
     from kazoo.protocol import serialization
 
     return serialization

@@ -80,9 +80,10 @@ class BarrierParticipant(WatchingLockClient):
     # --- enter
 
     def enter(self, op: Op, deadline: int) -> RecipeCoroutine:
-        """Enter a round, and complete with the czxids of the client's znode and of `ready`.
+        """Join a round of the barrier, and wait until all participants have joined.
 
-        A timeout completes as info, which retires the client and ends its session.
+        The completion holds the creation zxids of the client's znode and of the round's `ready`
+        znode. A timeout completes as info, which retires the client and ends its session.
         """
         self.reset_session()
         round_path, own_path = self.round_paths(op)
@@ -116,9 +117,9 @@ class BarrierParticipant(WatchingLockClient):
         return created
 
     def wait_until_ready(self, round_path: str, created: Op, deadline: int) -> RecipeSubroutine:
-        """Wait until `ready` exists, and create it once all participants have entered.
+        """Wait for the `ready` znode that opens the barrier, creating it if all have entered.
 
-        On success, return the `exists` response, whose value is the Stat of `ready`.
+        On success, return the `exists` response, whose value is that znode's metadata.
         """
         ready = f"{round_path}/ready"
         while True:
@@ -142,7 +143,7 @@ class BarrierParticipant(WatchingLockClient):
                 return fail(last, "timeout")
 
     def ready_czxid(self, response: Op) -> int | None:
-        """Return the czxid of `ready` from an `exists` response, or None if it has no Stat."""
+        """Return the creation zxid of the barrier's `ready` znode from `response`, or None."""
         return response.value["czxid"] if isinstance(response.value, dict) else None
 
     # --- compute
@@ -229,7 +230,7 @@ class BarrierParticipant(WatchingLockClient):
         return (yield from self.wait_for_deletion(f"{round_path}/{others[0]}", deadline))
 
     def round_paths(self, op: Op) -> tuple[str, str]:
-        """Return the paths of the round's znode and of the participant's znode for `op`."""
+        """Return the znode paths of the barrier round and the participant that `op` names."""
         round_path = f"/barrier-{op.key}-{op.value[0]}"
         return round_path, f"{round_path}/p{op.value[1]}"
 
@@ -240,6 +241,7 @@ def participant_names(response: Op) -> list[str]:
 
 
 def _match_creation(path: str) -> Callable[[Op], bool]:
+    """Return a predicate for events that report the creation of `path` or a session's end."""
     return lambda event: (
         is_session_end(event) or (event.f == WATCH and event.value == ["created", path])
     )
@@ -259,7 +261,7 @@ class BarrierOptions(HolderOptions):
 
 
 def barrier(options: BarrierOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:
-    """Build a workload of participants that enter, compute and leave."""
+    """Build a workload of clients that repeatedly enter a barrier, work, and leave together."""
     size, session = options.size, serialize_duration(options.session)
     settings = BarrierSettings(
         hold_time=options.hold_time,
@@ -308,7 +310,10 @@ class BarrierRounds:
         self._final_rounds: list[int] = []
 
     def assign_threads(self, ctx: gen.Context) -> int:
-        """Create the state of each participating thread, and return the number of such threads."""
+        """Assign client threads to barriers, and return how many threads take part.
+
+        Threads that do not fill a whole barrier stay idle.
+        """
         threads = len(ctx.processes) - 1
         count = threads - threads % self._size
         while len(self._participants) < count:
@@ -362,6 +367,7 @@ class BarrierRounds:
             participant.round, participant.f = participant.round + 1, "enter"
 
     def _has_work_left(self, thread: int) -> bool:
+        """Return whether a client thread still has barrier rounds to run, and has not given up."""
         if not self._final_rounds:
             return True
         participant = self._participants[thread]
@@ -380,6 +386,7 @@ class BarrierGenerator(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: gen.Context) -> gen.GeneratorStep:
+        """Return the next barrier operation, PENDING if no client is free, or None when done."""
         if not self.rounds.assign_threads(ctx):
             return None
         if self.is_final:
@@ -391,5 +398,6 @@ class BarrierGenerator(Struct, frozen=True):
         return (gen.PENDING if filled is None else filled), self
 
     def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
+        """Advance a participant to its next barrier operation when its current one completes."""
         self.rounds.on_event(event, ctx)
         return self

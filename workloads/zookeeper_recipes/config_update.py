@@ -86,6 +86,7 @@ class ConfigUpdateClient(RecipeClient):
         self.session: Any = None  # The session that owns the `writer` znode, or None.
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
+        """Read the configuration or write a new one, depending on `op.f`."""
         deadline = now + self.settings.retry_timeout
         return (
             yield from self.read(op, deadline) if op.f == "read" else self.configure(op, deadline)
@@ -94,9 +95,10 @@ class ConfigUpdateClient(RecipeClient):
     # --- the writer
 
     def configure(self, op: Op, deadline: Nanos) -> RecipeCoroutine:
-        """Write a new configuration, and complete at the zxid at which `ready` was recreated.
+        """Write a new configuration to its znodes, and then mark it as ready for readers.
 
-        The operation fails only if nothing was written. A partial update completes as info.
+        The completion's position is the zxid at which the `ready` znode was recreated. The
+        operation fails only if nothing was written. A partial update completes as info.
         """
         error = yield from self.become_writer(op, deadline)
         if error is not None:
@@ -115,9 +117,10 @@ class ConfigUpdateClient(RecipeClient):
         return info(op, failures[0].error, node=failures[0].node, session=failures[0].session)
 
     def become_writer(self, op: Op, deadline: Nanos) -> Generator[Any, Any, list[str] | None]:
-        """Acquire the `writer` znode, and create any missing parts.
+        """Become the configuration's only writer, by creating an ephemeral lock znode.
 
-        Return None on success, or an error if `deadline` passes first.
+        Also creates any missing configuration znodes. Returns None on success, or an error if
+        `deadline` passes first.
         """
         while True:
             self.discard_events()
@@ -142,12 +145,16 @@ class ConfigUpdateClient(RecipeClient):
         return ok(op)
 
     def write_config(self, op: Op) -> PipelineSteps:
-        """Send the requests of an update in a pipeline, and return their results in order."""
+        """Send all requests of a configuration update without waiting, and return the results."""
         results: list[Op] = yield PipelinedOps(tuple(self.update_requests(op)))
         return results
 
     def update_requests(self, op: Op) -> list[SubOp]:
-        """Return the requests of an update: delete `ready`, set each part, and create `ready`."""
+        """Return the ZooKeeper requests that update a configuration.
+
+        They delete the `ready` marker znode, write each configuration znode, and recreate the
+        marker.
+        """
         ready = ready_path(op.key)
         return [
             SubOp("delete", [ready, ANY_VERSION]),
@@ -156,7 +163,7 @@ class ConfigUpdateClient(RecipeClient):
         ]
 
     def discard_events(self) -> None:
-        """Clear the mailbox, and give up the writer role if its session has ended."""
+        """Discard pending watch and session events. Stop being the writer if the session ended."""
         session_ended = any(
             is_session_end(event) and event.session in (self.session, UNSET)
             for event in self.mailbox
@@ -167,9 +174,10 @@ class ConfigUpdateClient(RecipeClient):
     # --- readers
 
     def read(self, op: Op, deadline: Nanos) -> RecipeCoroutine:
-        """Read a consistent configuration, and complete at the zxid of the last part's read.
+        """Read all znodes of a configuration, retrying until no update interferes.
 
-        Retry until `deadline`, and then fail as `busy` or `unavailable`.
+        The completion's position is the zxid of the last read. After `deadline`, the operation
+        fails as `busy` or `unavailable`.
         """
         ready = ready_path(op.key)
         error = ["unavailable", "the service was unavailable"]
@@ -199,7 +207,10 @@ class ConfigUpdateClient(RecipeClient):
         )
 
     def read_parts(self, op: Op) -> PipelineSteps:
-        """Read the parts in order, stopping at a failure or watch event, and return the results."""
+        """Read a configuration's znodes in order, and return the responses.
+
+        Stops early after a failed read or a watch event.
+        """
         results: list[Op] = []
         for path in self.part_paths(op):
             if not results or (results[-1].type == OK and not self.watch_fired):
@@ -212,9 +223,10 @@ class ConfigUpdateClient(RecipeClient):
         return any(is_session_end(event) or event.f == WATCH for event in self.mailbox)
 
     def is_consistent_read(self, ready_result: Op, results: Sequence[Op]) -> bool:
-        """Return whether all parts were read in the watch's session, without the watch firing.
+        """Return whether `results` hold a whole configuration that no update interrupted.
 
-        If watches are disabled, only require that all parts were read.
+        All znodes must have been read in the session of `ready_result`, which set a watch, and that
+        watch must not have fired. If watches are disabled, only require that all znodes were read.
         """
         if len(results) < self.settings.parts or any(result.type != OK for result in results):
             return False
@@ -225,7 +237,7 @@ class ConfigUpdateClient(RecipeClient):
         )
 
     def part_paths(self, op: Op) -> list[str]:
-        """Return the paths of the parts of the configuration `op.key`."""
+        """Return the paths of the znodes that together store the configuration `op.key`."""
         return [f"/config-{op.key}-{name}" for name in PART_NAMES[: self.settings.parts]]
 
 
@@ -241,6 +253,7 @@ class ConfigUpdateGenerator:
         self._key, self._numbers = key, count(1)
 
     def __call__(self, ctx: gen.Context) -> Op:
+        """Return an operation that writes the configuration's next version number."""
         return invoke("configure", next(self._numbers), key=self._key)
 
 

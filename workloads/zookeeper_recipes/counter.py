@@ -72,7 +72,11 @@ class CounterRecipeClient(RecipeClient):
         self.total_requests = 0  # Summed over all of this client's increments.
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Run an `increment`, `read` or `prepare`, or report the request count for `requests`."""
+        """Run a counter operation: `increment`, `read`, `prepare` or `requests`.
+
+        `prepare` creates the counter's znode. `requests` returns how many ZooKeeper requests this
+        client's increments have needed.
+        """
         if op.f == "increment":
             completion = yield from self.increment(op, now + self.settings.retry_timeout)
             self.total_requests += self.request_count

@@ -67,9 +67,10 @@ class LockHolderSettings(Struct, frozen=True):
 
 
 def holder_settings_kwargs(options: HolderOptions, margin: Nanos = 30 * SECOND) -> dict[str, Any]:
-    """Return the fields of `LockHolderSettings` that `options` determine.
+    """Convert a workload's options to keyword arguments for `LockHolderSettings`.
 
-    A pause outlasts the session. An operation may take `margin` longer than its wait and pause.
+    Client pauses are made longer than the session timeout. An operation's time limit is its retry
+    timeout, plus one pause, plus `margin`.
     """
     pause_duration = options.session * 3 // 2 + SECOND
     return {
@@ -101,7 +102,7 @@ class LockHolderClient(RecipeClient):
     # --- session state
 
     def reset_session(self) -> None:
-        """Clear the mailbox, and forget the session that owned the lock znode."""
+        """Discard all pending events, and forget which ZooKeeper session held the lock."""
         self.clear_mailbox()
         self.session = None
 
@@ -120,6 +121,7 @@ class LockHolderClient(RecipeClient):
         return self.settings.parts > 1 and self.session_lost
 
     def _is_own_session_end(self, event: Op) -> bool:
+        """Return whether `event` reports the end of the ZooKeeper session that holds the lock."""
         return (
             self.session is not None
             and is_session_end(event)
@@ -129,7 +131,7 @@ class LockHolderClient(RecipeClient):
     # --- the operations
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Dispatch `op`. Operations other than `acquire` and `prepare` fail without the lock."""
+        """Run a lock operation. All but `acquire` and `prepare` fail unless the lock is held."""
         if op.f == "acquire":
             return (yield from self.acquire(op))
         if op.f == "prepare":
@@ -153,7 +155,10 @@ class LockHolderClient(RecipeClient):
         return ok(op)
 
     def acquire(self, op: Op) -> RecipeCoroutine:
-        """Acquire the lock, and complete with the token and the request and event counts."""
+        """Acquire the lock, and return a completion that holds the fencing token.
+
+        The completion also counts the ZooKeeper requests and watch events that this took.
+        """
         raise NotImplementedError
 
     def release(self, op: Op) -> RecipeCoroutine:
@@ -192,6 +197,7 @@ class LockHolderClient(RecipeClient):
         return complete_ok(op, [self.token, op.value], last_result)
 
     def _complete_interrupted_write(self, op: Op, parts_written: int) -> Op:
+        """Complete a write whose session ended: fail if no znode was written, otherwise info."""
         if not parts_written:
             return fail(op, ["unavailable", "the session had ended, so the lock was lost"])
         return info(
@@ -203,7 +209,10 @@ class LockHolderClient(RecipeClient):
         )
 
     def read(self, op: Op) -> RecipeCoroutine:
-        """Read the values of all protected znodes, in write order, with None if missing."""
+        """Read the znodes that the lock protects, and complete with the list of their values.
+
+        A missing znode has the value None.
+        """
         values = []
         for path in self.protected_paths(op):
             last_result = yield from self.read_znode(path)
@@ -255,7 +264,10 @@ class LockHolderClient(RecipeClient):
         return response
 
     def write_znode(self, path: str, value: Any) -> RecipeSubroutine:
-        """Set a znode to `[token, value]`. With fencing, fail if it already has a newer token."""
+        """Write `[fencing token, value]` to a znode, and return the last response.
+
+        If fencing is enabled, the write fails if the znode already holds a newer token.
+        """
         assert self.token is not None
         for _ in range(MAX_STEP_ATTEMPTS):
             response = yield from self.read_znode(path)
@@ -356,7 +368,7 @@ class LockOpGenerator:
         self._key_by_process: dict[Any, Any] = {}  # The lock that each process holds or awaits.
 
     def __call__(self, ctx: gen.Context) -> Op | None:
-        """Return the next operation of a random free process, starting a cycle if it is idle."""
+        """Return a free client's next lock operation: acquire, protected work, or release."""
         free = [ctx.processes[bit] for bit in bit_indices(ctx.free & ~NEMESIS_BIT)]
         process = free[ctx.pick_index(len(free))]
         if (op := self.next_op_for(process)) is not None:
@@ -364,13 +376,16 @@ class LockOpGenerator:
         return self.start_acquire(process, self._keys[int(self._rng.random() * len(self._keys))])
 
     def start_acquire(self, process: Any, key: Any) -> Op:
-        """Start a cycle for `process`, and return its operation to acquire the lock `key`."""
+        """Return an operation in which `process` acquires the lock `key`.
+
+        This starts a new sequence of acquire, critical section and release for the process.
+        """
         self._key_by_process[process] = key
         self._remaining_ops[process] = [self.acquire_f]  # Replaced when the acquire completes.
         return invoke(self.acquire_f, process=process, key=key)
 
     def next_op_for(self, process: Any) -> Op | None:
-        """Return the next operation in the cycle of `process`, or None if it is idle."""
+        """Return the next operation of `process` on its current lock, or None if it has none."""
         if not self._remaining_ops.get(process):
             return None
         f = self._remaining_ops[process][0]
@@ -378,7 +393,10 @@ class LockOpGenerator:
         return invoke(f, value, process=process, key=self._key_by_process[process])
 
     def on_event(self, event: Op) -> None:
-        """Advance a process's cycle, or end it after an unsuccessful acquire or any info."""
+        """Advance a process to its next lock operation when its current one completes.
+
+        After an unsuccessful acquire or any indeterminate outcome, the process starts over.
+        """
         process = event.process
         if event.type == INVOKE or not isinstance(process, int):
             return
@@ -392,7 +410,7 @@ class LockOpGenerator:
             self._remaining_ops[process] = self._remaining_ops[process][1:]
 
     def abandon_cycle(self, process: Any) -> None:
-        """End the current cycle of `process`, so that it starts a new one."""
+        """Drop the remaining operations of `process` on its lock, so that it acquires again."""
         self._remaining_ops.pop(process, None)
 
     def next_final_release(self, ctx: gen.Context) -> Op | None:
@@ -419,7 +437,7 @@ class FinalLockOpGenerator:
         self._pending_keys = [key for key in keys for _ in range(FINAL_ACQUIRE_ATTEMPTS)]
 
     def __call__(self, ctx: gen.Context) -> Op | None:
-        """Return the thread's next operation, or None when no lock remains to be tried."""
+        """Return the next operation of the final use of each lock, or None when all are done."""
         process = next(ctx.processes[bit] for bit in bit_indices(ctx.free))
         if (op := self._lock_ops.next_op_for(process)) is not None:
             return op
@@ -428,14 +446,14 @@ class FinalLockOpGenerator:
         return self._lock_ops.start_acquire(process, self._pending_keys.pop(0))
 
     def on_event(self, event: Op) -> None:
-        """Advance the cycle, and cancel the remaining attempts on a lock once it is acquired."""
+        """Track a completed lock operation, and stop retrying a lock once it is acquired."""
         self._lock_ops.on_event(event)
         if event.f == self._lock_ops.acquire_f and event.type == OK:
             self._pending_keys = [key for key in self._pending_keys if key != event.key]
 
 
 def final_lock_generator(lock_ops: LockOpGenerator, keys: Sequence[Any]) -> gen.Generator:
-    """Return the final generator, which releases all held locks and then uses each once more."""
+    """Return a generator for the end of a run: release all locks, then take each once more."""
     final_ops = FinalLockOpGenerator(lock_ops, keys)
     return gen.phases(
         gen.to_generator(lock_ops.next_final_release),

@@ -51,7 +51,7 @@ class ElectionCandidate(ScalableLock):
 
     @property
     def must_stop(self) -> bool:
-        """Whether the session has ended, in which case a leader always stops."""
+        """Whether this client must stop acting as leader, because its ZooKeeper session ended."""
         return self.session_lost
 
     def run(self, op: Op, now: int) -> RecipeCoroutine:
@@ -73,6 +73,7 @@ class ElectionCandidate(ScalableLock):
         return self._step_down(op) if completion.type == FAIL else completion
 
     def _step_down(self, op: Op) -> Op:
+        """Give up leadership, and fail `op` because this client is no longer the leader."""
         self.token = None
         return fail(op, ["unavailable", NOT_LEADER_MESSAGE])
 
@@ -84,7 +85,7 @@ class ElectionOpGenerator(LockOpGenerator):
     release_f = "resign"
 
     def on_event(self, event: Op) -> None:
-        """Advance the cycle, and skip the rest of it if the leader has lost its session."""
+        """Advance a process to its next operation. A deposed leader runs for election again."""
         super().on_event(event)
         has_stopped = event.error in (
             ["unavailable", NOT_LEADER_MESSAGE],

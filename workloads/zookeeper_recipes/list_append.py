@@ -91,9 +91,10 @@ class ListAppendClient(RecipeClient):
     def build_multi_ops(
         self, reads: Mapping[Any, Op], lists: Mapping[Any, Sequence[Any]]
     ) -> list[Any]:
-        """Return the multi's operations: writes of the modified `lists`, and checks of the rest.
+        """Return the operations of the ZooKeeper `multi` that commits a transaction.
 
-        A key whose znode was missing in `reads` gets a create.
+        Each key in `reads` gets a version-checked write if it is among the modified `lists`, a
+        create if its znode was missing, and otherwise only a version check.
         """
         multi_ops: list[Any] = []
         for key, response in reads.items():

@@ -92,7 +92,10 @@ class SimpleLock(WatchingLockClient):
     """A lock that is a single ephemeral znode. All waiters retry when it is deleted."""
 
     def acquire(self, op: Op) -> RecipeCoroutine:
-        """Create the lock's znode, or fail as `busy` after the retry timeout."""
+        """Take the lock by creating its znode. If it is held, wait for its deletion and retry.
+
+        Fails as `busy` after the retry timeout.
+        """
         self.reset_session()
         path, deadline = simple_lock_path(op.key), self.now + self.settings.retry_timeout
         while self.now < deadline:
@@ -142,7 +145,7 @@ class ScalableLock(WatchingLockClient):
         return sorted(names, key=_sequence_suffix)
 
     def acquire(self, op: Op) -> RecipeCoroutine:
-        """Join the queue, and wait until the client's znode is first.
+        """Take the lock by joining its queue of znodes, and waiting to be first in that queue.
 
         After the retry timeout, leave the queue and fail as `busy`.
         """
@@ -177,7 +180,7 @@ class ScalableLock(WatchingLockClient):
         return (yield from self.abandon_wait(op))
 
     def prepare(self, op: Op) -> RecipeCoroutine:
-        """Create the parent of the queue."""
+        """Create the znode under which clients queue for the lock, if it is missing."""
         return (yield from create_if_missing(op, self.parent_path(op.key)))
 
     def enqueue(self, key: Any, deadline: int) -> RecipeSubroutine:
@@ -222,9 +225,10 @@ class ScalableLock(WatchingLockClient):
         )
 
     def find_orphans(self, names: list[str]) -> list[str]:
-        """Return the znodes in `names` that this client's earlier attempts left behind.
+        """Return the znodes in `names` that this client created, other than its current one.
 
-        A create can take effect long after it was sent.
+        They were left by earlier attempts to take the lock, because a create can take effect long
+        after it was sent.
         """
         return [
             name for name in names if self.is_own_znode(name) and name != znode_name(self.own_path)
@@ -235,7 +239,10 @@ class ScalableLock(WatchingLockClient):
         return name.startswith(f"{self.client_id}.")
 
     def delete_znodes(self, key: Any, names: list[str], last_result: Op) -> RecipeSubroutine:
-        """Delete `names` from the queue, and return the last result, or `last_result` if none."""
+        """Delete the znodes `names` from the queue of the lock `key`.
+
+        Returns the response to the last delete, or `last_result` if `names` is empty.
+        """
         for name in names:
             last_result = yield SubOp("delete", [f"{self.parent_path(key)}/{name}", ANY_VERSION])
         return last_result
@@ -306,6 +313,10 @@ def _match_deletion(path: str) -> Callable[[Op], bool]:
 
 
 def _complete_release(op: Op, deleted: Op, requests: int) -> Op:
+    """Return a lock release's completion, given the response to deleting the lock's znode.
+
+    `requests` is the number of ZooKeeper requests that the release needed.
+    """
     if deleted.type == OK:
         return complete_ok(op, {"requests": requests}, deleted)
     if deleted.type == INFO:
@@ -376,6 +387,7 @@ def lock(options: LockRecipeOptions, *, nodes: Sequence[NodeId], rng: Random) ->
 
 
 def _critical_section_ops(options: LockRecipeOptions) -> list[str]:
+    """Return the names of the operations that a client performs while it holds the lock."""
     writes = ["write"] * options.writes
     if options.parts == 1:
         return writes

@@ -19,7 +19,7 @@ class RecipeOptions(WorkloadOptions):
     bug: str | None = None
 
     def system_options(self) -> dict[str, str]:
-        """Return the options that the recipe sets on the system."""
+        """Return the options to pass to the system under test: the clients' session timeout."""
         return {"session_timeout": serialize_duration(self.session)}
 
 

@@ -87,6 +87,7 @@ class QueueRecipeClient(RecipeClient):
         self.settings = settings
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
+        """Put an item into the queue or take one from it, depending on `op.f`."""
         self.clear_mailbox()
         deadline = now + self.settings.retry_timeout
         return (yield from self.put(op, deadline) if op.f == "put" else self.take(op, deadline))
@@ -94,7 +95,10 @@ class QueueRecipeClient(RecipeClient):
     # --- producers
 
     def put(self, op: Op, deadline: Nanos) -> RecipeCoroutine:
-        """Create an item, and complete with `[sequence_number, value]` at the item's czxid."""
+        """Add an item to the queue, and complete with `[sequence_number, value]`.
+
+        The completion's position is the zxid at which the item's znode was created.
+        """
         created = yield from self.create_item(op)
         while created.type != OK and self.now < deadline:
             if created.code == "no-node":
@@ -140,7 +144,10 @@ class QueueRecipeClient(RecipeClient):
         return fail(op, ["busy", "every attempt conflicted, or the service was unavailable"])
 
     def list_items(self, op: Op, sync: bool) -> RecipeSubroutine:
-        """List the queue's items: after a sync in the same session if `sync`, else with a watch."""
+        """List the znodes in the queue `op.key`, and return the `getChildren` response.
+
+        If `sync` is true, sync first so that the list is up to date. Otherwise set a watch.
+        """
         path = queue_path(op.key)
         if not sync:
             children: Op = yield SubOp("getChildren", [path, True])

@@ -43,11 +43,11 @@ def write_anomalies(
     faults: Sequence[FaultInterval],
     render_errors: RenderErrorLog,
 ) -> list[RenderedAnomaly]:
-    """Write a plot and an interactive page for each anomaly, and return them for the run's page.
+    """Write a plot and an interactive page for each anomaly, and return their titles and paths.
 
     The files are anomalies/<key or number>.svg and .html. The first anomaly also gets a PNG, which
-    is the run's thumbnail, and messages.svg if the run logged its messages. Several pages get an
-    index.html. An invariant violation comes first, as anomalies/invariants.svg.
+    is the run's thumbnail, and messages.svg if the run logged its messages. If there are several
+    pages, index.html lists them. An invariant violation comes first, as anomalies/invariants.svg.
     """
     anomalies = [
         (name, anomaly)
@@ -143,6 +143,7 @@ def _plot_invariant_violation(
 
 
 def _describe_call(call: Call, timed: bool) -> str:
+    """Describe an operation in one line, with its client, node and (if `timed`) interval."""
     interval = f", {format_call_interval(call)}" if timed else ""
     return f"{format_call_label(call)} ({format_route(call)}{interval})"
 
@@ -157,6 +158,7 @@ def _remove_old_output(directory: Path) -> None:
 
 
 def _format_title(check_name: str, anomaly: Anomaly) -> str:
+    """Return the title of an anomaly's plot and page: its headline, followed by its key if any."""
     text = anomaly.headline or describe_verdict(check_name, Verdict.INVALID)
     key = "" if anomaly.key is None else f" · key {format_unquoted(anomaly.key)}"
     return capitalize_sentence(sanitize_line(text)) + key

@@ -126,7 +126,7 @@ def render_anomaly_page(
 
 
 def encode_viewer_data(viewer_data: ViewerData) -> Markup:
-    """Encode the viewer's data as JSON that is safe to embed in a script element."""
+    """Encode the data for an anomaly page's script as JSON that is safe in a script element."""
     from markupsafe import Markup
 
     text = _ENCODER.encode(viewer_data).decode()
@@ -161,6 +161,7 @@ def describe_omitted_ops(selection: PageSelection, total_ops: int) -> str:
 
 
 def _read_asset(name: str) -> str:
+    """Return the text of a CSS or JavaScript file in the templates directory."""
     return (TEMPLATES_DIR / name).read_text(encoding="utf-8")
 
 
@@ -185,7 +186,7 @@ def _list_anomaly_facts(
     if anomaly.start_states:
         facts.append(
             (
-                "state before them",
+                "state before these operations",
                 " or ".join(sanitize_line(state) for state in anomaly.start_states),
             )
         )
@@ -193,6 +194,7 @@ def _list_anomaly_facts(
 
 
 def _summarize_call(call: Call) -> dict[str, Any]:
+    """Return an operation's history index, description and client, for an HTML template."""
     return {
         "op": call.invoke.index,
         "description": format_call_label(call),
@@ -203,7 +205,10 @@ def _summarize_call(call: Call) -> dict[str, Any]:
 def _tabulate_linearization(
     index: int, linearization: Any, calls: Mapping[int, Call]
 ) -> dict[str, Any]:
-    """Return the template data for a partial linearization's table, which needs no JavaScript."""
+    """Return the template data for the static HTML table that shows a partial linearization.
+
+    `index` is its position among the anomaly's partial linearizations.
+    """
     end = len(linearization.steps)
     return {
         "number": index + 1,
@@ -361,6 +366,10 @@ def _describe_edge(edge: DependencyEdge) -> str:
 
 
 def _collect_counterexample_ops(anomaly: Anomaly) -> set[int]:
+    """Return the history indices of all operations in an anomaly's counterexample.
+
+    This includes the compare-and-sets that are collapsed into a single edge.
+    """
     return {
         anomaly.violating_op,
         *anomaly.counterexample,
@@ -371,7 +380,7 @@ def _collect_counterexample_ops(anomaly: Anomaly) -> set[int]:
 def _build_lanes(
     calls: Sequence[Call], emphasis: Mapping[int, int], window: tuple[Nanos, Nanos]
 ) -> tuple[tuple[ViewerLane, ...], dict[Any, int]]:
-    """Return a lane for each process, in process order, and a map from process to lane index."""
+    """Build a timeline row (lane) for each client process, and a map from process to row index."""
     by_process: dict[Any, list[Call]] = {}
     for call in calls:
         by_process.setdefault(call.invoke.process, []).append(call)
@@ -395,6 +404,11 @@ def _build_operation(
     emphasis: Mapping[int, int],
     positions: Mapping[int, str],
 ) -> ViewerOperation:
+    """Convert a call to the form in which an anomaly page's script draws it.
+
+    `lane_indices` maps processes to timeline rows. `emphasis` and `positions` map history indices
+    to highlight levels and to labels for positions in the system's own order.
+    """
     op = call.invoke
     position = positions.get(op.index, "")
     return ViewerOperation(
@@ -505,9 +519,10 @@ class PageSelection(Struct, frozen=True):
 
 
 def select_page_calls(anomaly: Anomaly, calls: Mapping[int, Call]) -> PageSelection:
-    """Select the anomaly's operations, and those on the same key nearest to the violation.
+    """Select the operations that an anomaly's page shows.
 
-    Other operations are added up to MAX_OPS operations and MAX_LANES lanes.
+    The anomaly's own operations are always included. Others on the same key are added, nearest to
+    the violation first, up to MAX_OPS operations of MAX_LANES processes.
     """
     involved = collect_involved_ops(anomaly, calls)
     involved_calls = [calls[i] for i in sorted(involved)]
@@ -555,6 +570,7 @@ def _select_same_key_calls(
 
 
 def _get_end_time(call: Call, default: Nanos) -> Nanos:
+    """Return when a call completed, or `default` if its outcome is indeterminate."""
     end = get_return_time(call)
     return default if end is None else end
 
@@ -670,6 +686,7 @@ def build_cycle_steps(anomaly: Anomaly, calls: Mapping[int, Call]) -> list[Depen
 
 
 def _build_cycle_step(call: Call, edge: DependencyEdge | None) -> DependencyCycleStep:
+    """Describe one operation of a dependency cycle, and its `edge` to the next operation."""
     kind = edge.kind if edge is not None else ""
     _, edge_name, meaning = EDGE_STYLES.get(kind, DEFAULT_EDGE_STYLE)
     reason = sanitize_line(edge.label) if edge is not None and edge.label else meaning

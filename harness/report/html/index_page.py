@@ -142,9 +142,13 @@ def _build_run_row(results_dir: Path, run: SavedRunSummary) -> RunTableRow:
 
 
 def _format_href(results_dir: Path, path: Path) -> str:
+    """Return `path` as a percent-encoded URL that is relative to `results_dir`."""
     return quote(os.fsencode(path.relative_to(results_dir)))
 
 
 def _get_safe_url(group: FailureGroup) -> str:
-    """Return a group's link if it is an HTTP(S) URL, or "". Other schemes could run a script."""
+    """Return the URL of a failure group's issue, or "" unless it is HTTP or HTTPS.
+
+    A URL with another scheme could run a script.
+    """
     return group.link if group.link.startswith(("https://", "http://")) else ""

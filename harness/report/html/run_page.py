@@ -366,10 +366,10 @@ def _embed_svg(run_dir: Path, svg_path: Path | None, id_prefix: str, alt_text: s
 
 
 def describe_outages(history: History) -> dict[int, str]:
-    """Map the time of each fault's start and end to a description of the outages around it.
+    """Describe how long clients went unserved when each fault started and ended.
 
-    A description gives the longest outage of each operation type, longest first: "write 712 ms,
-    read 24 ms".
+    The result maps the time of each start or end, in nanoseconds, to the longest outage of each
+    operation type, as in "write 712 ms, read 24 ms".
     """
     descriptions: dict[int, str] = {}
     for stall in find_fault_impacts(history, list_fault_bands(history)):
@@ -387,7 +387,10 @@ def describe_outages(history: History) -> dict[int, str]:
 
 
 def describe_recovery_times(outcomes: Mapping[str, CheckOutcome]) -> list[str]:
-    """Return a line with the `availability` check's outage times for each fault and target."""
+    """Return a line for each type of fault that says how long it left clients unserved.
+
+    The durations come from the `availability` check.
+    """
     data = _to_builtins(outcomes["availability"].data) if "availability" in outcomes else {}
     outage_stats = data.get("without_ok") or {}
     return [
@@ -397,6 +400,7 @@ def describe_recovery_times(outcomes: Mapping[str, CheckOutcome]) -> list[str]:
 
 
 def _describe_recovery(fault_name: str, metrics: Mapping[str, Any]) -> str:
+    """Format how often a fault occurred, and the median and longest outage per operation type."""
     op_names = [
         field.removesuffix("_median_ns") for field in metrics if field.endswith("_median_ns")
     ]
@@ -417,6 +421,10 @@ FAULT_STATE_LABELS = {"installed": "applied", "healed": "healed", "skipped": "sk
 
 
 def _build_fault_row(event: NemesisEvent, outages: Mapping[int, str]) -> dict[str, str]:
+    """Return the cells of a nemesis event's row in the HTML report's table of faults.
+
+    `outages` maps the times of events to descriptions of the outages that followed.
+    """
     kind = find_fault_kind(event.f)
     is_start = kind is not None and event.f in kind.start_ops
     skipped_class = "bad" if is_start else ""  # A skipped end operation is harmless.
@@ -443,14 +451,17 @@ def _build_fault_row(event: NemesisEvent, outages: Mapping[int, str]) -> dict[st
 
 
 def _format_counter(name: str, value: Any) -> str:
-    """Format one evidence counter. Names that end in "_ms" are durations: "moved 3.443 s"."""
+    """Format one measurement of a fault's effect, as in "dropped 214" or "moved 3.443 s".
+
+    A `name` that ends in "_ms" denotes a duration.
+    """
     if name.endswith("_ms") and isinstance(value, int):
         return f"{name.removesuffix('_ms')} {format_duration(value * MS)}"
     return f"{name} {format_unquoted(value, 60)}"
 
 
 def format_evidence(evidence: Mapping[str, Any]) -> str:
-    """Format a fault's evidence counters on one line. Nested ones are prefixed by their key.
+    """Format the measurements of a fault's effect on one line, including nested ones.
 
     >>> format_evidence({"dropped": 214, "moved_ms": 3443})
     'dropped 214, moved 3.443 s'

@@ -155,6 +155,7 @@ class _AnomalyPlot:
         return self.left if time < start else self.right if time > end else self.scale(time)
 
     def _draw_header(self, title: str, sentence: Sequence[str], notes: Sequence[str]) -> None:
+        """Draw the title, the lines of the anomaly's description (`sentence`), and notes."""
         axes = self.axes
         axes.add_patch(_make_rectangle(_MARGIN, 18, 5, 18, RED, "none", 0))
         text = truncate_to_width(sanitize_line(title), WIDTH - 2 * _MARGIN - 14, 15, "bold")
@@ -185,6 +186,7 @@ class _AnomalyPlot:
                 self.axes.plot([_MARGIN, self.right], [y, y], color=GRID_COLOR, lw=0.5, zorder=0.4)
 
     def _draw_lane(self, lane: Swimlane, top: float, height: float) -> None:
+        """Draw one client process's row: its label, operations and observed events."""
         has_tag = any(bar.call.invoke.index == self.anomaly.violating_op for bar in lane.bars)
         marks = [mark for mark in self.marks if mark.process == lane.process]
         space_below = (_TAG_HEIGHT if has_tag else 0) + (_MARK_HEIGHT if marks else 0)
@@ -204,7 +206,7 @@ class _AnomalyPlot:
             self._draw_marks(marks, y + _BAR_HEIGHT / 2 + space_below - _MARK_HEIGHT / 2)
 
     def _draw_marks(self, marks: Sequence[ObservationMark], y: float) -> None:
-        """Draw the events that the lane's session observed, in a row below its bars."""
+        """Draw markers for one client's watch and session events, at height `y`."""
         highlighted = self.anomaly.observations
         for placement in lay_out_marks(
             marks, self._time_to_x, (self.left, self.right), 7.5, highlighted
@@ -222,6 +224,7 @@ class _AnomalyPlot:
                 self.axes.text(placement.text_x, y, placement.text, size=7.5, va="center", **style)
 
     def _draw_bar(self, bar: OperationBar, y: float) -> None:
+        """Draw an operation as a horizontal bar, highlighted if it is in the counterexample."""
         index = bar.call.invoke.index
         is_bold, is_violation = index in self.counterexample, index == self.anomaly.violating_op
         color = OUTCOME_COLORS[bar.call.outcome]
@@ -278,7 +281,7 @@ class _AnomalyPlot:
         self.axes.text(x + tag_width / 2, top + 6.5, text, size=8, weight="bold", **style)
 
     def _draw_violation_guides(self, bar: OperationBar, y: float) -> None:
-        """Draw vertical guides at the violating operation's start and end, sparing its labels."""
+        """Draw vertical dashed lines at the start and end of the violating operation."""
         label_top = y - _BAR_HEIGHT / 2 - _ROW_HEIGHT * (max(bar.text_row, 0) + 1)
         for x in [bar.x0] if bar.is_open else [bar.x0, bar.x1]:
             for y_range in (
@@ -310,6 +313,7 @@ class _AnomalyPlot:
                 self._draw_gap_label(text, xa, xb, y + 26)
 
     def _draw_gap_label(self, text: str, x0: float, x1: float, y: float) -> None:
+        """Label the time axis between `x0` and `x1` with the duration `text`."""
         half_width = measure_text(text, 7.5) / 2 + 3
         middle = (x0 + x1) / 2
         for a, b in ((x0 + 1, middle - half_width), (x1 - 1, middle + half_width)):
@@ -318,6 +322,7 @@ class _AnomalyPlot:
         self.axes.text(middle, y, text, size=7.5, ha="center", va="center", color=MUTED_COLOR)
 
     def _draw_footer(self, shown_count: int) -> None:
+        """Draw the legend and footnotes. `shown_count` is the number of operations in the plot."""
         axes, y = self.axes, self.lanes_bottom + 46
         x = self.left
         outcomes = {bar.call.outcome for lane in self.lanes for bar in lane.bars}
@@ -373,6 +378,7 @@ def _format_counterexample_note(anomaly: Anomaly, shown_count: int) -> str:
 
 
 def _format_op_count_note(shown_count: int, total: int) -> str:
+    """Return the footnote that says how many of the time window's operations are plotted."""
     if shown_count >= total:
         return "all operations in this window are shown"
     return f"{shown_count} of {total} operations in this window are shown"
@@ -392,7 +398,7 @@ def _select_fault_rows(
 
 
 def _add_start_to_label(band: FaultInterval, start: Nanos) -> FaultInterval:
-    """Append the band's start time to its label if the band began before `start`."""
+    """Append ", since <time>" to a fault's label if the fault began before the plot's `start`."""
     if band.start >= start:
         return band
     since = format_time(band.start) if band.start else "the start"
@@ -427,6 +433,7 @@ def _build_window_scale(
     left: float,
     right: float,
 ) -> PiecewiseTimeScale:
+    """Map the time `window` onto x from `left` to `right`, keeping the counterexample legible."""
     calls = [call for call in shown_calls if call.invoke.index in counterexample]
     ends = [end for call in calls if (end := get_return_time(call)) is not None]
     return build_time_scale([*window, *(call.invoke.time for call in calls), *ends], left, right)
@@ -438,7 +445,11 @@ def _compute_lane_heights(
     marked_processes: frozenset[int],
     available_height: float,
 ) -> list[float]:
-    """Return each lane's height in points: its minimum, plus a capped part of the spare height."""
+    """Return the height in points of each client's row in the anomaly plot.
+
+    Each row gets the height that its contents need, plus a limited share of the unused
+    `available_height`. Rows of `marked_processes` need extra space for event markers.
+    """
     min_heights = []
     for lane in lanes:
         space_below = (
@@ -471,6 +482,7 @@ def _make_rounded_bar(
     alpha: float,
     zorder: float,
 ) -> Any:
+    """Create a Matplotlib patch: a rounded rectangle from `x0` to `x1`, centered on `y`."""
     from matplotlib.patches import FancyBboxPatch
 
     radius = min(3.0, (x1 - x0) / 2.2)

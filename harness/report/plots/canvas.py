@@ -90,6 +90,7 @@ def add_point_axes(figure: Figure, x: float, y: float, width: float, height: flo
 
 @cache
 def _get_renderer() -> Any:
+    """Return a cached Matplotlib renderer that is used only to measure text."""
     from matplotlib.backends.backend_agg import RendererAgg
 
     return RendererAgg(1, 1, 72)  # type: ignore[no-untyped-call]

@@ -159,7 +159,11 @@ def _describe_step(step: TraceStep) -> list[Sequence[str]]:
 
 
 def _join_to_width(parts: Sequence[str], max_width: float, weight: str) -> str:
-    """Join as many whole parts as fit in `max_width` points, eliding nested values first."""
+    """Join as many phrases as fit in `max_width` points, with semicolons.
+
+    If the text is too wide, values in nested brackets are shortened before phrases are dropped.
+    `weight` is the font weight.
+    """
     parts = [sanitize_line(part[: 4 * MAX_LINE_CHARS]) for part in parts[:MAX_PARTS_PER_LINE]]
     if measure_text("; ".join(parts)[:MAX_LINE_CHARS], FONT_SIZE, weight) > max_width:
         parts = [_elide_nested(part) for part in parts]

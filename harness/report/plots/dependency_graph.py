@@ -24,12 +24,12 @@ EDGE_STYLES: dict[str, tuple[str, str, str]] = {  # kind: (color, name, meaning)
     "rt": (MUTED_COLOR, "real time", "had returned before the other was called"),
     "process": ("#1F7A33", "process order", "was done earlier by the same process"),
     "wr": ("#0B63CE", "read from", "wrote the value that the other read"),
-    "ww": ("#111111", "version order", "wrote the value before the other's"),
+    "ww": ("#111111", "version order", "wrote an earlier version than the other operation"),
     "zxid": ("#111111", "zxid order", "has the lower zxid"),
     "rw": (RED, "overwritten", "read a value that the other replaced"),
     # The equivalents for queues, sets, lists, counters and locks.
-    "taken": ("#0B63CE", "taken", "put in what the other took out"),
-    "seen": ("#0B63CE", "seen", "the other saw its effect"),
+    "taken": ("#0B63CE", "taken", "added the item that the other operation removed"),
+    "seen": ("#0B63CE", "seen", "had an effect that the other operation saw"),
     "order": ("#111111", "order", "took effect before the other"),
     "unseen": (RED, "not seen", "did not see the effect of the other"),
 }
@@ -92,7 +92,11 @@ def find_shortest_cycle(anomaly: Anomaly) -> list[int]:
 
 
 def select_graph_nodes(anomaly: Anomaly, calls: Mapping[int, Call]) -> list[int]:
-    """Return the indices of the operations to draw: the whole cycle, then others to MAX_NODES."""
+    """Return the history indices of the operations to draw in an anomaly's dependency graph.
+
+    The shortest cycle is always included. Other counterexample operations are added until there are
+    MAX_NODES.
+    """
     cycle = find_shortest_cycle(anomaly)
     capacity = MAX_NODES - len(cycle)
     others = {i: call for i, call in calls.items() if i not in cycle}
@@ -110,9 +114,9 @@ def draw_dependency_graph(
     left, top, right, bottom = bounds
     nodes, cycle = select_graph_nodes(anomaly, calls), find_shortest_cycle(anomaly)
     edges = _select_edges(anomaly, nodes)
-    title = "What forces the contradiction" if cycle else "The operations involved"
+    title = "Dependencies that form a contradiction" if cycle else "The operations involved"
     axes.text(left, top + 8, title, size=10.5, weight="bold", va="center")
-    note = "each arrow starts at what must come first"
+    note = "arrows show the required order of operations"
     note += "; the thick ones form a cycle" if cycle else ""
     if len(nodes) < len({*anomaly.counterexample, anomaly.violating_op}):
         note += f"; {len(nodes)} of {len({*anomaly.counterexample, anomaly.violating_op})} drawn"
@@ -157,10 +161,10 @@ def lay_out_nodes(
     cycle_length: int,
     area: tuple[float, float, float, float],
 ) -> dict[int, BoundingBox]:
-    """Return a box within `area` for each operation.
+    """Position a box within `area` for each operation of a dependency graph, by history index.
 
     The first `cycle_length` nodes form the cycle, and are placed clockwise in two columns. The
-    others are ordered to minimize crossings.
+    others are ordered to minimize edge crossings.
     """
     if not cycle_length:
         return _lay_out_by_invocation(sorted(nodes), calls, area)
@@ -175,7 +179,10 @@ def lay_out_nodes(
 def _lay_out_by_invocation(
     nodes: Sequence[int], calls: Mapping[int, Call], area: tuple[float, float, float, float]
 ) -> dict[int, BoundingBox]:
-    """Place operations from top to bottom in invocation order, in two columns if over five."""
+    """Position a box for each operation, from top to bottom in invocation order.
+
+    More than five operations are split into two columns.
+    """
     left, top, right, bottom = area
     count = len(nodes) if len(nodes) <= 5 else ceil(len(nodes) / 2)
     columns = [nodes[:count], nodes[count:]] if count < len(nodes) else [nodes]
@@ -196,6 +203,7 @@ def _lay_out_clockwise(
     calls: Mapping[int, Call],
     area: tuple[float, float, float, float],
 ) -> dict[int, BoundingBox]:
+    """Position a box for each operation of a dependency graph, clockwise in two columns."""
     left, top, right, bottom = area
     widths = {n: min(_measure_node(calls[n]), (right - left) * 0.42) for n in nodes}
     count = ceil(len(nodes) / 2) if len(nodes) > 1 else 0
@@ -233,6 +241,7 @@ def _compute_layout_cost(
 
 
 def _segments_intersect(a: BoundingBox, b: BoundingBox, c: BoundingBox, d: BoundingBox) -> bool:
+    """Return whether the line between the centers of `a` and `b` crosses that of `c` and `d`."""
     if a in (c, d) or b in (c, d):
         return False
 
@@ -245,6 +254,7 @@ def _segments_intersect(a: BoundingBox, b: BoundingBox, c: BoundingBox, d: Bound
 
 
 def _measure_node(call: Call) -> float:
+    """Return the width in points of an operation's box in the dependency graph."""
     title_width = measure_text(format_call_label(call), _FONT_SIZE, "bold")
     return (
         max(
@@ -274,6 +284,7 @@ DEFAULT_NODE_STYLE = GraphNodeStyle("white", TEXT_COLOR, 1.2)
 def _draw_node(
     axes: Axes, call: Call, box: BoundingBox, node_style: GraphNodeStyle, position: str
 ) -> None:
+    """Draw an operation's labeled box. `position` is its place in the system's own order, or ""."""
     from matplotlib.patches import FancyBboxPatch
 
     axes.add_patch(
@@ -324,9 +335,9 @@ def _route_edges(
     boxes: Mapping[int, BoundingBox],
     area: tuple[float, float, float, float],
 ) -> list[list[Point]]:
-    """Return a curve for each edge, from the center of one box to the center of the other.
+    """Return a curve for each edge, from the center of its source's box to that of its target's.
 
-    Each curve avoids the other boxes and, where possible, the earlier curves.
+    Each curve avoids all other boxes and, where possible, the curves of earlier edges.
     """
     curves: list[list[Point]] = []
     detours = 0
@@ -360,7 +371,7 @@ def _intersects_boxes(line: Sequence[Point], boxes: Sequence[BoundingBox]) -> bo
 def _route_around_boxes(
     a: BoundingBox, b: BoundingBox, boxes: Sequence[BoundingBox], margin: float
 ) -> list[Point]:
-    """Return the shortest path from `a` to `b` that passes the other boxes at `margin`.
+    """Return the shortest polyline from `a` to `b` that stays `margin` points away from `boxes`.
 
     Falls back to a straight line if there is no such path.
     """
@@ -387,6 +398,10 @@ def _compute_route_cost(
     earlier_curves: Sequence[Sequence[Point]],
     area: tuple[float, float, float, float],
 ) -> float:
+    """Score an edge's curve by how much it touches boxes and other curves, or leaves `area`.
+
+    Lower is better.
+    """
     left, top, right, bottom = area
     cost = 0.0
     for point in curve:
@@ -471,7 +486,7 @@ def _draw_edge_label(
     other_curves: Sequence[Sequence[Point]],
     area: tuple[float, float, float, float],
 ) -> BoundingBox:
-    """Draw an edge's label on or next to its curve, where it hides least, and return its box."""
+    """Draw an edge's label where it covers the least, and return the label's bounding box."""
     color = EDGE_STYLES.get(edge.kind, DEFAULT_EDGE_STYLE)[0]
     lines = wrap_to_width(_format_edge_label(edge), 118, _EDGE_FONT_SIZE, max_lines=3)
     w = max(measure_text(line, _EDGE_FONT_SIZE) for line in lines) + 8

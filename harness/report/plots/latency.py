@@ -55,6 +55,7 @@ def group_into_series(calls: Sequence[Call]) -> list[LatencySeries]:
 
 
 def _build_series(f: str, calls: Sequence[Call]) -> LatencySeries:
+    """Collect the start times, latencies and outcomes of `calls`, which have the type `f`."""
     rows = [(c.invoke.time, c.completion.time, c.outcome) for c in calls if c.completion]
     start = np.array([row[0] for row in rows], np.float64)
     end = np.array([row[1] for row in rows], np.float64)
@@ -93,6 +94,7 @@ def plot_latency(
 
 
 def _format_quantile(quantile: float) -> str:
+    """Return a quantile's legend label, such as "p95", or "slowest" for 1.0."""
     return "slowest" if quantile == 1.0 else f"p{quantile * 100:.0f}"
 
 
@@ -118,6 +120,7 @@ def _downsample(
 def _draw_points(
     panel: Axes, series: LatencySeries, sample: dict[str, Any], rasterized: bool
 ) -> None:
+    """Draw a latency dot for each operation in `sample`, which maps outcomes to series indices."""
     for order, (outcome, indices) in enumerate(sample.items()):
         panel.plot(
             series.start_times_s[indices],
@@ -183,6 +186,7 @@ def _draw_outages(panel: Axes, outages: Sequence[Outage], end: int) -> None:
 
 
 def _style_panel(panel: Axes, series: LatencySeries) -> None:
+    """Give a latency panel its logarithmic y axis, and a title with the count of each outcome."""
     from matplotlib.ticker import FuncFormatter, LogLocator, NullFormatter
 
     panel.set_yscale("log")

@@ -119,6 +119,7 @@ def _draw_header(axes: Axes, title: str, note: str, legend: Sequence[tuple[str, 
 
 
 def _style_panel(panel: Axes, is_last: bool) -> None:
+    """Set a panel's grid, borders and ticks. Only the bottom panel (`is_last`) gets time labels."""
     panel.grid(True, color=GRID_COLOR, lw=0.4, alpha=0.6)
     panel.set_axisbelow(True)
     for side in ("top", "right"):
@@ -187,12 +188,18 @@ def list_fault_bands(history: History) -> list[FaultInterval]:
 
 
 def list_background_bands(history: History) -> list[FaultInterval]:
-    """Return the fault and epoch intervals to draw behind a plot."""
+    """Return the intervals to show in a plot's background: faults, then the cluster's epochs.
+
+    An epoch is a period with one leader or configuration.
+    """
     return [*list_fault_bands(history), *fault_intervals.find_epoch_intervals(history)]
 
 
 def pack_into_rows(bands: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
-    """Pack bands into rows without overlaps. Each kind and package gets separate rows."""
+    """Arrange fault intervals in rows, so that no two in a row overlap in time.
+
+    Faults of different kinds, or from different nemesis packages, never share a row.
+    """
     by_kind: dict[tuple[str, str], list[list[FaultInterval]]] = {}
     for band in bands:
         kind_rows = by_kind.setdefault((band.kind, band.package), [])
@@ -207,7 +214,7 @@ def pack_into_rows(bands: Sequence[FaultInterval]) -> list[list[FaultInterval]]:
 def select_overlapping(
     bands: Sequence[FaultInterval], start: Nanos, end: Nanos
 ) -> list[FaultInterval]:
-    """Return the bands that overlap the time range from `start` to `end`."""
+    """Return the fault intervals that overlap the time range from `start` to `end`."""
     return [b for b in bands if b.start <= end and b.end >= start]
 
 
@@ -234,7 +241,10 @@ def draw_fault_strips(
     right: float,
     top: float,
 ) -> None:
-    """Draw each row of bands as a labeled strip, from `top` down. Coordinates are in points."""
+    """Draw each row of fault intervals as labeled, colored rectangles, from `top` downwards.
+
+    Coordinates are in points.
+    """
     for row_index, row in enumerate(rows):
         y = top + row_index * STRIP_HEIGHT
         spans = [_compute_x_range(band, time_to_x, left, right) for band in row]
@@ -253,10 +263,11 @@ def draw_fault_strips(
 def _draw_band_label(
     axes: Axes, band: FaultInterval, x_bounds: tuple[float, float, float, float], y: float
 ) -> float:
-    """Draw a band's label, and return the x coordinate where the band or its label ends.
+    """Draw the label of a fault's rectangle, and return the rightmost x that either occupies.
 
-    The label goes inside the band if it fits, or else to its right or left, or else is shortened.
-    `x_bounds` is (start of the free space, start of the band, its end, start of the next band).
+    The label goes inside the rectangle if it fits, or else to its right or left, or else is
+    shortened. `x_bounds` holds the start of the free space, the rectangle's start and end, and the
+    start of the next rectangle.
     """
     text = band.label
     free_x, x0, x1, next_x = x_bounds
@@ -304,6 +315,7 @@ def draw_fault_shading(
 def _compute_x_range(
     band: FaultInterval, time_to_x: Callable[[Nanos], float], left: float, right: float
 ) -> tuple[float, float]:
+    """Return the left and right x of a fault's rectangle, which is at least 2 points wide."""
     x0, x1 = time_to_x(band.start), time_to_x(band.end) if band.ended else right
     x1 = min(max(x1, x0 + 2), right)  # Keep even the shortest fault visible.
     return max(left, min(x0, x1 - 2)), x1

@@ -60,13 +60,17 @@ def plot_rate(path: Path, history: History, faults: Sequence[FaultInterval]) -> 
 
 
 def compute_active_seconds(all_series: Sequence[LatencySeries]) -> float:
-    """Return the seconds until the last completion, with each idle gap capped at one second."""
+    """Return a run's duration in seconds, excluding idle time.
+
+    A gap between two completed operations counts as at most one second.
+    """
     ends = [series.start_times_s + series.latencies_ns / SECOND for series in all_series]
     gaps = np.diff(np.sort(np.concatenate([np.zeros(1), *ends])))
     return max(float(np.minimum(gaps, IDLE_THRESHOLD / SECOND).sum()), 1e-6)
 
 
 def _draw_title(panel: Axes, series: LatencySeries, active_s: float) -> None:
+    """Title a panel with its rate of successful operations over `active_s` non-idle seconds."""
     rate = np.count_nonzero(series.outcomes == OK) / active_s
     draw_panel_title(panel, f"{series.f}: {_format_rate(rate)} ok per second, excluding idle time")
 
@@ -78,6 +82,7 @@ def _format_rate(rate: float) -> str:
 def _draw_stacked_rates(
     panel: Axes, series: LatencySeries, duration_s: float, bin_width_s: float
 ) -> None:
+    """Plot completions per second for one operation type, as stacked areas by outcome."""
     edges = np.arange(0, duration_s + bin_width_s, bin_width_s)
     if len(edges) < 2:
         edges = np.array([0.0, bin_width_s])

@@ -146,7 +146,10 @@ def _limit_messages(
 
 
 def _get_exchange_id(record: LoggedMessage) -> tuple[NodeId, NodeId, str]:
-    """Return an ID that a request shares with its reply. Other messages are identified by time."""
+    """Return `(requester, responder, message ID)`, which is equal for a request and its reply.
+
+    A message without an ID is identified by its send time.
+    """
     source, dest, body = record.by, record.message.dest, record.message.body
     if "in_reply_to" in body:
         return dest, source, str(body["in_reply_to"])
@@ -154,7 +157,7 @@ def _get_exchange_id(record: LoggedMessage) -> tuple[NodeId, NodeId, str]:
 
 
 def _get_endpoints(record: LoggedMessage) -> set[NodeId]:
-    """Return the lifelines that a message needs. A lost message needs only its sender's."""
+    """Return a message's sender and receiver, or only the sender if the message was lost."""
     return {record.by} if record.received is None else {record.by, record.message.dest}
 
 
@@ -167,17 +170,20 @@ def _get_client_id(call: Call) -> NodeId:
 
 
 def _belongs_to_call(record: LoggedMessage, call: Call) -> bool:
-    """Return whether a message was sent by or to the operation's client while it was pending."""
+    """Return whether the client of `call` sent or was sent a message while `call` was pending."""
     is_after_completion = call.completion is not None and record.sent > call.completion.time
     involves_client = _get_client_id(call) in (record.by, record.message.dest)
     return involves_client and call.invoke.time <= record.sent and not is_after_completion
 
 
 def _find_subjects(counterexample: Sequence[Call], key: Any) -> tuple[str, set[Any]]:
-    """Return a caption and the set of values that mark a message as relevant.
+    """Find the keys or values that a message must mention to be relevant to a counterexample.
 
-    The values are `key` if given, or else the operations' keys (including those in transactions),
-    or else the operations' arguments.
+    They are `key` if given, or else the operations' keys (including those in transactions), or else
+    the operations' arguments.
+
+    Returns:
+        A phrase that names them, for the plot's caption, and the set of them.
     """
     keys = [call.invoke.key for call in counterexample if call.invoke.key is not UNSET]
     values = [call.invoke.value for call in counterexample]
@@ -194,7 +200,7 @@ def _find_subjects(counterexample: Sequence[Call], key: Any) -> tuple[str, set[A
 
 
 def _iter_scalars(value: Any) -> Iterator[Any]:
-    """Yield the strings and numbers nested in a value, skipping envelope fields."""
+    """Yield the strings and numbers nested in a value, except message types and message IDs."""
     if isinstance(value, dict):
         for name, item in value.items():
             if name not in ENVELOPE_FIELDS:
@@ -266,7 +272,10 @@ class _SpacetimePlot:
         counterexample: Sequence[Call],
         faults: Sequence[FaultInterval],
     ) -> float:
-        """Assign a y coordinate to each event, and return the last one."""
+        """Assign a y coordinate to each start and end of a message, operation or fault.
+
+        Returns the y coordinate of the bottom row.
+        """
         rows = [
             (max(fault.start, self.start_time), TEXT_ROW_HEIGHT, ("fault", i))
             for i, fault in enumerate(faults)
@@ -334,7 +343,7 @@ class _SpacetimePlot:
             )
 
     def _draw_time_labels(self) -> None:
-        """Label the rows with times where they fit, and the breaks with their durations."""
+        """Write times in the left margin, and mark each long idle gap with its duration."""
         last_text, free_y = "", 0.0
         for time, y in self.times:
             if (text := format_time(time)) != last_text and y >= free_y:

@@ -132,7 +132,11 @@ def select_plot_calls(
 def fill_to_limits(
     required: Sequence[Call], candidates: Iterable[Call], max_ops: int, max_lanes: int
 ) -> list[Call]:
-    """Return `required` and as many leading `candidates` as the limits allow, by invocation."""
+    """Add `candidates` to `required` in order, until a limit is reached.
+
+    The limits are `max_ops` calls and `max_lanes` distinct processes. The result is sorted by
+    invocation.
+    """
     selected = list(required)
     processes = {call.invoke.process for call in required}
     for call in candidates:
@@ -173,7 +177,7 @@ def lay_out_lanes(
     left: float,
     right: float,
 ) -> list[Swimlane]:
-    """Lay out a lane for each process, in process order.
+    """Lay out a timeline row for each client process, with a bar for each of its operations.
 
     The counterexample's operations are always labeled, and others only if their labels fit.
     """
@@ -198,6 +202,7 @@ def _lay_out_bars(
     left: float,
     right: float,
 ) -> list[OperationBar]:
+    """Position a bar and a label for each call of one process, so that labels do not overlap."""
     spans = [_compute_x_range(call, time_to_x, right) for call in calls]
     occupied: list[tuple[int, float, float]] = []  # (row, x0, x1)
     labels: dict[int, tuple[str, float, int]] = {}
@@ -234,6 +239,7 @@ def _lay_out_bars(
 def _compute_x_range(
     call: Call, time_to_x: Callable[[Nanos], float], right: float
 ) -> tuple[float, float]:
+    """Return the left and right x of an operation's bar. With no known end, it ends at `right`."""
     end = get_return_time(call)
     x0 = time_to_x(call.invoke.time)
     x1 = right if end is None else time_to_x(end)
@@ -291,10 +297,10 @@ def list_observations(ops: Iterable[Op]) -> list[Op]:
 
 
 def build_marks(observations: Sequence[Op], calls: Sequence[Call]) -> list[ObservationMark]:
-    """Return a mark for each observation in a session that one of `calls` belongs to.
+    """Return a plot marker for each watch or session event in the client sessions of `calls`.
 
-    A session is not tied to a process, so each mark is put in the lane of the session's call that
-    is nearest in time.
+    Several processes may use one session. Each marker goes in the row of the process whose call in
+    that session is nearest in time.
     """
     times: dict[str, list[tuple[Nanos, int]]] = {}
     for call in calls:
@@ -359,9 +365,10 @@ def lay_out_marks(
     font_size: float,
     highlighted: Collection[int],
 ) -> list[MarkPlacement]:
-    """Place one lane's marks in a row, with each label to the right or left if it fits.
+    """Position the markers of one client's watch and session events, and their labels.
 
-    The labels of marks whose history index is in `highlighted` are placed first.
+    A label goes to the right or left of its marker, and is omitted if neither side has space.
+    Events whose history index is in `highlighted` are labeled first.
     """
     xs = [time_to_x(mark.time) for mark in marks]
     occupied = [(x - 3.0, x + 3.0) for x in xs]

@@ -45,8 +45,8 @@ def plot_timeline(
 ) -> None:
     """Plot a run's operations on a timeline, as an SVG file at `path`.
 
-    At most `max_ops` operations are drawn: those nearest to the first error. A retired process
-    shares its lane with its successor, whose number is greater by `concurrency`.
+    At most `max_ops` operations are drawn: those nearest to the first anomaly. Each of the
+    `concurrency` client threads has one row, even if its process number changed during the run.
     """
     calls = index_calls(history) if anomalies else {}
     errors = [calls[a.violating_op] for a in anomalies if a.violating_op in calls]
@@ -105,6 +105,7 @@ def select_nearest_calls(calls: Sequence[Call], time: Nanos, max_calls: int) -> 
 
 
 def _format_op_count_note(shown_count: int, total: int, has_error: bool) -> str:
+    """Return the caption that says how many of a run's operations the timeline shows, and which."""
     if shown_count == total:
         return pluralize(total, "operation") if total else "no operations"
     selection = "those nearest to the first error" if has_error else "the first ones"
@@ -112,7 +113,10 @@ def _format_op_count_note(shown_count: int, total: int, has_error: bool) -> str:
 
 
 def _assign_lanes(calls: Sequence[Call], concurrency: int) -> list[int]:
-    """Return each call's lane: its process, or its client thread if processes were replaced."""
+    """Return the timeline row of each call, which is its process number.
+
+    If there are more processes than `concurrency`, those of the same client thread share a row.
+    """
     processes = [c.invoke.process for c in calls if isinstance(c.invoke.process, int)]
     threads = concurrency if concurrency > 0 and len(set(processes)) > concurrency else 0
     return [p % threads if threads else p for p in processes]
@@ -164,6 +168,7 @@ def _draw_marks(
 
 
 def _style_panel(panel: Axes, lane_ids: Sequence[int], lane_height: float) -> None:
+    """Label the timeline's y axis with the client number of each row."""
     panel.set_ylim(max(len(lane_ids), 1) - 0.4, -0.6)
     step = 1 if lane_height >= _LANE_HEIGHT else 2
     ticks = range(0, len(lane_ids), step)

@@ -58,7 +58,11 @@ def render_request(request: HttpRequest, placeholders: Mapping[str, Any]) -> dic
 def check_http_requests(
     path: OptionPath, requests: HttpRequest | list[HttpRequest], known_names: Collection[str]
 ) -> Iterator[OptionError]:
-    """Yield an error for each placeholder that is neither known nor captured before its use."""
+    """Yield an error for each undefined placeholder in a sequence of HTTP request templates.
+
+    A placeholder is defined if it is in `known_names`, or an earlier request captures it from its
+    response.
+    """
     for request_path, request in pair_with_paths(path, requests):
         for key in (request.method, "json", "text", "headers", "value_path", "expect", "capture"):
             yield from check_placeholders((*request_path, key), getattr(request, key), known_names)
@@ -151,10 +155,10 @@ class HttpTemplateClient:
     def _capture_values(
         self, request: HttpRequest, placeholders: Mapping[str, Any], response: httpx.Response
     ) -> dict[str, Any]:
-        """Check a response against `expect`, and return the placeholders that it captures.
+        """Return the values that `request.capture` extracts from a response, by placeholder name.
 
         Raises:
-            DefiniteFailureError: If the response does not have the expected value.
+            DefiniteFailureError: If the response does not have the value in `request.expect`.
         """
         if isinstance(request.expect, str):
             actual = {"seen": _extract_value(request, request.value_path, placeholders, response)}
@@ -230,9 +234,10 @@ class HttpTemplateClient:
 def _error_after_partial_write(
     error: DefiniteFailureError,
 ) -> DefiniteFailureError | IndeterminateError:
-    """Return the error to raise when a request fails after an earlier one may have written.
+    """Reclassify a request's failure when an earlier request of its operation may have written.
 
-    The failure stays definite only if the plan declares it, with `fail_on` or `expect`.
+    Returns an IndeterminateError, unless the plan declares this failure to be definite, with
+    `fail_on` or `expect`. In that case, returns `error` itself.
     """
     is_declared_failure = error.args[0] in ("refused", "bad-version")
     return error if is_declared_failure else IndeterminateError(*error.args)
@@ -272,4 +277,5 @@ def _extract_value(
 
 
 def _is_not_found(request: HttpRequest, response: httpx.Response) -> bool:
+    """Return whether the response's status is one that the request lists in `not_found_on`."""
     return response.status_code in request.not_found_on

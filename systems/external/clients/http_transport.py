@@ -83,6 +83,7 @@ class NodeHttpConnection:
         return response
 
     async def _send(self, request: httpx.Request) -> httpx.Response:
+        """Send a request on an idle or new TCP connection. Raise httpx errors on failure."""
         if request.url.scheme != "http":  # Possible after a redirect.
             raise httpx.UnsupportedProtocol(f"{request.url} is not plain HTTP", request=request)
         endpoint = request.url.host, request.url.port or 80

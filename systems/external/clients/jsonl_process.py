@@ -59,6 +59,7 @@ class JsonlClientFactory:
         return client
 
     def _render_argv(self, node: NodeAddress) -> list[str]:
+        """Return the client program's command line, with placeholders filled in for `node`."""
         return render_argv(self.command, node_placeholders(node))
 
 
@@ -242,6 +243,7 @@ def _count_unread_bytes(fd: int) -> int:
 
 
 def _format_line(line: bytes) -> str:
+    """Quote and shorten a line of a client program's output, for an error message."""
     return repr(truncate_middle(line.decode(errors="replace").rstrip("\n"), 200))
 
 

@@ -51,7 +51,7 @@ REJECTION_CODES = {"cas": "precondition-failed", "dequeue": "empty", "acquire": 
 
 
 def raise_if_rejected(op: Op, response: Any) -> None:
-    """Raise DefiniteFailureError if a cas, acquire or release got a false-like response.
+    """Raise DefiniteFailureError if a cas, acquire or release returned false, 0, null or "".
 
     Such a response means that a precondition did not hold: a compare-and-set found a different
     value, or another client holds the lock.
@@ -135,7 +135,7 @@ class WrittenStrings:
         self._ambiguous: set[str] = set()
 
     def record(self, value: Any) -> None:
-        """Remember the ambiguous strings in a value that a client is about to write."""
+        """Remember each string in `value` that could be read back as another type, such as "5"."""
         if isinstance(value, (list, tuple)):
             for item in value:
                 self.record(item)

@@ -91,6 +91,12 @@ class RedisTemplateClient:
         )
 
     async def _send(self, node: NodeAddress, args: list[bytes]) -> Any:
+        """Send a Redis command to `node`, connecting if necessary, and return the decoded reply.
+
+        Raises:
+            DefiniteFailureError: If the connection cannot be opened, or Redis replies with an
+                error.
+        """
         connection = self._connections.pop(node.name, None)
         if connection is None:
             try:
@@ -132,6 +138,10 @@ class _RespConnection:
         return await self._read_reply()
 
     async def _read_reply(self) -> Any:
+        """Read one Redis reply, as a string, integer, list or None.
+
+        An error reply is returned as a DefiniteFailureError, not raised.
+        """
         line = await self._reader.readuntil(b"\r\n")
         type_byte, payload = line[:1], line[1:-2]
         if type_byte == b"-":
@@ -165,4 +175,5 @@ class _RespConnection:
 
 
 def _encode_argument(arg: Any) -> bytes:
+    """Encode an argument of a Redis command: a string as UTF-8, and any other value as JSON."""
     return (arg if isinstance(arg, str) else json.dumps(arg)).encode()

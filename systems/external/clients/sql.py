@@ -132,7 +132,7 @@ class SqlClientOptions(Options):
 def check_statements(
     path: OptionPath, statements: str | list[str], known_names: Collection[str]
 ) -> Iterator[OptionError]:
-    """Yield the errors in the placeholders of SQL statements."""
+    """Yield an error for each unknown or misplaced placeholder in SQL statement templates."""
     for statement_path, text in pair_with_paths(path, statements):
         try:
             parameters = SqlStatement.parse(text).parameters
@@ -163,7 +163,7 @@ class SqlClientFactory:
         }
 
     async def check_login(self, node: NodeAddress) -> None:
-        """Connect and disconnect, because a server can open its port before it is ready.
+        """Check that `node` accepts a login. A server can open its port before it is ready.
 
         Raises:
             InfrastructureError: If the login fails.
@@ -201,7 +201,9 @@ class SqlClientFactory:
     async def fetch_rows(
         self, node: NodeAddress, placeholders: Mapping[str, Any]
     ) -> list[list[Any]]:
-        """Run the factory's only statement on a new connection, and return its rows.
+        """Run the configured SQL statement on a new connection to `node`, and return its rows.
+
+        The factory must have been created with exactly one statement.
 
         Raises:
             SqlStatementError: If the connection or the statement fails.

@@ -133,7 +133,7 @@ def node_placeholders(node: NodeAddress) -> dict[str, Any]:
 
 
 def op_placeholders(op: Op) -> dict[str, Any]:
-    """Return the placeholders that are available in the templates of `op`."""
+    """Return the values of placeholders such as `{key}` in an operation's request templates."""
     placeholders = {"key": None if op.key is UNSET else op.key, "value": op.value}
     if op.f == "cas" and isinstance(op.value, (list, tuple)) and len(op.value) == 2:
         placeholders |= {"old": op.value[0], "new": op.value[1]}

@@ -74,7 +74,10 @@ class TextRequest(Options):
 def check_text_requests(
     path: OptionPath, requests: TextRequest | list[TextRequest], f: str
 ) -> Iterator[OptionError]:
-    """Yield the errors in the placeholders of the requests of the operation `f`."""
+    """Yield an error for each unknown placeholder in the request templates of operation type `f`.
+
+    Also yields an error if `f` returns a value, but no response template contains `{value}`.
+    """
     captured: list[str] = []
     for request_path, request in pair_with_paths(path, requests):
         yield from check_placeholders(
@@ -197,8 +200,9 @@ class TextProtocolClient:
 
 
 def _match_line(template: str, line: str, placeholders: Mapping[str, Any]) -> dict[str, str] | None:
-    """Match a line against a template, and capture the placeholders that have no value.
+    """Match a response line against a template, and return the text captured by each placeholder.
 
+    A placeholder that has a value in `placeholders` must match that value, and captures nothing.
     Returns None if the line does not match.
 
     >>> _match_line("VALUE k{key} 0 {size}", "VALUE k3 0 5", {"key": 3, "value": None})
