@@ -115,6 +115,7 @@ def serialize_duration(nanos: Nanos) -> str:
 
 
 def _round_within_limit(nanos: float, text: str | float) -> Nanos:
+    """Round `nanos` to an integer. Raise ValueError, quoting the input `text`, above 146 years."""
     if nanos > _MAX_DURATION:
         raise ValueError(f"duration is too long: {text!r}")
     return round(nanos)

@@ -126,6 +126,7 @@ class WeaklinkError(Exception):
 
 
 def _restore_error(cls: type[WeaklinkError], args: tuple[object, ...]) -> WeaklinkError:
+    """Recreate a pickled exception from its `args`, without calling `__init__`."""
     return cls.__new__(cls, *args)
 
 
@@ -190,7 +191,7 @@ class HistoryError(UserError):
 
     @classmethod
     def from_location(cls, location: SourceLocation, message: str) -> HistoryError:
-        """Create the error for one line. The source is empty if the history is not from a file."""
+        """Create the error for one line of a history, naming the file if there is one."""
         source, line = location
         if not source:
             return cls(f"line {line}: {message}", line=line)
@@ -219,10 +220,10 @@ class InvariantViolationError(WeaklinkError):
 
 
 def describe_exception(error: BaseException) -> ErrorInfo:
-    """Convert any exception to data.
+    """Convert any exception to an `ErrorInfo`, with a code, a message and structured fields.
 
-    An unexpected exception is a `user-code-error` if the user's code was on the stack, and an
-    `internal-error` otherwise.
+    An exception that is not a WeaklinkError gets the code `user-code-error` if the user's code was
+    on the stack, and `internal-error` otherwise.
     """
     if isinstance(error, WeaklinkError):
         return error.info

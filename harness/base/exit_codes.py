@@ -20,7 +20,7 @@ EXIT_DESCRIPTIONS = {  # Labels for the outcome of a run.
 
 
 def combine_check_exit_codes(exit_codes: Sequence[int]) -> int:
-    """Combine the exit codes of one run's checks, with precedence 255 > 1 > 2 > 0."""
+    """Return the most severe exit code of one run's checks: error, failed, unknown, then ok."""
     return max(
         exit_codes, key=(EXIT_OK, EXIT_UNKNOWN, EXIT_FAILED, EXIT_ERROR).index, default=EXIT_OK
     )

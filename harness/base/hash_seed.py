@@ -30,8 +30,9 @@ def is_hash_seed_fixed() -> bool:
 def reexec_with_fixed_hash_seed() -> None:
     """Re-execute the current command with PYTHONHASHSEED=0, if necessary.
 
-    In the new process, the call restores the user's variable and returns. It does nothing if the
-    seed is already fixed, or if Python ignores its environment (-E, -I).
+    When the new process calls this again, it restores the user's original PYTHONHASHSEED and
+    returns. Nothing happens if the seed is already fixed, or if Python ignores its environment (-E,
+    -I).
     """
     if USER_HASH_SEED_VARIABLE in os.environ:
         _set_hash_seed_variable(os.environ.pop(USER_HASH_SEED_VARIABLE))

@@ -13,12 +13,15 @@ _PLACEHOLDER_START = re.compile(r"\{(?=[\w.|=:-]+\})")
 
 
 def protect_braces(text: str) -> str:
-    """Insert a guard character after each brace that could start a placeholder."""
+    """Escape the `{name}` patterns in `text`, so that they are not expanded as placeholders.
+
+    A guard character is inserted after the opening brace. `restore_braces` removes it.
+    """
     return _PLACEHOLDER_START.sub(_GUARDED_BRACE, text)
 
 
 def restore_braces(text: str) -> str:
-    """Undo `protect_braces`.
+    """Remove the guard characters that `protect_braces` inserted to stop placeholder expansion.
 
     >>> restore_braces(protect_braces("a{node}{{b}}"))
     'a{node}{{b}}'

@@ -20,6 +20,7 @@ class _PrintableFormatter(logging.Formatter):
     """Escapes control characters, which a terminal would interpret."""
 
     def format(self, record: logging.LogRecord) -> str:
+        """Format a log record, escaping characters that are not printable."""
         return "".join(c if c.isprintable() else repr(c)[1:-1] for c in super().format(record))
 
 
@@ -60,7 +61,7 @@ def log_command(host: str, command: Sequence[str]) -> None:
 
 
 def redact(text: str) -> str:
-    """Replace the registered secrets, and the password of any URL."""
+    """Return `text` with registered secrets and the passwords in URLs masked, as `***`."""
     for redactor in tuple(_redactors):
         text = redactor(text)
     return _URL_PASSWORD.sub(r"\1***@", text)
@@ -73,7 +74,10 @@ def register_secret(secret: str) -> None:
 
 @contextmanager
 def redacting(redactor: Callable[[str], str]) -> Iterator[None]:
-    """Apply `redactor` to the commands that any thread logs or records within the block."""
+    """Hide more secrets within a `with` block, by making `redact` also apply `redactor`.
+
+    This affects the commands that any thread logs or records meanwhile.
+    """
     _redactors.append(redactor)
     try:
         yield

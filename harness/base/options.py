@@ -77,6 +77,7 @@ class OptionErrors(UserError, ValueError):
         super().__init__("\n".join(map(str, self.errors)))
 
     def __reduce__(self) -> tuple[Any, ...]:
+        """Tell pickle to rebuild this exception from its list of errors."""
         return type(self), (self.errors,)
 
     def with_path_prefix(self, *prefix: str | int) -> OptionErrors:
@@ -107,6 +108,7 @@ class OptionError(OptionErrors):
         return f"{format_path(self.path)}: {self.message}" if self.path else self.message
 
     def __reduce__(self) -> tuple[Any, ...]:
+        """Tell pickle to rebuild this exception from its path, message and code."""
         return type(self), (self.path, self.message, self.code)
 
 
@@ -118,7 +120,10 @@ def raise_errors(errors: Iterable[OptionError]) -> None:
 
 @contextmanager
 def collect_errors(errors: list[OptionError], *prefix: str | int) -> Iterator[None]:
-    """Catch the OptionErrors of a block, and add them to `errors` with `prefix` prepended."""
+    """Catch any OptionErrors that a `with` block raises, and append them to `errors`.
+
+    The keys in `prefix` are prepended to the path of each error.
+    """
     try:
         yield
     except OptionErrors as caught:
@@ -126,7 +131,7 @@ def collect_errors(errors: list[OptionError], *prefix: str | int) -> Iterator[No
 
 
 def format_path(path: OptionPath) -> str:
-    """Join a path with dots, as `--set` spells it."""
+    """Join the keys of an option's path with dots, as in `--set workload.keys=3`."""
     return ".".join(map(str, path))
 
 
@@ -136,6 +141,7 @@ class _KeywordOnly(StructMeta):
     def __new__(
         mcs, name: str, bases: tuple[type, ...], namespace: dict[str, Any], **config: Any
     ) -> _KeywordOnly:
+        """Create a struct class whose fields are keyword-only by default."""
         config.setdefault("kw_only", True)
         return super().__new__(mcs, name, bases, namespace, **config)
 
@@ -152,6 +158,7 @@ class Options(Struct, metaclass=_KeywordOnly, frozen=True, forbid_unknown_fields
     ALTERNATIVE_KEYS: ClassVar[tuple[str, ...]] = ()
 
     def __post_init__(self) -> None:
+        """Raise OptionErrors if `find_errors` reports any problem."""
         raise_errors(self.find_errors())
 
     def find_errors(self) -> Iterator[OptionError]:
@@ -198,6 +205,7 @@ class OptionMarker(Enum):
 
 
 def _parse_duration(minimum: Nanos, value: str | float) -> Nanos:
+    """Parse a duration option into nanoseconds. Raise OptionError if it is below `minimum`."""
     if not isinstance(value, str) and value < 0:
         raise OptionError((), f"expected 0 or more, got {value!r}", OptionCode.OUT_OF_RANGE)
     nanos = parse_duration(value)
@@ -208,6 +216,7 @@ def _parse_duration(minimum: Nanos, value: str | float) -> Nanos:
 
 
 def _parse_signed_duration(value: str | float) -> Nanos:
+    """Parse a duration that may be negative, such as "-5s". Its magnitude must be at least 1 ms."""
     if isinstance(value, str) and value.strip().startswith("-"):
         return -_parse_duration(MS, value.strip()[1:])
     if not isinstance(value, str) and value < 0:
@@ -219,6 +228,11 @@ DURATION_PATTERN = r"(\s*\d+(\.\d+)?\s*(ns|us|ms|s|m|h))+\s*"
 
 
 def _duration_type(parse: Callable[[Any], Nanos], sign: str = "", **bounds: float) -> ScalarType:
+    """Create an option type for durations, which are converted by `parse`.
+
+    `sign` (a regular expression for an optional sign) and `bounds` (such as `minimum=0`) only
+    affect the type's JSON Schema.
+    """
     schema = {"type": ["string", "number"], "pattern": f"^{sign}{DURATION_PATTERN}$", **bounds}
     return ScalarType("a duration such as 10s", schema, parse, serialize_duration)
 
@@ -255,12 +269,17 @@ def convert_options(cls: type[S], data: object) -> S:
 def convert_fields(
     cls: type[Struct], data: Mapping[str, Any]
 ) -> tuple[dict[str, Any], list[OptionError]]:
-    """Convert as much of a struct as possible: return its valid fields and the others' errors."""
+    """Convert each field of the struct `cls` from `data`, without stopping at invalid ones.
+
+    Returns:
+        The converted values of the valid fields by attribute name, and the errors of all other
+            fields.
+    """
     return _struct_shape(cls).convert_fields(data)
 
 
 def convert_value(annotation: Any, data: object) -> Any:
-    """Convert plain data to any supported annotation, as `convert_options` does for a struct."""
+    """Validate plain YAML data, and convert it to the type `annotation`. Raises OptionErrors."""
     return compile_shape(annotation).convert(data)
 
 
@@ -284,7 +303,7 @@ def default_options(cls: type[Struct]) -> dict[str, Any]:
 
 
 def options_type(factory: Callable[..., object]) -> type[Options] | None:
-    """Return the struct that annotates the `options` parameter of a function or class, if any."""
+    """Return the `Options` subclass that annotates the factory's `options` parameter, or None."""
     while isinstance(factory, partial):
         factory = factory.func
     function = factory
@@ -324,11 +343,16 @@ _YAML_BOOLEANS = {True: ("yes", "on", "true"), False: ("no", "off", "false")}
 
 
 def _has_json_type(value: object, name: str) -> bool:
+    """Return whether `value` has the JSON type `name`. A boolean does not count as a number."""
     return isinstance(value, _JSON_TYPES[name]) and isinstance(value, bool) == (name == "boolean")
 
 
 def _convert_all(items: Iterable[tuple[str | int, OptionShape, object]]) -> list[Any]:
-    """Convert each `(key, shape, value)`, and raise the errors of all of them together."""
+    """Convert the value of each `(key, shape, value)` with its shape, and return the results.
+
+    Raises:
+        OptionErrors: With the errors of all invalid values, each under its key.
+    """
     converted, errors = [], list[OptionError]()
     for key, shape, value in items:
         try:
@@ -346,22 +370,28 @@ class OptionShape:
     expected = "any value"
 
     def accepts(self, data: object) -> bool:
-        """Return whether written data has the right basic type, without looking inside it."""
+        """Return whether YAML data has this option's basic type, ignoring its contents."""
         return True
 
     def matches_converted(self, value: object) -> bool:
-        """Return whether a converted value can have come from this shape."""
+        """Return whether `value` could be a result of this shape's `convert` method.
+
+        A union uses this to choose the member type that serializes the value.
+        """
         return self.accepts(value)
 
     def convert(self, data: object) -> Any:
-        """Validate and convert written data. Raises OptionErrors."""
+        """Validate YAML data, and convert it to the option's Python type. Raises OptionErrors."""
         if not self.accepts(data):
             message = f"expected {self.expected}, got {describe_value(data)}"
             raise OptionError((), message + self._quoting_hint(data), OptionCode.WRONG_TYPE)
         return self._convert(data)
 
     def _quoting_hint(self, data: object) -> str:
-        """Suggest quotes if the data is a boolean whose spelling would be valid as a string."""
+        """Return advice to quote a word such as `no` that YAML read as a boolean, or "".
+
+        The advice is given only if the word would be valid for this option as a string.
+        """
         valid = []
         for word in _YAML_BOOLEANS[data] if isinstance(data, bool) else ():
             with suppress(OptionErrors):
@@ -371,10 +401,11 @@ class OptionShape:
         return hint.format(_join_alternatives(valid)) if valid else ""
 
     def _convert(self, data: Any) -> Any:
+        """Convert YAML data that has passed `accepts`. By default it is returned unchanged."""
         return data
 
     def dump(self, value: Any) -> Any:
-        """Return the written form of a converted value."""
+        """Convert an option's Python value back to plain YAML data: the inverse of `convert`."""
         return value
 
 
@@ -386,9 +417,11 @@ class PrimitiveShape(OptionShape):
         self.expected = expected
 
     def accepts(self, data: object) -> bool:
+        """Return whether `data` has the JSON type that this option expects."""
         return _has_json_type(data, self.json_type)
 
     def _convert(self, data: Any) -> Any:
+        """Return `data`, as a float if the option is a number. Reject infinity and NaN."""
         if self.json_type != "number":
             return data
         if not abs(data) <= sys.float_info.max:
@@ -400,19 +433,23 @@ class ChoiceShape(OptionShape):
     """A `Literal` or an enum. `choices` pairs each written value with its converted value."""
 
     def __init__(self, values: Iterable[Any]) -> None:
+        """Store the allowed `values`, which are the members of an enum or a `Literal`."""
         self.choices = [
             (choice.value if isinstance(choice, Enum) else choice, choice) for choice in values
         ]
         self.expected = _join_alternatives(describe_value(written) for written, _ in self.choices)
 
     def accepts(self, data: object) -> bool:
+        """Return whether `data` has the same type as any of the allowed choices."""
         data = self.dump(data)
         return any(type(data) is type(written) for written, _ in self.choices)
 
     def matches_converted(self, value: object) -> bool:
+        """Return whether `value` is one of the allowed enum members or literals."""
         return any(type(value) is type(choice) and value == choice for _, choice in self.choices)
 
     def _convert(self, data: Any) -> Any:
+        """Return the enum member or literal that `data` names, or raise OptionError."""
         data = self.dump(data)
         for written, value in self.choices:
             if type(data) is type(written) and data == written:
@@ -421,6 +458,7 @@ class ChoiceShape(OptionShape):
         raise OptionError((), f"unknown value {describe_value(data)}: {hint}")
 
     def dump(self, value: Any) -> Any:
+        """Return a choice as plain YAML data: an enum member's value, or the literal itself."""
         return value.value if isinstance(value, Enum) else value
 
 
@@ -435,15 +473,18 @@ class ScalarShape(OptionShape):
         self.json_types: Sequence[str] = [types] if isinstance(types, str) else types
 
     def accepts(self, data: object) -> bool:
+        """Return whether `data` has one of the JSON types that the custom type's schema allows."""
         return any(_has_json_type(data, name) for name in self.json_types)
 
     def matches_converted(self, value: object) -> bool:
+        """Return whether `value` has the Python type that the custom parser returns."""
         cls = get_origin(self._annotation) or self._annotation
         if cls in (Any, Union, UnionType) or not isinstance(cls, type):
             return value is not None
         return isinstance(value, cls) and isinstance(value, bool) == (cls is bool)
 
     def _convert(self, data: Any) -> Any:
+        """Parse `data` with the custom type's parser, reporting any failure as an OptionError."""
         try:
             return self.scalar.parse(data)
         except OptionErrors:
@@ -452,6 +493,7 @@ class ScalarShape(OptionShape):
             raise OptionError((), str(error)) from None
 
     def dump(self, value: Any) -> Any:
+        """Convert a parsed value back to YAML data with the custom type's serializer."""
         return self.scalar.dump(value)
 
 
@@ -472,12 +514,15 @@ class ConstrainedShape(OptionShape):
         self.expected = inner.expected
 
     def accepts(self, data: object) -> bool:
+        """Return whether `data` has the option's basic type, ignoring the constraints."""
         return self.inner.accepts(data)
 
     def matches_converted(self, value: object) -> bool:
+        """Return whether `value` has the option's Python type, ignoring the constraints."""
         return self.inner.matches_converted(value)
 
     def _convert(self, data: Any) -> Any:
+        """Convert `data` to the underlying type, then check its bounds, length and pattern."""
         value, meta = self.inner.convert(data), self.meta
         if value is None:
             return None
@@ -504,6 +549,7 @@ class ConstrainedShape(OptionShape):
         return None
 
     def dump(self, value: Any) -> Any:
+        """Convert a value back to YAML data, as the underlying unconstrained type does."""
         return self.inner.dump(value)
 
 
@@ -517,17 +563,24 @@ class ListShape(OptionShape):
         self.expected = f"a list or {item.expected}" if allows_single else "a list"
 
     def accepts(self, data: object) -> bool:
+        """Return whether `data` is a list, or a single item where the brackets are optional."""
         return isinstance(data, (list, tuple)) or (self.allows_single and self.item.accepts(data))
 
     def matches_converted(self, value: object) -> bool:
+        """Return whether `value` is a list, a tuple or a set."""
         return isinstance(value, (list, tuple, abc.Set))
 
     def _convert(self, data: Any) -> Any:
+        """Convert each item of a YAML list, and return them in the option's container type.
+
+        A single item that was written without brackets counts as a list of one.
+        """
         if not isinstance(data, (list, tuple)):
             return self.container([self.item.convert(data)])
         return self.container(_convert_all((i, self.item, item) for i, item in enumerate(data)))
 
     def dump(self, value: Any) -> Any:
+        """Convert a list, tuple or set back to a YAML list. The items of a set are sorted."""
         items = [self.item.dump(item) for item in value]
         return sorted(items, key=str) if isinstance(value, abc.Set) else items
 
@@ -540,14 +593,17 @@ class TupleShape(OptionShape):
         self.expected = f"a list of {len(items)} items"
 
     def accepts(self, data: object) -> bool:
+        """Return whether `data` is a list or a tuple, of any length."""
         return isinstance(data, (list, tuple))
 
     def _convert(self, data: Any) -> Any:
+        """Convert a YAML list to a tuple, checking its length and the type at each position."""
         if len(data) != len(self.items):
             raise OptionError((), f"expected {self.expected}, got {len(data)}")
         return tuple(_convert_all(zip(range(len(data)), self.items, data, strict=True)))
 
     def dump(self, value: Any) -> Any:
+        """Convert a tuple back to a YAML list."""
         return [shape.dump(item) for shape, item in zip(self.items, value, strict=True)]
 
 
@@ -561,15 +617,18 @@ class MappingShape(OptionShape):
         self.value = value
 
     def accepts(self, data: object) -> bool:
+        """Return whether `data` is a mapping."""
         return isinstance(data, Mapping)
 
     def _convert(self, data: Any) -> Any:
+        """Convert each key and value of a YAML mapping, and return them as a dict."""
         parts = _convert_all(
             part for k, v in data.items() for part in ((k, self.key, k), (k, self.value, v))
         )
         return dict(zip(parts[::2], parts[1::2], strict=True))
 
     def dump(self, value: Any) -> Any:
+        """Convert each key and value of a mapping back to plain YAML data."""
         return {self.key.dump(k): self.value.dump(v) for k, v in value.items()}
 
 
@@ -586,7 +645,7 @@ class OptionField(NamedTuple):
 
     @property
     def is_optional_mapping(self) -> bool:
-        """Whether this mapping is empty by default. Its key may then be written without a value."""
+        """Whether this is a mapping that defaults to empty, so a plan may leave it blank."""
         return isinstance(self.shape, MappingShape) and self.default == {}
 
 
@@ -600,24 +659,27 @@ class StructShape(OptionShape):
 
     @property
     def fields(self) -> Mapping[str, OptionField]:
-        """The declared fields, by the key that a plan writes."""
+        """The struct's fields, indexed by the key that sets them in a plan file."""
         return _compile_fields(self.cls)[0]
 
     @property
     def extra_keys_field(self) -> OptionField | None:
-        """The `ExtraKeys` field, if there is one."""
+        """The field that collects all keys which the struct does not declare, if it has one."""
         return _compile_fields(self.cls)[1]
 
     def accepts(self, data: object) -> bool:
+        """Return whether `data` is a mapping, or already an instance of the struct class."""
         return isinstance(data, (Mapping, self.cls))
 
     def matches_converted(self, value: object) -> bool:
+        """Return whether `value` is an instance of the struct class."""
         return isinstance(value, self.cls)
 
     def match_tags(self, data: Mapping[str, Any]) -> list[bool]:
-        """Return one boolean per tag in `data`: whether its value is valid for this struct.
+        """Return, for each discriminator field in `data`, whether its value fits this struct.
 
-        A tag is a required field with a fixed set of choices.
+        A discriminator (or tag) is a required field with a fixed set of choices. It selects one
+        struct among the members of a union.
         """
         return [
             any(data[key] == written for written, _ in option.shape.choices)
@@ -633,7 +695,12 @@ class StructShape(OptionShape):
         return sum(is_given) - wrong_tags, known, -wrong_tags, -is_given.count(False)
 
     def convert_fields(self, data: Mapping[str, Any]) -> tuple[dict[str, Any], list[OptionError]]:
-        """Return the valid fields by attribute name, and the errors of the others."""
+        """Convert each field of the struct from `data`, without stopping at invalid ones.
+
+        Returns:
+            The converted values of the valid fields by attribute name, and the errors for invalid,
+                unknown and missing keys.
+        """
         fields, extra = self.fields, self.extra_keys_field
         values, errors = dict[str, Any](), list[OptionError]()
         for key, value in data.items():
@@ -667,6 +734,7 @@ class StructShape(OptionShape):
         return values, errors
 
     def _convert(self, data: Any) -> Any:
+        """Build an instance of the struct from a YAML mapping. Raises OptionErrors."""
         if isinstance(data, self.cls):
             return data
         values, errors = self.convert_fields(data)
@@ -680,10 +748,11 @@ class StructShape(OptionShape):
             raise OptionError((), str(error)) from None
 
     def dump(self, value: Any) -> Any:
+        """Convert an option struct back to a YAML mapping, omitting fields with default values."""
         return dump_options(value)
 
     def dump_fields(self, value: Struct, *, omit_defaults: bool) -> dict[str, Any]:
-        """Return the written form of each field."""
+        """Convert the fields of the struct `value` to plain YAML data, by their keys in a plan."""
         data = (
             self.extra_keys_field.shape.dump(getattr(value, self.extra_keys_field.name))
             if self.extra_keys_field
@@ -709,12 +778,18 @@ class UnionShape(OptionShape):
         )
 
     def accepts(self, data: object) -> bool:
+        """Return whether `data` has the basic type of any member of the union."""
         return any(member.accepts(data) for member in self.members)
 
     def matches_converted(self, value: object) -> bool:
+        """Return whether `value` has the Python type of any member of the union."""
         return any(member.matches_converted(value) for member in self.members)
 
     def _convert(self, data: Any) -> Any:
+        """Convert `data` to the first member type of the union for which it is valid.
+
+        If there is none, raise the errors of the member that the user most likely meant.
+        """
         failures: list[tuple[OptionShape, OptionErrors]] = []
         for member in self.members:
             if member.accepts(data):
@@ -735,7 +810,11 @@ class UnionShape(OptionShape):
     def _closest_struct_errors(
         failures: Sequence[tuple[StructShape, OptionErrors]], data: Mapping[str, Any]
     ) -> OptionErrors:
-        """Return the errors of the struct that the data resembles most."""
+        """Choose the errors to report when `data` is invalid for every struct in a union.
+
+        These are the errors of the struct that `data` resembles most. If no key identifies a
+        struct, the unknown or missing keys are reported instead.
+        """
         # A wrong tag rules out a member only if the tag is right for another member.
         has_tag = any(True in shape.match_tags(data) for shape, _ in failures)
         _, error = max(
@@ -770,6 +849,7 @@ class UnionShape(OptionShape):
         return OptionError((), f"expected a mapping with {keys}", OptionCode.MISSING_KEY)
 
     def dump(self, value: Any) -> Any:
+        """Convert `value` back to YAML data, using the first union member whose type it has."""
         return next(
             (member.dump(value) for member in self.members if member.matches_converted(value)),
             value,
@@ -777,6 +857,7 @@ class UnionShape(OptionShape):
 
 
 def _join_alternatives(texts: Iterable[str]) -> str:
+    """Join the distinct strings as "a, b or c"."""
     *first, last = dict.fromkeys(texts)
     return f"{', '.join(first)} or {last}" if first else last
 
@@ -803,7 +884,11 @@ _CONTAINERS: dict[Any, type] = {
 
 
 def compile_shape(annotation: Any) -> OptionShape:
-    """Compile an annotation. Raises TypeError if options cannot have that type."""
+    """Return the `OptionShape` that validates and converts YAML data for a type annotation.
+
+    Raises:
+        TypeError: If options cannot have that type.
+    """
     origin, args = get_origin(annotation), get_args(annotation)
     if origin is Annotated:
         return _annotated_shape(args[0], args[1:])
@@ -828,6 +913,7 @@ def compile_shape(annotation: Any) -> OptionShape:
 
 
 def _annotated_shape(base: Any, metadata: Sequence[object]) -> OptionShape:
+    """Return the validator for `Annotated[base, *metadata]`, with its parser and constraints."""
     scalars = [item for item in metadata if isinstance(item, ScalarType)]
     if scalars:
         shape: OptionShape = ScalarShape(scalars[-1], base)
@@ -843,12 +929,18 @@ def _annotated_shape(base: Any, metadata: Sequence[object]) -> OptionShape:
 
 @cache
 def _struct_shape(cls: type[Struct]) -> StructShape:
+    """Return the cached validator and converter for the option struct `cls`."""
     return StructShape(cls)
 
 
 @cache
 def _compile_fields(cls: type[Struct]) -> tuple[dict[str, OptionField], OptionField | None, str]:
-    """Return the declared fields, the `ExtraKeys` field and the name of the `KeyOrder` field."""
+    """Build a validator for each field of the option struct `cls`.
+
+    Returns:
+        The ordinary fields by their key in a plan; the field that collects undeclared keys, or
+            None; and the name of the field that records the order of the keys, or "".
+    """
     hints = get_type_hints(cls, include_extras=True)
     names, defaults = cls.__struct_fields__, cls.__struct_defaults__
     defaults = (NODEFAULT,) * (len(names) - len(defaults)) + defaults

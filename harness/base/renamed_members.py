@@ -41,9 +41,10 @@ RENAMED_NEMESIS_MEMBERS = {
 
 
 def reject_renamed_members(instance: object, renamed: Mapping[str, str]) -> None:
-    """Raise UserError if the user's class defines an old name in `renamed`, but not the new one.
+    """Raise UserError if a user's class defines a method or attribute only under its old name.
 
-    Instance attributes with an old name are allowed, as are their slots and None defaults.
+    `renamed` maps old names to new ones. Instance attributes with an old name are allowed, as are
+    their slots and None defaults.
     """
     members = {
         name: member

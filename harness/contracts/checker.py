@@ -112,14 +112,12 @@ class PartialLinearization(Struct, frozen=True):
         start: A description of the state before the first step.
         steps: The linearized operations, in order.
         illegal_next_ops: The operations that cannot follow. The first is the remaining operation
-        that
-            returns earliest, which must therefore be linearized next. The last entries are the
-            earlier positions at which that operation was also rejected.
+            that returns earliest, which must therefore be linearized next. The last entries are
+            the earlier positions at which that operation was also rejected.
         omitted_steps: The number of steps before `start` that are omitted.
         assumed: Whether `start` is only one of the states that the object may have been in.
         covers_full_prefix: Whether this covers all operations up to the violation, instead of only
-        the minimal
-            counterexample.
+            the minimal counterexample.
     """
 
     start: str
@@ -227,7 +225,10 @@ class LogExcerpt(Struct, frozen=True):
 
 
 def format_log_excerpts(excerpts: Sequence[LogExcerpt], cause: str | None) -> list[str]:
-    """Return the lines that display log excerpts, omitting a summary that repeats `cause`."""
+    """Format node log excerpts for display: each one's summary sentence, then its log lines.
+
+    A summary that equals `cause`, the explanation that has already been shown, is omitted.
+    """
     return [
         line
         for excerpt in excerpts
@@ -262,6 +263,7 @@ class CheckResult(Struct, frozen=True):
     findings: tuple[Finding, ...] = ()
 
     def __post_init__(self) -> None:
+        """Convert a verdict that was given as a string to a `Verdict`."""
         if type(self.verdict) is not Verdict:
             force_setattr(self, "verdict", Verdict(self.verdict))
 
@@ -301,7 +303,7 @@ class CheckBudget(Protocol):
     """
 
     def exceeded_limit(self) -> Finding | None:
-        """Return the limit that was reached, or None. Cheap to call."""
+        """Return a finding that names the exceeded time or memory limit, or None. Cheap to call."""
         ...
 
 

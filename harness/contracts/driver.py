@@ -87,7 +87,7 @@ class InterpreterPort(Protocol):
         ...
 
     def on_wake(self, now: Nanos) -> Sequence[DriverCommand]:
-        """Continue at the time that the last `WakeCommand` requested."""
+        """Handle the wake-up that a `WakeCommand` scheduled, and return the next commands."""
         ...
 
 
@@ -108,7 +108,10 @@ class SystemSpec(Struct, frozen=True):
 
 
 def reject_reconfiguration(node: NodeId, options: Mapping[str, Any]) -> System:
-    """Raise InfrastructureError: the default for systems that cannot be reconfigured."""
+    """Raise InfrastructureError, because the system cannot be upgraded or reconfigured.
+
+    This is the default for `DriverConfig.reconfigure`.
+    """
     raise InfrastructureError(
         "this system cannot be upgraded or reconfigured",
         code=ErrorCode.UPGRADE_UNAVAILABLE,
@@ -135,7 +138,7 @@ class DriverConfigHook(Protocol):
     effect: str
 
     def install(self, config: DriverConfig) -> DriverConfig:
-        """Return a modified copy of `config`."""
+        """Return a copy of `config` with this hook's changes, such as an injected mutation."""
         ...
 
 
@@ -184,7 +187,11 @@ class DriverConfig(Struct, frozen=True):
         return replace(hook.install(self), hook=hook) if hook else self
 
     def driver_options(self, cls: type[OptionsT]) -> OptionsT:
-        """Convert the options that the struct `cls` declares. Raises OptionErrors."""
+        """Parse the plan's `driver_options` into the struct `cls`, ignoring keys that it lacks.
+
+        Raises:
+            OptionErrors: If a value is invalid.
+        """
         return select_options(cls, self.options)
 
     def create_client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
@@ -265,16 +272,19 @@ class Driver(Protocol):
 
 
 def select_driver(mode: DriverMode, system: System | None) -> DriverKind:
-    """Return the driver that runs a system in a mode.
+    """Return the driver that runs `system` in `mode` (simulated or live).
 
-    If the system is unknown or does not support the mode, return the driver named like the mode.
+    If `system` is None or does not support the mode, return the mode's default driver:
+    `DriverKind.SIM` or `DriverKind.LIVE`.
     """
     default = DriverKind(mode)
     return system.drivers.get(mode, default) if system else default
 
 
 def select_options(cls: type[OptionsT], options: Mapping[str, Any]) -> OptionsT:
-    """Convert the keys that one driver declares, and ignore those of the other drivers.
+    """Parse a plan's `driver_options` into one driver's option struct `cls`.
+
+    Keys that `cls` does not declare belong to other drivers, and are ignored.
 
     Raises:
         OptionErrors: If a value is invalid. The paths are relative to the plan.

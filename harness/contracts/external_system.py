@@ -409,9 +409,9 @@ class ExternalSystem(System):
         """
 
     def implements(self, protocol: type) -> bool:
-        """Return whether one of the optional protocols is available.
+        """Return whether this adapter provides an optional feature, such as `SupportsBackup`.
 
-        Override this if the availability depends on the adapter's options.
+        Override this if the answer depends on the adapter's options.
 
         Args:
             protocol: One of the `Supports...` classes.
@@ -419,7 +419,10 @@ class ExternalSystem(System):
         return isinstance(self, protocol)
 
     def service_of(self, node: NodeId) -> ExternalSystem:
-        """Return the adapter that runs a node: this one, unless it consists of `services`.
+        """Return the adapter that is responsible for a node.
+
+        This is `self`, except in a system of several services, where it is the adapter of the
+        node's service.
 
         Args:
             node: The node's name.
@@ -436,7 +439,7 @@ class ExternalSystem(System):
         return [[bootstrap_node], others] if bootstrap_node else [others]
 
     def url_placeholders(self, addresses: NodeAddresses) -> Mapping[str, str]:
-        """Return the placeholders by which commands can refer to nodes, with their values.
+        """Return each node's URL by name, for placeholders such as `{n1}` in commands.
 
         Args:
             addresses: The addresses of all nodes.
@@ -444,7 +447,9 @@ class ExternalSystem(System):
         return {name: node_url(self, node) for name, node in addresses.items() if node.ports}
 
     def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
-        """Create the state machine that passes operations to clients from `open_client`.
+        """Create a client state machine that forwards operations to the adapter's real client.
+
+        The real client is the one that `open_client` returns.
 
         Args:
             client_id: The client's name.
@@ -583,7 +588,7 @@ class SupportsSetupTasks(Protocol):
     setup_tasks: Collection[str]
 
     async def run_setup_task(self, name: str, addresses: NodeAddresses, /) -> None:
-        """Run one setup task.
+        """Run a named start-up step that needs no process, such as a request that creates a table.
 
         Args:
             name: One of `setup_tasks`.
@@ -632,7 +637,9 @@ class SupportsCustomOperations(Protocol):
     """Clients that the workload configures, through its options `operations` and `service`."""
 
     def bind_workload(self, options: Mapping[str, Any], /) -> None:
-        """Configure the clients. Called once, before the system is used; may change its `nodes`.
+        """Configure the system's clients from the workload's options.
+
+        This is called once, before the system is used. It may change the system's `nodes`.
 
         Args:
             options: The options of the plan's workload.
@@ -649,7 +656,7 @@ def node_url(system: ExternalSystem, node: NodeAddress) -> str:
 
 
 async def check_ready(system: ExternalSystem, node: NodeAddress) -> bool:
-    """Run the adapter's readiness check, if it has one."""
+    """Return whether a node passes the adapter's readiness check, or True if there is no check."""
     return await system.ready(node) if isinstance(system, SupportsReadiness) else True
 
 
@@ -682,7 +689,11 @@ class GatewayClient:
         self._last_request_id = 0
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
-        """Send an operation to the gateway of `op.node`, or else of the home node."""
+        """Start an operation and its timeout, by sending it to the gateway for its node.
+
+        A gateway is the part of the driver that calls the adapter's real client. The node is
+        `op.node`, or else this client's default node.
+        """
         self._last_request_id += 1
         pinned = op.node is not UNSET
         node = op.node if isinstance(op.node, str) else self._home
@@ -696,7 +707,11 @@ class GatewayClient:
         )
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
-        """Handle a message from a gateway. A response that arrives too late is ignored."""
+        """Handle a message from a gateway: the part of the driver that runs the real client.
+
+        The message reports that an operation has started or completed, or carries an observation. A
+        response to an operation that has already timed out is ignored.
+        """
         if isinstance(message, GatewayObservation):
             return (RecordObservation(message.op),)
         if isinstance(message, GatewayStarted):
@@ -714,7 +729,7 @@ class GatewayClient:
         return (self._reset_timer(now), CompleteOp(message.op))
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Cancel and complete the operations whose deadline has passed."""
+        """Cancel the overdue operations, and complete them as fail (for reads) or info."""
         expired = {
             request_id: request
             for request_id, request in self._pending.items()
@@ -734,7 +749,10 @@ class GatewayClient:
         return self._settings.operation_timeouts.get(op.f, self._settings.timeout)
 
     def _reset_timer(self, now: Nanos) -> Effect:
-        """Return the effect that sets the timer to the earliest deadline, or cancels it."""
+        """Return an effect that sets the timer to the earliest pending operation's deadline.
+
+        If no operation is pending, the effect cancels the timer.
+        """
         if not self._pending:
             return CancelTimer(TIMEOUT_TIMER)
         return SetTimer(

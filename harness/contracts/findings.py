@@ -33,6 +33,7 @@ class Finding(Struct, frozen=True, omit_defaults=True):
     details: dict[str, Any] = {}
 
     def __post_init__(self) -> None:
+        """Raise TypeError unless every identifying field is a str, int, bool or None."""
         for name, value in self.identity.items():
             if not isinstance(value, IdentityValue):
                 raise TypeError(f"identifying field {name!r} must be a str, int or bool: {value!r}")
@@ -50,6 +51,7 @@ class FindingCode(StrEnum):
     identifying_fields: tuple[str, ...]
 
     def __new__(cls, value: str, *identifying_fields: str) -> FindingCode:
+        """Create an enum member from its code and the names of its identifying fields."""
         member = str.__new__(cls, value)
         member._value_ = value
         member.identifying_fields = identifying_fields

@@ -384,7 +384,7 @@ class ClusterView(Struct, frozen=True):
     services: Mapping[str, tuple[NodeId, ...]] = {}
 
     def for_service(self, service: str) -> ClusterView:
-        """Return the view for a fault that targets one service.
+        """Return the cluster as seen by a fault that targets only one service's nodes.
 
         Args:
             service: The name of the service.
@@ -469,12 +469,12 @@ class Nemesis(Protocol):
 
 
 def command_ended_state(tag: str) -> str:
-    """Return the state that is reported when the `StartCommand` with this tag exits."""
+    """Return the name of the state event that signals the exit of the fault command `tag`."""
     return f"{tag} ended"
 
 
 def has_clock_faults(nemesis: Nemesis) -> bool:
-    """Return whether a nemesis can move node clocks, which then must not start at zero."""
+    """Return whether a nemesis can shift node clocks. If so, clocks must not start at zero."""
     return not nemesis.required_actions.isdisjoint((BumpClock, StrobeClock))
 
 

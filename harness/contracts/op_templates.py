@@ -83,7 +83,7 @@ class OperationTemplate(Struct, frozen=True):
 
     @property
     def fields(self) -> frozenset[str]:
-        """The names of the generated and the captured values."""
+        """The names of the values generated for this operation or captured from its response."""
         return frozenset((*self.expressions, *self.request.capture))
 
 
@@ -97,7 +97,10 @@ def is_field_reference(expression: str) -> bool:
 
 
 def parse_custom_operations(workload_options: Mapping[str, Any]) -> dict[str, OperationTemplate]:
-    """Return the `operations` in the options of any workload. Raises OptionErrors."""
+    """Parse the custom `operations` in a workload's options into templates, by operation name.
+
+    The result is empty if there are none. Raises OptionErrors.
+    """
     if "operations" not in workload_options:
         return {}
     data = {"operations": workload_options["operations"]}
@@ -153,6 +156,7 @@ def check_reference(
 
 
 def _parse_operation(name: str, options: OperationOptions) -> OperationTemplate:
+    """Build the template of a custom operation, giving each generated placeholder a name."""
     expressions: dict[str, str] = {}
     keys = options.key_order or options.__struct_fields__
     named = {key: _name_placeholders(getattr(options, key), expressions, key) for key in keys}
@@ -160,10 +164,11 @@ def _parse_operation(name: str, options: OperationOptions) -> OperationTemplate:
 
 
 def _name_placeholders(template: Any, expressions: dict[str, str], field: str) -> Any:
-    """Replace each generated placeholder, such as `{1..5}`, with a plain `{name}`.
+    """Return `template` with each random placeholder, such as `{1..5}`, replaced by a `{name}`.
 
-    Each name is added to `expressions` with its expression. `field` is the key that holds
-    `template`, which is the preferred name.
+    `template` is a string, or nested JSON data. Each new name is stored in `expressions`, with the
+    expression that it replaces. `field` is the JSON key under which `template` appears, and is the
+    preferred name.
     """
     if isinstance(template, Mapping):
         return {
@@ -213,7 +218,11 @@ class OperationSampler:
         self._unique_counter = 0
 
     def sample(self) -> tuple[str, dict[str, Any]]:
-        """Choose an operation whose dependencies have succeeded, and return `(name, values)`."""
+        """Choose a random custom operation, and return its name and its placeholder values.
+
+        Operations that use values from another operation are eligible only after that one has
+        succeeded.
+        """
         eligible = [
             t
             for t in self._templates.values()
@@ -234,6 +243,11 @@ class OperationSampler:
         return template.name, values
 
     def _evaluate(self, expression: str, referenced: Mapping[str, Mapping[str, Any]]) -> Any:
+        """Generate a value for a placeholder such as `unique`, `1..5`, `red|green` or `order.id`.
+
+        `referenced` holds the field values of the earlier operations that it may refer to, by
+        operation name.
+        """
         if expression == UNIQUE:
             return self._unique_counter
         if is_field_reference(expression):

@@ -61,7 +61,7 @@ class Emptiness(StrEnum):
 
 
 def find_similar_keyword(expect: object) -> str | None:
-    """Return the `Emptiness` keyword that a string equals or closely resembles, if any."""
+    """Return "empty" or "not_empty" if `expect` is that keyword or a likely typo, else None."""
     if not isinstance(expect, str):
         return None
     keywords = [member.value for member in Emptiness]
@@ -90,6 +90,7 @@ class ExpectRange(Options):
     max: int | float | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error if the range has neither bound, or if `min` exceeds `max`."""
         if self.min is UNSET and self.max is UNSET:
             message = "a range needs `min` or `max`; to expect an empty mapping, write {equals: {}}"
             yield OptionError((), message, OptionCode.MISSING_KEY)
@@ -103,7 +104,7 @@ class ExpectRange(Options):
         return low <= number <= high
 
     def describe(self) -> str:
-        """Describe the range for a message."""
+        """Describe the range in words, such as "at least 1 and at most 5"."""
         bounds = (("at least", self.min), ("at most", self.max))
         return " and ".join(f"{label} {bound}" for label, bound in bounds if bound is not UNSET)
 
@@ -154,6 +155,7 @@ class PropertyQuery(ServiceRequest):
     every: PositiveDuration = SECOND
 
     def find_errors(self) -> Iterator[OptionError]:
+        """Yield errors for an invalid request, or a missing or misspelled `expect` value."""
         yield from super().find_errors()
         if self.expect is UNSET and not self.run:
             message = "required, but missing; for example, `expect: empty` or `expect: 0`"
@@ -187,6 +189,7 @@ class PropertyOptions(Options):
     python: str | None = None
 
     def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error unless exactly one of `always`, `eventually` and `python` is set."""
         yield from check_one_of(self)
         if self.python and not is_import_path(self.python):
             yield OptionError(("python",), f"expected module:function, got {self.python!r}")
@@ -238,7 +241,11 @@ class QueryProperty(Struct, frozen=True):
     def _check_each_operation(
         self, results: Any, acknowledged: AcknowledgedOps
     ) -> PropertyViolation | None:
-        """Check the `(fields, result)` pairs of a query that was sent once per operation."""
+        """Check a query that ran once per acknowledged operation, and summarize any violations.
+
+        `results` holds `(the operation's field values, the query's result)` pairs. Returns None if
+        every result is as expected.
+        """
         violations = []
         for fields, result in results:
             expect = _bind_expectation(self.expect, self.for_each, fields)
@@ -267,9 +274,10 @@ class QueryProperty(Struct, frozen=True):
     def _check_contains_each(
         self, result: Any, name: str, values: Mapping[str, bool]
     ) -> PropertyViolation | None:
-        """Check that a result contains the values that the operations called `name` sent.
+        """Return a violation if expected values are missing or duplicated in a query result.
 
-        `values` maps each value to whether its operation was acknowledged.
+        `values` maps each value that an operation called `name` sent to whether that operation was
+        acknowledged. Only acknowledged values must be present.
         """
         occurrences = Counter(map(format_query_value, _iter_items(result)))
         missing = [
@@ -342,7 +350,11 @@ class AcknowledgedOps:
         self._ops.get(name, {}).pop(op_index, None)
 
     def field_values(self, name: str, field: str) -> dict[str, bool]:
-        """Map each formatted value of a field to whether an acknowledged operation had it."""
+        """Return the values that operations called `name` had in `field`, as strings.
+
+        Each maps to True if an acknowledged operation had it, and to False if only operations with
+        an unknown outcome did.
+        """
         acknowledged_by_value: dict[str, bool] = {}
         for values, is_acknowledged in self._ops.get(name, {}).values():
             if field in values:
@@ -353,7 +365,7 @@ class AcknowledgedOps:
         return acknowledged_by_value
 
     def count_bounds(self, name: str) -> tuple[int, int]:
-        """Return the minimum and maximum number of these operations that took effect."""
+        """Return the minimum and maximum number of operations called `name` that took effect."""
         ops = self._ops.get(name, {}).values()
         return sum(is_acknowledged for _, is_acknowledged in ops), len(ops)
 
@@ -367,7 +379,10 @@ class AcknowledgedOps:
 
 
 def _compare_result(result: Any, expect: Expectation) -> PropertyViolation | None:
-    """Compare a result with an expectation. A row or a list with one value counts as that value."""
+    """Return a violation if a query result differs from `expect`, or else None.
+
+    A row or a list with a single value counts as that value.
+    """
     if isinstance(expect, Emptiness):
         is_empty = result in (None, "", False, 0) or result == [] or result == {}
         if is_empty == (expect is Emptiness.EMPTY):
@@ -394,7 +409,7 @@ def _compare_result(result: Any, expect: Expectation) -> PropertyViolation | Non
 
 
 def _check_count(result: Any, acknowledged: AcknowledgedOps, name: str) -> PropertyViolation | None:
-    """Check that a result is a possible count of the operations called `name`."""
+    """Return a violation unless `result` could be the number of `name` operations that happened."""
     value = _unwrap_single(result)
     number, (min_count, max_count) = _to_number(value), acknowledged.count_bounds(name)
     if number is not None and min_count <= number <= max_count:
@@ -416,7 +431,10 @@ def _pluralize_name(name: str) -> str:
 
 
 def _bind_expectation(expect: Expectation, name: str, fields: Mapping[str, Any]) -> Expectation:
-    """Replace a reference to a field of the operation `name` with one invocation's value."""
+    """Resolve an expectation such as "{order.id}" to the value in one invocation's `fields`.
+
+    `name` is that invocation's operation. Any other expectation is returned unchanged.
+    """
     reference = FIELD_REFERENCE.fullmatch(expect) if isinstance(expect, str) else None
     if reference and reference[1] == name:
         return ExpectEqual(equals=fields.get(reference[2]))
@@ -424,6 +442,7 @@ def _bind_expectation(expect: Expectation, name: str, fields: Mapping[str, Any])
 
 
 def _unwrap_single(result: Any) -> Any:
+    """Strip enclosing one-element lists from a query result, so that `[[5]]` becomes 5."""
     while isinstance(result, (list, tuple)) and len(result) == 1:
         result = result[0]
     return result
@@ -444,6 +463,7 @@ def _iter_items(result: Any) -> Iterator[Any]:
 
 
 def _to_rows(result: Any) -> list[Any]:
+    """Convert a query result to a list of rows, treating each scalar as a row with one column."""
     rows = result if isinstance(result, (list, tuple)) else [result]
     return [row if isinstance(row, (list, tuple)) else [row] for row in rows]
 
@@ -506,6 +526,11 @@ def parse_properties(
 def _parse_property(
     options: PropertyOptions, operations: Mapping[str, OperationTemplate] | None
 ) -> Property:
+    """Convert one entry of a plan's `properties` to a query property or a Python property.
+
+    Raises:
+        OptionErrors: If it refers to the custom `operations` incorrectly.
+    """
     query = options.always or options.eventually
     if query is None:
         assert options.python is not None
@@ -573,7 +598,7 @@ def _find_references(data: Any, path: OptionPath = ()) -> Iterator[tuple[OptionP
 
 
 def _strip_operation_names(data: Any) -> Any:
-    """Replace each `{order.id}` with `{id}`."""
+    """Replace each placeholder such as `{order.id}` with `{id}`, throughout nested request data."""
     if isinstance(data, Mapping):
         return {key: _strip_operation_names(value) for key, value in data.items()}
     if isinstance(data, list):

@@ -71,6 +71,7 @@ class HttpRequest(Options):
     node: str = ""
 
     def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error unless exactly one request type, such as `get` or `post`, is set."""
         yield from check_one_of(self)
 
     @property
@@ -79,7 +80,7 @@ class HttpRequest(Options):
         return next(name for name in HTTP_METHODS if getattr(self, name))
 
     def handles_status(self, status: int) -> bool:
-        """Return whether the plan gives this status code a meaning."""
+        """Return whether an HTTP status code is listed in `not_found_on` or `fail_on`."""
         return status in self.not_found_on or status in self.fail_on
 
 
@@ -103,7 +104,7 @@ class ServiceRequest(HttpRequest):
 
     @property
     def kind(self) -> RequestKind:
-        """How the request is sent."""
+        """The type of the request: HTTP, SQL, a Redis command or a local command."""
         if self.sql:
             return RequestKind.SQL
         if self.redis:

@@ -29,6 +29,7 @@ MAX_SUGGESTED_KINDS = 12  # How many kinds the error for an unknown kind lists.
 
 
 def _parse_service_time(value: str | float) -> Nanos:
+    """Parse the time to process one message into nanoseconds. A nonzero time needs a unit."""
     time: Nanos = convert_value(Duration, value)
     if time and not isinstance(value, str):  # A bare number would mean seconds, per message.
         raise ValueError(f"a service time needs a unit, such as {value}ms or {value}us")
@@ -36,6 +37,7 @@ def _parse_service_time(value: str | float) -> Nanos:
 
 
 def _parse_factor(value: str | float) -> float:
+    """Parse a non-negative multiplier that is written as "10x" or as a number."""
     if isinstance(value, str) and not re.fullmatch(_FACTOR_PATTERN, value):
         raise ValueError(f"expected a factor such as 10x, got {value!r}")
     factor = float(value[:-1] if isinstance(value, str) else value)
@@ -87,6 +89,7 @@ class ServiceTimes(Options, kw_only=False):
     nodes: Mapping[NodeId, _Factor] = {}
 
     def __bool__(self) -> bool:
+        """Return whether any message has a nonzero processing time."""
         return any(self.receive.values()) or any(self.send.values())
 
 
@@ -155,9 +158,10 @@ class NodeServiceTimes:
 def build_node_service_times(
     service_times: ServiceTimes, system: System
 ) -> dict[NodeId, NodeServiceTimes]:
-    """Build the service times of each node and manager, or return {} if all are zero.
+    """Return how long each simulated node takes to process each message type, by node.
 
-    The options must have passed `check_service_times`.
+    The result is empty if all times are zero. `service_times` must have passed
+    `check_service_times`.
     """
     if not service_times:
         return {}
@@ -181,14 +185,14 @@ def check_service_times(service_times: ServiceTimes, system: System) -> Iterator
     for node in service_times.nodes:
         yield from check_node((root, "nodes", node), node, nodes)
     if service_times.nodes and not service_times:
-        message = "no message has a service time that could be multiplied"
+        message = "per-node factors have no effect, because no message has a service time"
         yield OptionError((root, "nodes"), message, OptionCode.CONFLICT)
 
 
 def _suggest_kinds(unknown: str, kinds: Mapping[str, MessageKind]) -> str:
-    """Return a hint for an unknown message kind: the closest match and some known kinds.
+    """Return a "did you mean" hint for an unknown message name, with a list of valid names.
 
-    Similar names are listed first, then the system's own kinds, then those of embedded systems.
+    Similar names are listed first, then the system's own messages, then those of embedded systems.
     """
     similar = get_close_matches(unknown, sorted(kinds), n=MAX_SUGGESTED_KINDS)
     system_module = next(iter(kinds.values())).type.__module__  # a system's own messages come first
@@ -199,9 +203,10 @@ def _suggest_kinds(unknown: str, kinds: Mapping[str, MessageKind]) -> str:
 
 
 def list_message_kinds(system: System) -> dict[str, MessageKind]:
-    """Return a system's message kinds, by the name that plans use.
+    """Return the messages to which a plan can assign a processing time, by their name in plans.
 
-    The name is the tag in lowercase. If that is the tag of another type, the original case is kept.
+    The name is the message type's tag in lowercase, unless that collides with another type's tag. A
+    type that carries several operations also has a `tag/operation` entry for each.
     """
     carried = system.capabilities.carried_operations
     types = {_message_tag(type_): type_ for type_ in union_members(system.message)}
@@ -219,6 +224,7 @@ def list_message_kinds(system: System) -> dict[str, MessageKind]:
 def _build_message_costs(
     service_times: Mapping[str, Nanos], kinds: Mapping[str, MessageKind], factor: float
 ) -> dict[type, MessageCost]:
+    """Convert processing times by message name to costs by message class, scaled by `factor`."""
     costs: dict[type, MessageCost] = {}
     for name, nanos in service_times.items():
         kind = kinds[name]
@@ -235,10 +241,11 @@ def _build_message_costs(
 
 
 def _operation_name(carried: Any) -> str:
-    """Return the lowercase name of a carried operation, which is a string or a struct."""
+    """Return the lowercase name of a message's operation, given as a string or a struct."""
     return (carried if isinstance(carried, str) else type(carried).__name__).lower()
 
 
 def _message_tag(type_: Any) -> str:
+    """Return the msgspec tag that identifies a message class on the wire, or else its name."""
     tag = type_.__struct_config__.tag
     return str(tag) if tag is not None else str(type_.__name__)

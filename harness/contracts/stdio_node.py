@@ -80,4 +80,4 @@ class StdioSystem(System):
 
     @abstractmethod
     def create_services(self, rng: Random) -> Mapping[NodeId, BuiltinService]:
-        """Create the built-in services for one run, by name."""
+        """Create the helper services that nodes can call, such as `lin-kv`, by name."""

@@ -93,7 +93,7 @@ class NullInvariantChecker(InvariantChecker):
     """The checker for a system that has no invariants, or whose state is not accessible."""
 
     def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
-        """Check nothing."""
+        """Do nothing, because there are no invariants to check."""
 
 
 class CarriedOperations(Struct, frozen=True):
@@ -110,7 +110,7 @@ class CarriedOperations(Struct, frozen=True):
 
     @staticmethod
     def from_union(field: str, commands: Any) -> CarriedOperations:
-        """Describe a field whose type is `commands`, a union of structs."""
+        """Describe a message whose `field` holds one of the structs in the union `commands`."""
         return CarriedOperations(
             field, frozenset(command.__name__ for command in get_args(commands))
         )
@@ -220,7 +220,7 @@ class StateMachineSystem(System):
 
     @property
     def is_bundled(self) -> bool:
-        """Whether this system is part of Weaklink, so that the simulator can trust its effects."""
+        """Whether this system ships with Weaklink, so that the simulator can trust its effects."""
         return type(self).__module__.startswith(("weaklink.", "bench.bugs."))
 
 
@@ -235,20 +235,20 @@ class DelegatingSystem(StateMachineSystem):
         self.capabilities = inner.capabilities
 
     def node(self, node_id: NodeId, rng: Random) -> NodeStateMachine:
-        """Create a node of the inner system."""
+        """Create a node's state machine by delegating to the wrapped system."""
         return self.inner.node(node_id, rng)
 
     def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
-        """Create a client of the inner system."""
+        """Create a client by delegating to the wrapped system."""
         return self.inner.client(client_id, home, rng)
 
     def invariants(self) -> InvariantChecker:
-        """Create the invariant checker of the inner system."""
+        """Create an invariant checker by delegating to the wrapped system."""
         return self.inner.invariants()
 
     @property
     def is_bundled(self) -> bool:
-        """Whether the inner system is part of Weaklink."""
+        """Whether the wrapped system ships with Weaklink."""
         return self.inner.is_bundled
 
 
@@ -266,7 +266,9 @@ def node_names(count: int, prefix: str = "n", first: int = 1) -> tuple[NodeId, .
 
 
 def manager_names(nodes: Sequence[NodeId], count: int) -> tuple[NodeId, ...]:
-    """Return `count` manager names, prefixed with the service of `nodes` if it has a name.
+    """Return names for `count` managers (auxiliary processes): m1, m2, ...
+
+    If `nodes` belong to a named service, its name is added as a prefix.
 
     >>> manager_names(["n1", "n2"], 2), manager_names(["queue1"], 1)
     (('m1', 'm2'), ('queue-m1',))

@@ -119,7 +119,10 @@ def generate_plan(plans: Sequence[Plan], seed: int) -> Plan:
 
 
 def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, SettingValue]:
-    """Return the node count and overrides in which a generated plan differs from its base."""
+    """Return the settings that the fuzzer changed when it generated `plan` from one of `plans`.
+
+    The result maps "nodes" and the names of overridden settings to their new values.
+    """
     values = {"nodes": plan.nodes, **plan.overrides}
     bases = [base for base in plans if plan.name == _generated_plan_name(base)] or [plan]
     base_values = [{"nodes": base.nodes, **base.overrides} for base in bases]
@@ -131,12 +134,12 @@ def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, Setting
 
 
 def _generated_plan_name(base: Plan) -> str:
-    """Return the name for plans generated from `base`, which is how their base is found again."""
+    """Return the name for plans generated from `base`. It identifies their base plan later."""
     return f"explore-{base.name}"
 
 
 def _add_random_faults(plan: Plan, strategy: str, sampler: FaultSampler, rng: Random) -> Plan:
-    """Return `plan` with randomly sampled faults added, as `strategy` prescribes."""
+    """Return `plan` with random faults added. The fuzzing `strategy` decides how many and which."""
     if strategy == ISOLATE_NODE:
         for fault in (sampler.sample_isolation(), sampler.sample_triggered_kill())[
             : rng.choice((1, 2))
@@ -164,10 +167,14 @@ def _add_random_faults(plan: Plan, strategy: str, sampler: FaultSampler, rng: Ra
 def _cross_with_other_plan(
     plan: Plan, plans: Sequence[Plan], rng: Random
 ) -> tuple[Plan, Sequence[ComponentSpec]]:
-    """Return `plan` with the cluster of another plan, and the faults of that other plan.
+    """Combine `plan` with the cluster configuration of another plan, chosen at random.
 
     A fault kind is chosen first and then a plan that has it, so that kinds that appear in few plans
     are as likely as the others.
+
+    Returns:
+        `plan` with the other plan's node count and system options, and the other plan's faults,
+            which the caller may add.
     """
     kinds = sorted(
         {
@@ -189,4 +196,5 @@ def _cross_with_other_plan(
 
 
 def _add_fault_if_valid(plan: Plan, fault: ComponentSpec) -> Plan:
+    """Return `plan` with `fault` added, or unchanged if the result could not run."""
     return runnable_or(replace(plan, nemesis=(*plan.nemesis, fault)), plan)

@@ -41,12 +41,12 @@ HARNESS_TIMEOUTS = frozenset({"timeout", "startup_timeout"})
 
 
 def list_fuzzable(settings: SettingValues) -> list[str]:
-    """Return the names of the settings that are thresholds or durations of the system."""
+    """Return the names of the settings that the fuzzer can vary: thresholds and durations."""
     return [*sample_low_thresholds(settings, Random(0)), *_select_durations(settings)]
 
 
 def sample_low_thresholds(settings: SettingValues, rng: Random) -> dict[str, SettingValue]:
-    """Return lowered thresholds, so that maintenance such as snapshotting runs frequently.
+    """Return lower values for threshold settings, so that work such as snapshotting runs often.
 
     Equal thresholds stay equal, and the order of unequal ones is never reversed.
 
@@ -74,10 +74,14 @@ def sample_low_thresholds(settings: SettingValues, rng: Random) -> dict[str, Set
 
 
 def perturb_durations(settings: SettingValues, rng: Random) -> dict[str, SettingValue]:
-    """Return slightly increased durations, so that they are no longer multiples of each other.
+    """Increase duration settings by up to 3%, so that they are no longer multiples of each other.
 
-    Longer durations grow by a larger fraction, so no margin between two of them shrinks. A duration
-    that is just below one that cannot grow is left unchanged.
+    Longer durations grow by a larger fraction, so the gap between two durations never shrinks. For
+    the same reason, a duration stays unchanged if it is just below one whose format cannot express
+    a small increase, such as "2s".
+
+    Returns:
+        The new values of the settings that changed.
 
     >>> perturb_durations({"ping": "100ms", "--lease-ms": 600, "--port": 7000}, Random(0))
     {'--lease-ms': 616}
@@ -106,12 +110,13 @@ def perturb_durations(settings: SettingValues, rng: Random) -> dict[str, Setting
 
 
 def resample_durations(settings: SettingValues, rng: Random) -> dict[str, SettingValue]:
-    """Return durations with very different ratios, for systems that reject unsafe combinations.
+    """Return random new values for duration settings, with very different ratios between them.
 
-    Either some durations are shortened, or most move close to one of them, so that margins are as
-    small as the system allows. None grows much beyond a second, so the system still recovers in
-    time, and one that was far below another stays below it. The client timeout may grow much more,
-    so that clients receive responses after a fault.
+    Use this only for systems that reject unsafe combinations. Either some durations are shortened,
+    or most are moved close to a common value, so that margins are as small as the system allows.
+    None grows much beyond a second, so the system still recovers in time, and a duration that was
+    far below another stays below it. The client timeout may grow much more, so that clients receive
+    responses after a fault.
     """
     durations = _select_durations(settings)
     short = [time for time in durations.values() if time <= SECOND]
@@ -158,7 +163,10 @@ def _select_durations(settings: SettingValues) -> dict[str, Nanos]:
 
 
 def _scale_value(value: SettingValue, factor: float) -> SettingValue:
-    """Multiply `value` by `factor`, keeping its format because the program may accept no other."""
+    """Multiply a setting by `factor`, keeping its type and unit, which the program may require.
+
+    Strings are scaled only if they are in milliseconds, such as "100ms".
+    """
     if isinstance(value, str):
         return f"{round(float(value[:-2]) * factor)}ms" if re.fullmatch(r"\d+ms", value) else value
     return round(value * factor) if isinstance(value, int) else max(value, round(value * factor, 4))

@@ -32,10 +32,10 @@ def runnable_or(plan: Plan, fallback: Plan) -> Plan:
 
 
 def can_resize_cluster(plan: Plan) -> bool:
-    """Return whether the system's guarantees are certain to hold for another number of nodes.
+    """Return whether the fuzzer can change the number of nodes without breaking any guarantee.
 
-    They may not if a user-defined option could be a quorum size. A system with services cannot be
-    resized either, because each service sets its replica count.
+    It cannot if a user-defined option could be a quorum size, or if the system consists of
+    services, each of which sets its replica count.
     """
     if is_import_path(plan.system.name) and not plan.system.options:  # Defaults still apply.
         return not boundary_values.may_have_node_count(plan_info.tunable_settings(plan), plan.nodes)
@@ -43,10 +43,10 @@ def can_resize_cluster(plan: Plan) -> bool:
 
 
 def _vary_node_count(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """Change the number of nodes, preferring small clusters.
+    """Return `plan` with a different number of nodes, preferring small clusters.
 
-    Only state machine systems may grow or have a single node. With fewer nodes than a program
-    expects, its quorums overlap more, which is safe. With more nodes they may not overlap.
+    Only state machine systems may grow or have a single node. External programs may only shrink:
+    their quorums then overlap more, which is safe, whereas with more nodes they might not overlap.
     """
     system = plan_info.build_plan_system(plan)
     if not isinstance(system, ExternalSystem) and can_resize_cluster(plan):
@@ -74,6 +74,7 @@ def _vary_node_count(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _vary_thresholds(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
+    """Return `plan` with randomly lowered threshold settings, such as the snapshot interval."""
     return _add_overrides(
         plan, boundary_values.sample_low_thresholds(plan_info.tunable_settings(plan), rng)
     )
@@ -112,11 +113,11 @@ def _shorten_time_limit(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _add_pinned_clients(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """Add clients that are pinned to faulty nodes.
+    """Return `plan` with extra clients that keep sending requests to the nodes that faults hit.
 
-    Readers are added only if reads have the same guarantee at every node. They see stale values
-    soonest with few keys. Writers need many keys, because an indeterminate write can explain many
-    anomalies on its key.
+    Readers are added only if reads have the same guarantee at every node. The number of keys may
+    also change: readers see stale values soonest with few keys, but writers need many, because a
+    write with an unknown outcome can hide many anomalies on its key.
     """
     system = plan_info.build_plan_system(plan)
     has_slow_clients = isinstance(system, ExternalSystem) and system.client_settings.slow_start
@@ -132,6 +133,7 @@ def _add_pinned_clients(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _scale_load(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
+    """Return `plan` with its client count and request rate scaled by a factor from 0.5 to 2."""
     factor = log_uniform(rng, 0.5, 2)
     return replace(
         plan, concurrency=round(plan.concurrency * factor), rate=round(plan.rate * factor)
@@ -139,6 +141,7 @@ def _scale_load(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _enable_bursts(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
+    """Return `plan` with a burst of requests after each role change, if nodes have roles."""
     if plan.burst_on_role_change or not plan_info.build_plan_system(plan).roles:
         return plan
     return replace(plan, burst_on_role_change=rng.choice((10, 30)))
@@ -152,9 +155,9 @@ def _multiply_clients(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _vary_system_options(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """Copy the values of some system options from other plans.
+    """Return `plan` with some system options set to values that other `plans` use.
 
-    The plan's guarantees may depend on an option that it already sets, so such an option is copied
+    An option that `plan` already sets may be essential to its guarantees, so its new value is taken
     only from plans with the same checkers. User-defined systems are left unchanged, because it is
     unknown which of their options are compatible.
     """
@@ -180,14 +183,17 @@ def _vary_system_options(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan
 
 
 def _vary_key_count(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
+    """Return `plan` with a random number of keys in its workload."""
     return _set_workload_option(plan, "keys", rng.choice((1, 2, 6, 20)))
 
 
 def _vary_read_ratio(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
+    """Return `plan` with a random fraction of reads in its workload."""
     return _set_workload_option(plan, "read_ratio", rng.choice((0.1, 0.3, 0.7, 0.9)))
 
 
 def _enable_round_robin_reads(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
+    """Return `plan` with a workload that sends its reads to each node in turn."""
     return _set_workload_option(plan, "round_robin_reads", True)
 
 
@@ -251,9 +257,10 @@ CONFIG_VARIATIONS: tuple[
 def randomize_config(
     plan: Plan, plans: Sequence[Plan], rng: Random, *, maximize_observation: bool
 ) -> Plan:
-    """Apply a random subset of CONFIG_VARIATIONS to `plan`.
+    """Return `plan` with random changes to its cluster size, settings, clients and workload.
 
-    With `maximize_observation`, the variations that let clients observe more are always selected.
+    With `maximize_observation`, it always tries the changes that help clients to notice a bug: more
+    clients, clients pinned to faulty nodes, and bursts of requests.
     """
     driver = plan_info.driver_kind(plan)
     for probability, vary, sim_only in CONFIG_VARIATIONS:

@@ -43,7 +43,10 @@ def get_excluded_faults(plan: Plan) -> Mapping[str, str]:
 
 
 def is_cluster_specific(fault: ComponentSpec) -> bool:
-    """Return whether a fault may be used only with the cluster of the plan that declares it."""
+    """Return whether a fault is safe only with the system options of the plan that declares it.
+
+    This applies to clock faults, disk faults and faults that wipe a node's data.
+    """
     return fault_kind(fault.name) in CLUSTER_SPECIFIC_KINDS or bool(fault.options.get("wipe"))
 
 
@@ -92,7 +95,10 @@ class FaultSampler:
         ]
 
     def sample_any(self) -> ComponentSpec:
-        """Sample a fault of any kind. Faults from base plans usually get a new schedule."""
+        """Sample a random fault: a new one of a standard kind, or one copied from a base plan.
+
+        A copied fault usually gets a new schedule.
+        """
         rng, kind = self._rng, self._rng.choice(self._kinds)
         if kind == "kill" and rng.random() < 0.2:
             return self.sample_triggered_kill()
@@ -139,10 +145,10 @@ class FaultSampler:
         return ComponentSpec(kind, {"targets": targets, **schedule})
 
     def sample_triggered_kill(self) -> ComponentSpec:
-        """Sample a kill fault that fires on a trigger.
+        """Sample a fault that kills a node when an event occurs, such as a disk write.
 
-        One variant kills a node on an event at any node. The other kills each node during a rare
-        event, and restarts it in time for the next one.
+        It either kills a node after an event at any node, or kills whichever node has a rare event,
+        and restarts it quickly so that the event can recur.
         """
         rng, (low, high) = self._rng, self._duration_range_ms
         if "kill" not in self._kinds:
@@ -180,10 +186,12 @@ class FaultSampler:
         )
 
     def _make_permanent_packet_fault(self, **options: Any) -> ComponentSpec:
+        """Return a packet fault with these `options` that affects all nodes for the whole run."""
         schedule = {"at": "1ms", "duration": serialize_duration(self._plan.time_limit)}
         return ComponentSpec("packet", {"targets": "all", **options, **schedule})
 
     def _sample_standard_fault(self, name: str) -> ComponentSpec:
+        """Sample the targets, options and schedule of a built-in fault such as "kill"."""
         rng, system = self._rng, self._system
         services = sorted(system.services)
         counts = () if len(services) > 1 else ("one", "minority", "majority", "all")
@@ -268,6 +276,7 @@ class FaultSampler:
         return self._sample_trigger(duration_ms)
 
     def _sample_trigger(self, duration_ms: float) -> dict[str, Any]:
+        """Sample options that start a fault on a node event and end it `duration_ms` later."""
         rng, system = self._rng, self._system
         fsync_time = parse_duration(
             self._plan.driver_options.get("fsync", serialize_duration(SimOptions().fsync))
@@ -292,7 +301,10 @@ class FaultSampler:
         return {**trigger, "duration": _format_ms(duration_ms), **targets, **interval}
 
     def _sample_duration_ms(self, low: float, high: float) -> float:
-        """Sample `low` to roughly `high` milliseconds, often near a duration of the system."""
+        """Sample a duration in milliseconds from `low` to roughly `high`.
+
+        Half of the samples are close to one of the system's own timeouts or intervals.
+        """
         return boundary_values.sample_near_boundary(self._system_durations_ms, low, high, self._rng)
 
 
@@ -313,4 +325,5 @@ def _sample_grudge(system: System, rng: Random) -> str | dict[str, list[str]]:
 
 
 def _format_ms(time_ms: float) -> str:
+    """Format a number of milliseconds as a duration for a plan, such as "250ms"."""
     return serialize_duration(round(time_ms) * MS)

@@ -92,11 +92,7 @@ class FailingRun(Struct, frozen=True):
 
     @property
     def size(self) -> int:
-        """The cost that the shrinker minimizes.
-
-        Halving the operations is worth about as much as halving the faults, until few operations
-        remain.
-        """
+        """The cost that the shrinker minimizes: roughly the faults times the operations."""
         return (self.fault_count + 1) * (self.op_count + 20)
 
 
@@ -199,7 +195,10 @@ class _Shrinker:
         self._tried: set[int] = set()
 
     def try_plans(self, *plans: Plan | None) -> bool:
-        """Run `plans` until one fails and is no larger than `best`; return whether one did."""
+        """Run `plans` until one reproduces the failure and is no larger than the best run so far.
+
+        That run becomes the new `best`. Returns whether there was one.
+        """
         for plan in filter(None, plans):
             self._tried.add(hash(repr(plan)))
             run, original = self._reproduce(plan), self._original
@@ -216,7 +215,10 @@ class _Shrinker:
         return False
 
     def try_explicit_ops(self) -> None:
-        """Try a plan that lists the operations of the best run explicitly."""
+        """Try to reproduce the failure with a fixed list of operations instead of random ones.
+
+        The list is taken from the smallest failing run so far.
+        """
         if (
             self.best.plan.ops is None
             and self._budget_used() < 1
@@ -232,10 +234,11 @@ class _Shrinker:
         budget_limit: float,
         is_done: Callable[[FailingRun], bool],
     ) -> None:
-        """Run the passes in turn until `is_done` holds or the fraction `budget_limit` is spent.
+        """Try the plans that the shrink `passes` propose, keeping the smallest failing run.
 
-        Also stop once every pass has missed many times in a row. Larger runs are allowed more
-        misses.
+        Stop when `is_done` holds for that run, when the fraction `budget_limit` of the time budget
+        is spent, or when every pass has failed to shrink it many times in a row. Larger runs are
+        allowed more attempts.
         """
         # Delay `_simplify_config`, which is cheaper once the run is small.
         misses = {shrink_pass: 8 * (shrink_pass is _simplify_config) for shrink_pass in passes}
@@ -250,7 +253,11 @@ class _Shrinker:
 
 
 def _is_short(run: FailingRun) -> bool:
-    """Return whether the run is too short and simple to benefit from step 2."""
+    """Return whether shortening a run further is pointless.
+
+    That is the case if it lasts at most 2 s, needs no reseeding to be enabled, and has no threshold
+    setting left to lower.
+    """
     plan = run.plan
     return (
         plan.time_limit <= 2 * SECOND
@@ -272,7 +279,10 @@ def _perturb_randomness(plan: Plan, rng: Random) -> Plan:
 
 
 def _duplicate_all_messages(plan: Plan) -> Plan:
-    """Make each duplication fault duplicate every message, including the one that matters."""
+    """Raise the duplication probability of the plan's packet faults to 1, if it is nonzero.
+
+    The message whose duplicate causes the failure is then duplicated regardless of timing.
+    """
     faults = (
         ComponentSpec(fault.name, {**fault.options, "duplicate": 1})
         if fault.options.get("duplicate")
@@ -288,10 +298,11 @@ def shrink_schedule_choices(
     reproduce: Callable[[Plan], object],
     has_time_left: Callable[[], bool],
 ) -> Plan:
-    """Return a process-sim plan that lists only the schedule choices needed for the failure.
+    """Minimize the scheduling decisions that a process simulation needs to reproduce a failure.
 
-    `choices` are those of the failing run. Choices that are not listed take their default. If more
-    than MAX_SCHEDULE_CHOICES remain, return `plan` unchanged.
+    `choices` are the decisions of the failing run, by name. The returned plan lists only the
+    necessary ones, and all others take their default. If more than MAX_SCHEDULE_CHOICES remain,
+    `plan` is returned unchanged.
     """
     options = {
         name: value for name, value in plan.driver_options.items() if name != "schedule_depth"
@@ -351,7 +362,7 @@ def describe_removals(original: Plan, shrunk_plan: Plan) -> tuple[str, ...]:
 
 
 def _removal_fraction(misses: int) -> float:
-    """Return the fraction to remove after this many consecutive misses."""
+    """Return the fraction of a run to cut, after `misses` failed shrink attempts in a row."""
     return (0.9, 0.5, 0.75, 0.25, 0.5, 0.1)[misses % 6]
 
 
@@ -366,13 +377,17 @@ def _truncate_after_failure(run: FailingRun, slack: Nanos) -> Plan | None:
 
 
 def _truncate_plan(plan: Plan, limit: Nanos) -> Plan:
+    """Return `plan` with `limit` as its time limit, dropping later faults and operations."""
     ops = plan.ops and tuple(op for op in plan.ops if op.at < limit)
     faults = tuple(fault for fault in plan.nemesis if _fault_start(fault) < limit)
     return replace(plan, time_limit=limit, nemesis=faults, ops=ops)
 
 
 def _trim_end(run: FailingRun, misses: int, rng: Random) -> Plan | None:
-    """Propose a plan that ends earlier."""
+    """Return the failing run's plan with an earlier end, or None if it cannot be shortened.
+
+    `misses` counts the failed attempts in a row, and varies how much is cut.
+    """
     plan = run.plan
     if not misses and (
         truncated := _truncate_after_failure(run, FAILURE_SLACK if plan.ops is None else 0)
@@ -385,7 +400,11 @@ def _trim_end(run: FailingRun, misses: int, rng: Random) -> Plan | None:
 
 
 def _trim_start(run: FailingRun, misses: int, rng: Random) -> Plan | None:
-    """Propose a plan without the start of the run, so that a late event follows the warm-up."""
+    """Return the failing run's plan with its beginning cut out, or None if nothing can be cut.
+
+    A late fault or operation is chosen, and everything is shifted so that it occurs just after the
+    cluster has started.
+    """
     plan = run.plan
     end = _failure_time(run)
     event_times = {
@@ -418,7 +437,10 @@ def _trim_start(run: FailingRun, misses: int, rng: Random) -> Plan | None:
 
 
 def _lower_thresholds(run: FailingRun, misses: int, rng: Random) -> Plan | None:
-    """Propose a plan with lower thresholds, and fewer operations to reach them."""
+    """Return the failing run's plan with lower threshold settings and fewer operations, or None.
+
+    With a lower threshold, such as the snapshot interval, fewer operations reach the same state.
+    """
     plan, lowered = run.plan, sample_low_thresholds(_find_reachable_thresholds(run), rng)
     if not lowered:
         return None
@@ -428,7 +450,10 @@ def _lower_thresholds(run: FailingRun, misses: int, rng: Random) -> Plan | None:
 
 
 def _find_reachable_thresholds(run: FailingRun) -> dict[str, int]:
-    """Return the thresholds that can be lowered and that the run may have reached."""
+    """Return the count settings, such as a snapshot interval, that the run may have reached.
+
+    The result maps each setting that can still be lowered to its current value.
+    """
     settings = {**plan_info.tunable_settings(run.plan), **run.plan.overrides}
     counts = {
         name: value
@@ -451,6 +476,10 @@ class _ProbabilisticDeletion:
         self._last_deleted: dict[str, float] = {}  # Each item's probability of being needed.
 
     def __call__(self, run: FailingRun, misses: int, rng: Random) -> Plan | None:
+        """Return the run's plan without the faults or operations least likely to be needed.
+
+        Returns None if there is nothing left to delete.
+        """
         items = getattr(run.plan, self._field)
         if not items:
             return None
@@ -475,7 +504,10 @@ class _ProbabilisticDeletion:
 
 
 def _estimate_fault_priors(run: FailingRun) -> list[float]:
-    """Estimate the probability that each fault is needed, favoring those near the failure."""
+    """Estimate the probability that each fault is needed to reproduce the failure.
+
+    Faults that end close to the failure get higher estimates.
+    """
     end = _failure_time(run)
     gaps = [
         max(0, end - _fault_end(fault)) if "at" in fault.options else 0
@@ -485,10 +517,10 @@ def _estimate_fault_priors(run: FailingRun) -> list[float]:
 
 
 def _estimate_op_priors(run: FailingRun) -> list[float]:
-    """Estimate the probability that each listed operation is needed.
+    """Estimate the probability that each operation in the plan is needed to reproduce the failure.
 
-    Operations in the counterexample almost certainly are. Of the others, those on the same keys and
-    those that are not reads are more likely.
+    Operations in the counterexample almost certainly are. Of the others, writes and operations on
+    the counterexample's keys get higher estimates.
     """
     ops, counterexample = run.plan.ops or (), _find_counterexample_ops(run)
     keys = [ops[i].key for i in counterexample]
@@ -500,6 +532,7 @@ def _estimate_op_priors(run: FailingRun) -> list[float]:
 
 
 def _normalize_weights(weights: Sequence[float], expected_count: float) -> list[float]:
+    """Scale weights to probabilities that sum to `expected_count`, then cap each at 0.5."""
     total = sum(weights)
     return [min(0.5, expected_count * weight / total) for weight in weights]
 
@@ -536,13 +569,19 @@ def _merge_faults(run: FailingRun, misses: int, rng: Random) -> Plan | None:
 
 
 def _stabilize_randomness(run: FailingRun, misses: int, rng: Random) -> Plan | None:
-    """Propose the plan with periodic reseeding enabled, or None if that changes nothing."""
+    """Return the failing run's plan with periodic reseeding enabled, or None if nothing changes.
+
+    With reseeding, removing an early event does not change the random choices after it.
+    """
     plan = _enable_reseeding(run.plan)
     return None if plan == run.plan else _round_times(plan)
 
 
 def _enable_reseeding(plan: Plan) -> Plan:
-    """Make a `sim` plan reseed periodically, so that a change does not affect later randomness."""
+    """Make a `sim` plan reseed the simulator's random generators periodically.
+
+    Removing an early event then does not change the random choices after it.
+    """
     return (
         replace(plan, driver_options={**RESEED_OPTIONS, **plan.driver_options})
         if plan_info.driver_kind(plan) is DriverKind.SIM
@@ -560,7 +599,10 @@ def _lower_rate(run: FailingRun, misses: int, rng: Random) -> Plan | None:
 
 
 def _simplify_config(run: FailingRun, misses: int, rng: Random) -> Plan | None:
-    """Propose the next plan from `_generate_simpler_plans`, if it is runnable."""
+    """Return a variant of the failing run's plan with simpler settings, or None if it is invalid.
+
+    `misses`, the number of failed attempts in a row, selects the variant.
+    """
     plans = [plan for plan in _generate_simpler_plans(run.plan) if plan != run.plan]
     plan = plans[misses % len(plans)] if plans else None
     return plan if plan and build.is_runnable(plan) else None
@@ -624,10 +666,12 @@ def _failure_time(run: FailingRun) -> Nanos:
 
 
 def _fault_start(fault: ComponentSpec) -> Nanos:
+    """Return a fault's earliest start: its `at` or `not_before` option, or else 0."""
     return parse_duration(fault.options.get("at", fault.options.get("not_before", 0)))
 
 
 def _fault_end(fault: ComponentSpec) -> Nanos:
+    """Return a fault's scheduled end: its start time plus its `duration` option."""
     return _fault_start(fault) + parse_duration(fault.options.get("duration", 0))
 
 
@@ -636,6 +680,7 @@ def _floor_to_ms(time: Nanos) -> Nanos:
 
 
 def _round_times(plan: Plan) -> Plan:
+    """Return `plan` with the times of its faults and operations rounded down to milliseconds."""
     return _map_times(plan, _floor_to_ms)
 
 
@@ -701,6 +746,7 @@ def _make_ops_explicit(run: FailingRun) -> Plan | None:
 
 
 def _has_explicit_ops(plan: Plan) -> bool:
+    """Return whether the plan lists its operations in full, and not only their times."""
     return bool(plan.ops and plan.ops[0].f)
 
 
@@ -722,6 +768,7 @@ def _find_counterexample_ops(run: FailingRun) -> set[int]:
 
 
 def _client_index(plan: Plan, op: Op) -> int:
+    """Return the number of the client thread that ran `op`, from 0 to `plan.concurrency - 1`."""
     return int(op.process) % plan.concurrency
 
 
@@ -729,10 +776,10 @@ def _client_index(plan: Plan, op: Op) -> int:
 
 
 def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec, ...]:
-    """Return the faults that were applied in `history`, each with an explicit time and targets.
+    """Return the faults that were applied in `history`, each with a fixed time and fixed targets.
 
-    Targets are nodes, or the chosen role if it is a leader role. In simulation, these faults
-    produce the same history as the original random schedule, so rare failures are preserved.
+    Targets are named as nodes, except that a role such as "leader" is kept. In simulation, these
+    faults produce the same history as the original random schedule, so rare failures are preserved.
     """
     entries = dict(zip(list_package_names(plan), plan.nemesis, strict=True))
     faults: list[tuple[Nanos, ComponentSpec]] = []
@@ -778,9 +825,10 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
 def _make_explicit_fault(
     entry: ComponentSpec, injection: tuple[Nanos, Nanos, dict[str, Any]], end: Nanos
 ) -> tuple[Nanos, ComponentSpec]:
-    """Return `(start time, fault)` for one injection of `entry` that ends at `end`.
+    """Turn one occurrence of the plan's fault `entry` into a fault with a fixed time and targets.
 
-    `injection` is `(time invoked, time applied, target and trigger options)`.
+    `injection` is `(time invoked, time applied, target and trigger options)`, and `end` is the time
+    at which the fault was healed. Returns `(start time, fault)`.
     """
     invoked_at, applied_at, targets = injection
     times = {
@@ -794,10 +842,11 @@ def _make_explicit_fault(
 
 
 def _pin_trigger(entry: ComponentSpec, trigger_time: Nanos | None) -> dict[str, Any]:
-    """Return options that make a log or file trigger fire once, at the same event as before.
+    """Return options that make an event-triggered fault fire at the event at `trigger_time`.
 
-    Such a fault keeps its trigger, because no fixed time falls between two statements of a
-    simulated program. For other faults, the result is empty.
+    This applies to triggers on a program's log or file activity, which cannot be replaced by a
+    fixed time: no simulated time passes between two statements. For other faults, the result is
+    empty.
     """
     if trigger_time is None or not any(
         trigger_verb(trigger) in PROGRAM_VERBS for trigger in parse_triggers(entry.options)

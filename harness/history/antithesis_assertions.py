@@ -67,7 +67,9 @@ class AssertionReport(Struct, frozen=True):
 
 
 def assertion_output_env(directory: str, incarnation: int) -> dict[str, str]:
-    """Return the environment that directs an incarnation's assertions to a file.
+    """Return the environment variable that makes the Antithesis SDK write assertions to a file.
+
+    The file is in `directory`. Each start of the node (`incarnation`) gets a separate one.
 
     >>> assertion_output_env("/run/n1", 2)
     {'ANTITHESIS_SDK_LOCAL_OUTPUT': '/run/n1/assertions-2.jsonl'}
@@ -107,13 +109,16 @@ def parse_assertion_line(line: str) -> AssertionReport | None:
 def merge_coverage(
     coverage: dict[str, AssertionCoverage], other: Mapping[str, AssertionCoverage]
 ) -> None:
-    """Merge `other` into `coverage`, keeping the best coverage of each assertion."""
+    """Merge `other` into `coverage`, keeping each assertion's best result.
+
+    From best to worst, the results are "seen", "never true" and "never reached".
+    """
     for message, state in other.items():
         coverage[message] = min(state, coverage.get(message, state), key=COVERAGE_ORDER.index)
 
 
 def find_uncovered_assertions(coverage: Mapping[str, AssertionCoverage]) -> dict[str, list[str]]:
-    """Return the messages of the assertions that were never true or never reached, by state.
+    """Return the assertions' messages, grouped under "never true" and "never reached".
 
     >>> find_uncovered_assertions({"a": SEEN, "b": NEVER_TRUE})
     {'never true': ['b']}
@@ -125,6 +130,7 @@ def find_uncovered_assertions(coverage: Mapping[str, AssertionCoverage]) -> dict
 
 
 def _parse_assertion(payload: dict[str, Any]) -> AssertionReport | None:
+    """Parse an `antithesis_assert` JSON object. Return None for the SDK's internal assertion."""
     kind = _KINDS[payload["assert_type"], bool(payload["must_hit"])]
     if payload["message"] == _SDK_INTERNAL_ASSERTION:
         return None

@@ -109,7 +109,7 @@ class HistoryColumns(Struct, frozen=True):
         return bool((self.key[self.process >= 0] != ABSENT).all())
 
     def count_ties(self) -> int:
-        """Count the invocations at the same time as an ok or fail of another process."""
+        """Count the invocations that coincide with another process's ok or fail completion."""
         invocations, completions = self.invocation_indices(), self._completion_indices()
         completions = completions[self.type[completions] != _INFO_CODE]
         invocations = invocations[np.isin(self.time[invocations], self.time[completions])]
@@ -148,10 +148,13 @@ class HistoryColumns(Struct, frozen=True):
 def pair_columns(
     process: Any, types: Any, f: Any, time: Any, non_client_ops: Mapping[int, Op]
 ) -> Any:
-    """Pair invocations with completions: the vectorized form of `history._pair_ops`.
+    """Match each invocation with its completion, given NumPy arrays with one entry per event.
+
+    This is the vectorized form of `history._pair_ops`.
 
     Returns:
-        The index of each event's partner (-1 for none), or None if the history is malformed.
+        An array with the index of each event's matching event (-1 for none), or None if the history
+            is malformed.
     """
     partner = np.full(len(process), -1, np.int64)
     lines = np.flatnonzero(process >= 0)
@@ -177,7 +180,10 @@ def pair_columns(
 
 
 def _pair_nemesis_ops(partner: Any, non_client_ops: Mapping[int, Op]) -> None:
-    """Pair each nemesis event with the next one that has the same `f`, in `partner`."""
+    """Match each nemesis invocation with its completion: the next nemesis event with the same `f`.
+
+    Each event's index is stored at the other's position in the array `partner`.
+    """
     pending: dict[str, int] = {}
     for i, op in non_client_ops.items():
         if op.process != NEMESIS:

@@ -50,7 +50,10 @@ class PhraseTemplate(Struct, frozen=True):
         return self.long.format(*parts, *map(format_value, self.values))
 
     def format_label(self, max_width: int, max_parts: int) -> str:
-        """Format the short form, limiting the width of each value and the number of parts."""
+        """Format the phrase as a short plot label, such as "write 7".
+
+        Each value is cut to `max_width` characters, and a transaction to `max_parts` steps.
+        """
         parts = (
             [
                 join_truncated(
@@ -94,7 +97,7 @@ class CallDescription(Struct, frozen=True):
 
     @property
     def full_text(self) -> str:
-        """The request, actor, outcome and completion time as one sentence."""
+        """The whole description, such as "write 7 by process 1 was acknowledged at 5 ms"."""
         time_suffix = "" if self.end_time is None else f" at {format_duration(self.end_time)}"
         return f"{self} {self.outcome}{time_suffix}"
 
@@ -137,6 +140,7 @@ def format_route(*calls: Call) -> str:
 
 
 def _describe_request(f: str, argument: Any) -> PhraseTemplate:
+    """Return a phrase for what the operation `f` requested, such as "cas 3 -> 5"."""
     if f == "cas" and _is_list(argument, 2, 2):
         return PhraseTemplate("cas {} -> {}", "cas {}→{}", argument)
     if f == "multi" and _is_list(argument) and all(_is_list(part, 2) for part in argument):
@@ -156,11 +160,13 @@ def _describe_request(f: str, argument: Any) -> PhraseTemplate:
 
 
 def _describe_generic_op(f: Any, *values: Any) -> PhraseTemplate:
+    """Return a phrase with the operation name `f` and then its values, such as "write 7"."""
     template = "{}" + " {}" * len(values)
     return PhraseTemplate(template, template, (UnquotedText(f), *values))
 
 
 def _describe_transaction(f: str, parts: Any) -> PhraseTemplate | None:
+    """Return a phrase that lists a transaction's reads and writes, or None if it is not one."""
     if f != "txn" or not _is_list(parts) or not all(_is_list(part, 3, 3) for part in parts):
         return None
     rows = [
@@ -173,9 +179,10 @@ def _describe_transaction(f: str, parts: Any) -> PhraseTemplate | None:
 
 
 def _describe_znode_op(f: str, path: str, rest: list[Any]) -> PhraseTemplate:
-    """Describe a znode operation.
+    """Return a phrase for a ZooKeeper request, such as "setData /a to 5".
 
-    The long form has the path and data. The short form adds the version, flags and watch, if any.
+    `rest` holds the arguments after the path. Sentences show the path and data; plot labels add the
+    version, flags and watch, if any.
     """
     preposition = {"create": "with", "setData": "to"}.get(f)
     data, options = (rest[:1], rest[1:]) if preposition else ([], rest)
@@ -190,6 +197,7 @@ def _describe_znode_op(f: str, path: str, rest: list[Any]) -> PhraseTemplate:
 
 
 def _describe_outcome(call: Call) -> PhraseTemplate:
+    """Return a phrase for how an operation ended, such as "returned 4" or "failed"."""
     f, completion = call.invoke.f, call.last_op
     if call.is_indeterminate:
         return PhraseTemplate("got no response", "?")
@@ -213,10 +221,10 @@ def _describe_outcome(call: Call) -> PhraseTemplate:
 
 
 def _summarize_result(call: Call, result: Any) -> Any:
-    """Return the part of a result that a label shows, or UNSET to show nothing.
+    """Return the part of an operation's result to show in a plot label, or UNSET for none.
 
-    Znode stats are omitted. A recipe's result, such as `{"token": 5}` or `[5, written_value]`, is
-    reduced to its fencing token.
+    ZooKeeper's stat records are omitted. A lock or election result, such as `{"token": 5}` or `[5,
+    written_value]`, is reduced to its fencing token.
     """
     f, names = call.invoke.f, set(result) if isinstance(result, Mapping) else set()
     if f == "multi" or "czxid" in names:
@@ -271,7 +279,7 @@ def format_unquoted(item: Any, max_width: int = 28) -> str:
 
 
 def format_op_error(item: Any, max_width: int) -> str:
-    """Format an op's error in at most `max_width` characters, keeping a string's beginning."""
+    """Format an operation's error for display, cutting its end to fit `max_width`."""
     return (
         truncate_end(sanitize_line(item), max_width)
         if isinstance(item, str)
@@ -326,6 +334,7 @@ def strip_control_chars(text: str) -> str:
 
 
 def _replace_control_char(char: str) -> str:
+    """Return a printable character, newline or tab as is, and a safe substitute otherwise."""
     if char.isprintable() or char in "\n\t":
         return char
     return " " if char.isspace() else "\N{REPLACEMENT CHARACTER}"

@@ -235,7 +235,9 @@ class History:
         return [op for op in self.ops if op.process == "nemesis"]
 
     def observations(self, f: str) -> list[Op]:
-        """Return the recorded events of one kind that complete no operation, in order.
+        """Return the recorded observations of one kind, in order.
+
+        An observation is an event that is not part of an operation, such as a watch notification.
 
         Args:
             f: The kind of observation, such as "watch", "session" or "role".
@@ -244,6 +246,7 @@ class History:
 
     @cached_property
     def _observations(self) -> list[Op]:
+        """All events that are neither client operations nor faults, such as role changes."""
         if self.columns is not None:
             return [op for op in self.columns.non_client_ops.values() if op.process == WATCH]
         unpaired = (self.ops[i] for i, j in enumerate(self.partner) if j < 0)
@@ -267,7 +270,7 @@ class History:
         return np.fromiter((code[op.type] for op in self.ops), np.int8, len(self.ops))
 
     def op_index(self, position: int) -> int:
-        """Return the index that identifies an event in results.
+        """Return the number by which reports and counterexamples refer to an event.
 
         Args:
             position: The event's position in `ops`, or -1 for no event.
@@ -325,7 +328,10 @@ def _pair_ops(
 def _pairing_error(
     ops: Sequence[Op], source: str, line_numbers: Sequence[int] | None, i: int, j: int
 ) -> HistoryError:
-    """Create the error for op `i`, given its process's pending invocation `j` (-1 for none)."""
+    """Create the error for `ops[i]`, which breaks its process's invoke/complete alternation.
+
+    `j` is the index of that process's pending invocation, or -1 if it has none.
+    """
     op, location = ops[i], _op_location(source, line_numbers, i)
     if j < 0:
         return HistoryError.from_location(
@@ -373,9 +379,10 @@ def _require_sequential_processes(history: History, source: str) -> None:
 
 
 def _pair_nemesis_op(partner: list[int], pending: dict[Any, int], i: int, op: Op) -> None:
-    """Pair nemesis op `i` with the pending op that has the same `f`, or mark it as pending.
+    """Match the nemesis event at index `i` with its invocation, or remember it in `pending`.
 
-    The type cannot be used, because both the invocation and the completion are info.
+    A match is recorded in `partner`, in both directions. Events are matched by `f`, because a
+    nemesis invocation and its completion both have the type info.
     """
     name = ("nemesis", op.f)
     j = pending.pop(name, -1)
@@ -428,9 +435,9 @@ def try_load_columnar(
     *,
     require_native: bool = False,
 ) -> History | None:
-    """Load a history with the columnar fast path; see `jsonl_columnar.read_columns`.
+    """Load a large JSON Lines history with the fast NumPy parser.
 
-    Return None if the file is small or the fast path does not support it.
+    Returns None if the file is small, or if that parser does not support its contents.
     """
     if len(data) < COLUMNAR_MIN_BYTES:
         return None
@@ -443,7 +450,10 @@ def try_load_columnar(
 def load_line_by_line(
     data: bytes, source: str, node_states: Mapping[NodeId, NodeState] | None = None
 ) -> History:
-    """Decode JSON lines that have all required fields of `Op`. Raises HistoryError."""
+    """Load a JSON Lines history with the general parser. Raises HistoryError.
+
+    Every line must have all the required fields of `Op`.
+    """
     with gc_paused():
         try:
             ops = _DECODER.decode_lines(data)
@@ -455,7 +465,7 @@ def load_line_by_line(
 
 
 def _line_numbers(data: bytes, op_count: int) -> list[int] | None:
-    """Return the line number of each op, or None if there are no blank lines."""
+    """Return each op's line number, or None if no line is blank (op `i` is on line `i + 1`)."""
     if data.count(b"\n") + (not data.endswith(b"\n")) == op_count:
         return None
     return [number for number, line in enumerate(data.split(b"\n"), 1) if line.strip()]

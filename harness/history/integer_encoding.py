@@ -90,7 +90,10 @@ class ValueInterner:
         self._codes: dict[Hashable, int] = {}
 
     def encode_atom(self, value: Any) -> int:
-        """Return the single code of a value, without splitting a pair."""
+        """Encode a value as one integer: itself if it is a small int, else a reserved code.
+
+        Null has the code NULL. Any other value is stored in `objects`, and its code refers to it.
+        """
         if type(value) is int and -INLINE_INT_LIMIT < value < INLINE_INT_LIMIT:
             return value
         if value is None:
@@ -107,13 +110,16 @@ class ValueInterner:
         return code
 
     def encode_pair(self, value: Any) -> tuple[int, int]:
-        """Return both codes of a value."""
+        """Encode a value as two integers: one per element of a pair, or its code and ABSENT."""
         if type(value) in (list, tuple) and len(value) == 2:
             return self.encode_atom(value[0]), self.encode_atom(value[1])
         return self.encode_atom(value), ABSENT
 
     def encode_column(self, values: list[Any]) -> tuple[list[int], list[int]]:
-        """Return the first codes and the second codes of `values`, overwriting that list."""
+        """Encode each value as two integers, and return the list of firsts and of seconds.
+
+        The second is ABSENT unless the value is a pair. The first list is `values`, overwritten.
+        """
         seconds = [ABSENT] * len(values)
         for i, value in enumerate(values):
             if value is None:
@@ -124,12 +130,15 @@ class ValueInterner:
 
 
 def object_code(index: int) -> int:
-    """Return the code of the object at `index` in the object list."""
+    """Return the negative integer that stands for entry `index` of the interned values."""
     return ABSENT - 1 - index
 
 
 def decode_value(a: int, b: int, objects: Sequence[Any]) -> Any:
-    """Decode a value from its two codes. A pair is returned as a tuple."""
+    """Decode a value from the two integers that `ValueInterner.encode_pair` returned.
+
+    `objects` is the interner's table of non-integer values. A pair is returned as a tuple.
+    """
     first = a if a > NULL else None if a == NULL else objects[ABSENT - 1 - a]
     return first if b == ABSENT else (first, decode_value(b, ABSENT, objects))
 
@@ -137,7 +146,14 @@ def decode_value(a: int, b: int, objects: Sequence[Any]) -> Any:
 def encode_events(
     ops: Sequence[Op], partner: Sequence[int], identify: IdentityFunction | None = None
 ) -> EncodedEvents:
-    """Encode ops as integer columns. Raises ValueError as `ValueInterner` does."""
+    """Encode ops as parallel lists of integers, the input of the linearizability checker.
+
+    `partner` has the index of each event's matching invocation or completion.
+
+    Raises:
+        ValueError: If `identify` is None and a value is not an integer, a string, null or a pair of
+            those.
+    """
     interner = ValueInterner(identify)
     ops = [_NON_CLIENT_PLACEHOLDER if isinstance(op.process, str) else op for op in ops]
     f_codes = {f: index for index, f in enumerate(dict.fromkeys([op.f for op in ops]))}
@@ -159,5 +175,5 @@ def encode_events(
 
 
 def pack_columns(events: EncodedEvents) -> EncodedEvents:
-    """Convert the columns to `array`s, which are compact and which NumPy need not copy."""
+    """Convert the event columns from lists to compact `array`s that NumPy need not copy."""
     return replace(events, columns=EventColumns(*map(array, COLUMN_TYPECODES, events.columns)))

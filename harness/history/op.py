@@ -74,7 +74,7 @@ class Op(Struct, frozen=True, gc=False):
 
     @property
     def code(self) -> Any:
-        """The code in `error`, or None if there is no error."""
+        """The error code, such as "timeout", without its detail. None if there is no error."""
         return error_code(self.error)
 
 
@@ -82,12 +82,12 @@ _FAILED_INDEX_PREFIX = "operation "  # Part of the history format: it must not b
 
 
 def multi_error(code: str, index: int) -> list[str]:
-    """Return the error of a multi-operation whose part at `index` failed."""
+    """Return the `[code, detail]` error for a `multi` request whose step `index` failed."""
     return [code, f"{_FAILED_INDEX_PREFIX}{index}"]
 
 
 def failed_index(error: Any) -> int | None:
-    """Return the index of the part of a multi-operation that failed, if the error names one.
+    """Return which step of a `multi` request failed, or None if `error` does not say.
 
     >>> failed_index(multi_error("no-node", 2)), failed_index("no-node")
     (2, None)

@@ -122,6 +122,7 @@ class HistoryRecorder:
                 self._idle_processes[caller] = op.process
 
     def _append(self, op: Op) -> None:
+        """Append an event to the history, stamped with its index and the current time."""
         now = time.monotonic_ns() - self._start
         self.ops.append(replace(op, index=len(self.ops), time=now))
 

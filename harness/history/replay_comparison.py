@@ -10,7 +10,7 @@ from weaklink.harness.history.op import NEMESIS, error_code
 
 
 def normalize_events(jsonl: bytes) -> list[bytes]:
-    """Return the lines of a history.jsonl without their descriptions."""
+    """Return the lines of a history.jsonl without free text, so that releases can be compared."""
     return [_strip_descriptions(line) for line in jsonl.splitlines()]
 
 

@@ -45,14 +45,19 @@ class DataLoss(Mutation):
 
     @classmethod
     def is_applicable(cls, operations: Collection[str], action_types: Collection[type]) -> bool:
+        """Return whether the plan's faults can kill a node."""
         return any(action_type in action_types for action_type in KILL_ACTIONS)
 
     def should_wipe(self, nodes: Collection[NodeId], view: ClusterView) -> bool:
-        """Return whether to wipe `nodes`, which are about to be killed."""
+        """Return whether to erase the disks of `nodes`, which are about to be killed.
+
+        This happens once per run. If the plan ever kills a majority, it waits for such a kill.
+        """
         is_enough = not self._needs_majority or 2 * len(nodes) > len(view.nodes)
         return bool(nodes) and is_enough and not self.effect
 
     def wrap_nemesis(self, nemesis: Nemesis) -> Nemesis:
+        """Wrap the nemesis so that one of its kills also erases the killed nodes' data."""
         return cast(Nemesis, _WipingNemesis(nemesis, self))
 
 
@@ -67,10 +72,11 @@ class _WipingNemesis:
         self._wipe_indexes: Collection[int] = ()  # Indexes into the current op's actions.
 
     def __getattr__(self, name: str) -> Any:
+        """Forward all other attributes to the wrapped nemesis."""
         return getattr(self._inner, name)
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
-        """Return the inner nemesis's actions, plus wipes of the killed nodes if they are due."""
+        """Return the wrapped nemesis's actions, adding disk wipes after the chosen kill."""
         planned = self._inner.plan_actions(op, view, rng)
         self._wipe_indexes = ()
         if isinstance(planned, Generator):
@@ -82,7 +88,7 @@ class _WipingNemesis:
         return [*planned, *map(WipeNode, nodes)]
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Complete the op from the inner nemesis's own actions, hiding the wipes."""
+        """Build the fault's completion without the added wipes, so the history omits them."""
         wiped = [actions[i].node for i in self._wipe_indexes if any(results[i].evidence.values())]  # type: ignore[union-attr]
         if wiped:  # Wiping an empty disk is not a mutation.
             self._mutation.effect = f"{', '.join(wiped)} lost all stored data"

@@ -54,25 +54,34 @@ class Mutation:
 
     @classmethod
     def is_applicable(cls, operations: Collection[str], action_types: Collection[type]) -> bool:
-        """Return whether a plan with these operations and nemesis actions can be mutated."""
+        """Return whether this anomaly can be injected into a plan.
+
+        `operations` are the names of the plan's client operations, and `action_types` the action
+        classes that its faults use.
+        """
         return True
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
-        """Handle one client operation: yield requests to the system, and return a completion."""
+        """Handle one client operation, possibly injecting the anomaly.
+
+        This generator yields each request to send to the system, receives its completion, and
+        returns the completion to record. By default it forwards `op` unchanged.
+        """
         return (yield op)
 
     def wrap_nemesis(self, nemesis: Nemesis) -> Nemesis:
-        """Return the nemesis to use. Mutations that change faults override this."""
+        """Return the nemesis unchanged. A mutation that alters faults overrides this."""
         return nemesis
 
     def install(self, config: DriverConfig) -> DriverConfig:
-        """Insert this mutation outside every client, and around the nemesis."""
+        """Return a copy of `config` whose clients and nemesis are wrapped by this mutation."""
         wrap_client = partial(self._wrap_client, config.wrap_client)
         return replace(config, nemesis=self.wrap_nemesis(config.nemesis), wrap_client=wrap_client)
 
     def _wrap_client(
         self, inner: ClientWrapper | None, client: ClientStateMachine, name: NodeId, rng: Random
     ) -> ClientStateMachine:
+        """Wrap `client` first in the workload's wrapper `inner`, if any, then in this mutation."""
         return MutatingClient(inner(client, name, rng) if inner else client, self)
 
 
@@ -87,15 +96,23 @@ class MutatingClient:
         self._pending: dict[Any, Interception] = {}  # By process.
 
     def invoke(self, op: Op, now: Nanos) -> Iterable[Effect]:
+        """Pass a new operation to the mutation, which decides what the wrapped client sends."""
         return self._resume(self._mutation.intercept(op, now), None, now)
 
     def receive(self, source: NodeId, message: Message, now: Nanos) -> Iterable[Effect]:
+        """Forward a message to the wrapped client, letting the mutation alter completions."""
         return self._intercept_completions(self._inner.receive(source, message, now), now)
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
+        """Forward a timer to the wrapped client, letting the mutation alter completions."""
         return self._intercept_completions(self._inner.on_timer(name, now), now)
 
     def _resume(self, interception: Interception, response: Op | None, now: Nanos) -> list[Effect]:
+        """Send `response` into the mutation's generator, and return the resulting effects.
+
+        The generator either yields another request for the wrapped client, or returns the
+        operation's completion.
+        """
         try:
             request = interception.send(response)  # type: ignore[arg-type]
         except StopIteration as stop:
@@ -104,6 +121,7 @@ class MutatingClient:
         return self._intercept_completions(self._inner.invoke(request, now), now)
 
     def _intercept_completions(self, effects: Iterable[Effect], now: Nanos) -> list[Effect]:
+        """Pass each completion in `effects` to the mutation, and keep the other effects as is."""
         forwarded: list[Effect] = []
         for effect in effects:
             if isinstance(effect, CompleteOp):

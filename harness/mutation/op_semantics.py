@@ -43,7 +43,10 @@ def find_custom_read_ops(operations: Mapping[str, Any]) -> frozenset[str]:
 
 
 def get_micro_ops(op: Op) -> Sequence[Sequence[Any]]:
-    """Return the micro-operations of a read/write/append transaction, or else `()`."""
+    """Return a transaction's `[f, key, value]` steps, or `()` for any other operation.
+
+    Only transactions that consist of reads, writes and appends count.
+    """
     is_known = op.f == "txn" and all(micro_op[0] in (READ, WRITE, APPEND) for micro_op in op.value)
     return op.value if is_known else ()
 
@@ -67,7 +70,7 @@ def is_write(op: Op, read_ops: Collection[str] = READ_OPS) -> bool:
 
 
 def get_overwritten_keys(op: Op) -> frozenset[Any]:
-    """Return the keys of the registers that `op` overwrites; empty if it also appends.
+    """Return the keys whose values `op` replaces. Empty for a transaction that also appends.
 
     >>> from weaklink.harness.history.op import invoke
     >>> get_overwritten_keys(invoke("write", 5, key=1))
@@ -99,7 +102,10 @@ def get_accessed_keys(op: Op) -> frozenset[Any]:
 
 
 def get_query_key(op: Op, read_ops: Collection[str] = READ_OPS) -> QueryKey | None:
-    """Return a key that is equal for identical reads, or None if `op` is not a read."""
+    """Return a hashable identifier of what a read asks for, or None if `op` is not a read.
+
+    Two reads have the same identifier if they request the same data.
+    """
     if not is_read(op, read_ops):
         return None
     if op.f == "txn":
@@ -110,7 +116,10 @@ def get_query_key(op: Op, read_ops: Collection[str] = READ_OPS) -> QueryKey | No
 def infer_read_results(
     op: Op, completion: Op, read_ops: Collection[str] = READ_OPS
 ) -> Iterator[tuple[QueryKey, Any]]:
-    """Yield `(query key, result)` for each read whose result `completion` implies.
+    """Yield `(read identifier, value)` for the data that a completed operation reveals.
+
+    For example, a write of 5 implies that reading its key returns 5. The identifiers are those of
+    `get_query_key`.
 
     >>> from weaklink.harness.history.op import invoke, ok
     >>> write = invoke("write", 5, key=1)
@@ -130,6 +139,7 @@ def infer_read_results(
 
 
 def get_read_micro_ops(op: Op) -> list[Sequence[Any]]:
+    """Return the `["r", key, value]` steps of a transaction, or `[]` for other operations."""
     return [micro_op for micro_op in get_micro_ops(op) if micro_op[0] == READ]
 
 
@@ -192,6 +202,7 @@ def fake_response(op: Op, previous_op: Op, previous_response: Any) -> Any:
 
 
 def _iter_leaves(value: Any) -> Iterator[Any]:
+    """Yield the scalars in nested lists and mappings, in order, skipping None."""
     if isinstance(value, Mapping):
         value = list(value.values())
     if isinstance(value, (list, tuple)):
@@ -202,6 +213,7 @@ def _iter_leaves(value: Any) -> Iterator[Any]:
 
 
 def _replace_leaves(value: Any, replacements: Mapping[Any, Any]) -> Any:
+    """Return a copy of nested lists and mappings with scalars mapped by `replacements`."""
     if isinstance(value, Mapping):
         return {name: _replace_leaves(item, replacements) for name, item in value.items()}
     if isinstance(value, (list, tuple)):

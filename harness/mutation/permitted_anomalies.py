@@ -15,6 +15,7 @@ WorkloadOptionValues = Mapping[str, Any]
 
 
 def _always(options: WorkloadOptionValues) -> bool:
+    """Return True: the default condition, for a rule that holds with any workload options."""
     return True
 
 
@@ -35,11 +36,12 @@ class PermittedMutation(Struct, frozen=True):
 
 
 def _allows_duplicates(options: WorkloadOptionValues) -> bool:
+    """Return whether a queue workload's options allow a value to be delivered twice."""
     return options.get("duplicates") is not False
 
 
 def _ignores_real_time_order(options: WorkloadOptionValues) -> bool:
-    """Return whether the isolation level lets transactions be ordered against real time."""
+    """Return whether the isolation level lets the serial order contradict real-time order."""
     level = str(options.get("level", "strict"))
     return "strict" not in level and "strong" not in level
 
@@ -101,7 +103,9 @@ PERMITTED_MUTATIONS = (
 def explain_why_permitted(
     checkers: Mapping[str, Any], options: WorkloadOptionValues, mutation: str
 ) -> str:
-    """Return why all of a workload's checkers permit `mutation`, or "" if one should fail.
+    """Return why a workload's guarantees allow an injected anomaly, or "" if they do not.
+
+    `mutation` names the anomaly. It is allowed only if every one of `checkers` permits it.
 
     >>> explain_why_permitted({"bank": None}, {}, "old")
     'an older state has the same total'

@@ -34,7 +34,7 @@ class WriteMutation(Mutation):
         self._has_lists = False  # If values are lists, writes append and never overwrite.
 
     def mark_applied(self, op: Op, description: str) -> None:
-        """Record that `op` was mutated, and start tracking whether the effect is observed."""
+        """Record that the anomaly was injected into `op`, and start watching for reads of it."""
         self.effect, self._unobserved_keys, self._newer_values = (
             description,
             self.get_overwritten_keys(op),
@@ -46,9 +46,10 @@ class WriteMutation(Mutation):
         return frozenset() if self._has_lists else op_semantics.get_overwritten_keys(op)
 
     def forward_and_track(self, op: Op) -> Interception:
-        """Forward `op` unchanged, and track whether the mutated keys are read or overwritten.
+        """Send `op` to the system unchanged, noting whether it exposes or hides the anomaly.
 
-        If all of them are overwritten unobserved, clear `effect` so that the mutation is retried.
+        If the affected keys are all overwritten before any is read, no checker could detect the
+        anomaly. `effect` is then cleared, so that the anomaly is injected again.
         """
         unobserved_before = self._unobserved_keys
         if self._unobserved_keys & self.get_overwritten_keys(op):
@@ -79,7 +80,10 @@ class DroppedWrite(WriteMutation):
         self._last_completions: dict[Any, Op] = {}  # The last ok completion of each process.
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
-        """Drop the first write after `start_time`. A transaction's reads are still sent."""
+        """Acknowledge the first suitable write after `start_time` without sending it.
+
+        All other operations are forwarded. If the write is a transaction, its reads are still sent.
+        """
         if self.effect or now < self.start_time or not self._can_drop(op):
             completion = yield from self.forward_and_track(op)
             if completion.type == OK:
@@ -136,7 +140,7 @@ class StaleRead(Mutation):
         self._past_responses: dict[Any, list[tuple[Any, Any]]] = {}
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
-        """Return a stale value for the first read after `start_time` that has one."""
+        """Forward `op`, but once after `start_time` replace a read's result with an older one."""
         completion = yield op
         if completion.type != OK:
             return completion
@@ -164,7 +168,10 @@ class StaleRead(Mutation):
         return completion
 
     def _find_stale_values(self, query: Any, node: Any) -> Iterator[Any]:
-        """Yield earlier results that a later result from `node`, or a write, has superseded."""
+        """Yield outdated results that a client has received for the read `query`.
+
+        A result is outdated if the client later read a different value from `node`, or wrote one.
+        """
         responses = self._past_responses.get(query, [])
         for i, (responder, value) in enumerate(responses):
             later = [new for other, new in responses[i + 1 :] if other in (node, ANY_NODE)]
@@ -234,10 +241,11 @@ class FracturedRead(Mutation):
 
     @classmethod
     def is_applicable(cls, operations: Collection[str], action_types: Collection[type]) -> bool:
+        """Return whether the workload has multi-key operations: transactions or transfers."""
         return "txn" in operations or "transfer" in operations
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
-        """Hide one write of a recent transaction from the first read that sees two of them."""
+        """Forward `op`, but once make a read see only part of a recent transaction's writes."""
         recent_txns = self._recent_txns
         completion = yield op
         if completion.type != OK:
@@ -290,5 +298,9 @@ def _fracture_read(op: Op, result: Any, writes: TxnWrites) -> Any:
 
 
 def _reflects_write(value: Any, write: tuple[str, Any, Any]) -> bool:
+    """Return whether a value that was read shows the effect of `(f, written, previous)`.
+
+    For an append, the list must contain the written element. Otherwise the value must equal it.
+    """
     f, new, _ = write
     return new in (value or ()) if f == APPEND else value == new

@@ -128,7 +128,10 @@ class RunTally(Struct, omit_defaults=True):
     def add_run(
         self, run: RunResult | SavedRunSummary, start_time: datetime, directory: str, signature: str
     ) -> None:
-        """Count a run. `signature` identifies its failure, and is "" if it had none."""
+        """Add one run's exit code, assertion coverage and failure to these statistics.
+
+        `signature` is the string that identifies its failure, or "" if it had none.
+        """
         self.started = min(self.started, start_time)  # The clocks of Dask workers may differ.
         self.exit_codes[run.exit_code] = self.exit_codes.get(run.exit_code, 0) + 1
         merge_coverage(self.assertion_coverage, run.assertion_coverage)
@@ -151,7 +154,7 @@ class RunTally(Struct, omit_defaults=True):
             self._add_failure_stats(signature, stats)
 
     def reassign_run(self, run: SavedRunSummary, old: str) -> None:
-        """Move one run that was counted under `old` to its own signature."""
+        """Recount a run under the failure `run.signature` instead of the failure `old`."""
         source, target = self.failures[old], RunTally(self.started, self.ended)
         target.add_run(run, run.start_time, run.directory, run.signature)
         moved = target.failures[run.signature]
@@ -162,6 +165,7 @@ class RunTally(Struct, omit_defaults=True):
         self._add_failure_stats(run.signature, moved)
 
     def _add_failure_stats(self, signature: str, stats: FailureStats) -> None:
+        """Add `stats` to the statistics of the failure that `signature` identifies."""
         self.failures[signature] = (
             _merge_failure_stats(self.failures[signature], stats)
             if signature in self.failures
@@ -169,7 +173,7 @@ class RunTally(Struct, omit_defaults=True):
         )
 
     def rename_signature(self, old: str, new: str) -> None:
-        """Move the counts of one signature to another."""
+        """Move the statistics of the failure signature `old` to the signature `new`."""
         if stats := self.failures.pop(old, None):
             self._add_failure_stats(new, stats)
         if exits := self.retried.pop(old, None):
@@ -213,12 +217,12 @@ def load_run_summaries(results_dir: Path) -> list[SavedRunSummary]:
 
 
 def list_tally_directories(results_dir: Path) -> list[Path]:
-    """Return the directories that may contain tallies, including that of earlier releases."""
+    """Return the current and the former directory of saved campaign statistics."""
     return [former_path(results_dir / TALLIES_DIRECTORY), results_dir / TALLIES_DIRECTORY]
 
 
 def load_tallies(results_dir: Path) -> dict[Path, RunTally]:
-    """Load the saved campaign tallies by file path, skipping unreadable files."""
+    """Load each campaign's saved run statistics, by file path. Skip unreadable files."""
     found = {}
     for directory in list_tally_directories(results_dir):
         for path in sorted(directory.glob("*.json")):
@@ -230,11 +234,12 @@ def load_tallies(results_dir: Path) -> dict[Path, RunTally]:
 def group_into_sessions(
     campaigns: Iterable[RunTally], runs: Iterable[SavedRunSummary]
 ) -> list[RunTally]:
-    """Group campaigns and single runs into sessions, and return a tally for each, oldest first.
+    """Group campaigns and single runs into test sessions, and return each one's statistics.
 
-    A session consists of runs that are close in time, regardless of the date. It extends back from
-    its last run to a gap of SESSION_GAP, or to an earlier execution of the same campaign. Grouping
-    backwards keeps the latest session whole, whatever ran in the hours before it.
+    A session, such as one nightly CI job, consists of runs that are close in time. It extends back
+    from its last run to an idle period of SESSION_GAP, or to an earlier execution of the same
+    campaign. Grouping backwards keeps the latest session whole, whatever ran in the hours before
+    it. The result is ordered oldest first.
     """
     tallies = [*campaigns]
     counted = {directory for tally in tallies for directory in tally.directories}
@@ -260,11 +265,12 @@ def group_into_sessions(
 def _is_in_earlier_session(
     tally: RunTally, session: Sequence[RunTally], *, is_repeat: bool
 ) -> bool:
-    """Return whether `tally` belongs to an earlier session than `session` (latest tally first).
+    """Return whether the runs in `tally` belong to a test session before `session`.
 
-    `is_repeat` means that the session repeats the tally's campaign. That starts a new session,
-    because the user wants to see what has changed. Campaigns that overlap, and long campaigns that
-    a script runs in a loop, are exceptions.
+    `session` lists the campaigns grouped so far, latest first. `is_repeat` means that they include
+    a rerun of `tally`'s campaign. A rerun starts a new session, because the user wants to see what
+    has changed. Campaigns that overlap, and long campaigns that a script runs in a loop, are
+    exceptions.
     """
     gap = session[-1].started - tally.ended
     if gap < timedelta(0):
@@ -278,12 +284,14 @@ def _is_in_earlier_session(
 
 
 def _tally_single_run(run: SavedRunSummary) -> RunTally:
+    """Return run statistics that count only this run."""
     tally = RunTally(run.start_time, run.start_time + timedelta(seconds=run.duration_s))
     tally.add_run(run, run.start_time, run.directory, run.signature)
     return tally
 
 
 def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
+    """Sum the run statistics of several campaigns, given oldest first."""
     exits: Counter[int] = Counter()
     passed: Counter[str] = Counter()
     session = RunTally(tallies[0].started, max(tally.ended for tally in tallies), exits, passed)
@@ -306,10 +314,10 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
 
 
 def _merge_failure_stats(earlier: FailureStats, later: FailureStats) -> FailureStats:
-    """Merge two sets of statistics for the same failure.
+    """Add up two sets of statistics for the same failure, keeping the better example run.
 
-    The example is preferably a run that has a directory, then a run of a shrunk plan, and then the
-    earlier run, which is the one that a campaign plots.
+    The preferred example is a run whose directory still exists, then a run of a shrunk plan, and
+    then the earlier run, which is the one that a campaign plots.
     """
     best = max(
         earlier,

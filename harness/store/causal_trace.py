@@ -131,7 +131,7 @@ def load_causal_trace(run_dir: Path) -> CausalTrace | None:
 def select_invariant_steps(
     steps: Sequence[RecordedStep], last: int, message: str
 ) -> dict[int, str]:
-    """Select the steps that led to an invariant violation.
+    """Select the state machine steps that best explain an invariant violation.
 
     Args:
         steps: All steps of the run.
@@ -204,9 +204,10 @@ def select_operation_steps(
 def describe_steps(
     steps: Sequence[RecordedStep], selected: Mapping[int, str]
 ) -> tuple[TraceStep, ...]:
-    """Describe the selected steps in chronological order, numbered from 1.
+    """Convert the `selected` state machine steps to text, in time order and numbered from 1.
 
-    Within a step, the fields that change least often are listed first.
+    `selected` maps indices in `steps` to the reason for showing them. Within a step, the fields
+    that change least often are listed first.
     """
     numbers = {i: number for number, i in enumerate(sorted(selected), 1)}
     call_counts = _count_function_calls(steps)
@@ -249,6 +250,7 @@ def describe_steps(
 
 
 def _extend_selection(selected: dict[int, str], candidates: Iterable[tuple[int, str]]) -> None:
+    """Add `(step index, reason)` candidates to `selected`, until it has MAX_STEPS entries."""
     for i, reason in candidates:
         if len(selected) >= MAX_STEPS:
             return
@@ -256,7 +258,10 @@ def _extend_selection(selected: dict[int, str], candidates: Iterable[tuple[int, 
 
 
 def _follow_causes(steps: Sequence[RecordedStep], last: int) -> Iterator[tuple[int, str]]:
-    """Yield the steps in the chain of messages that led to step `last`, latest first."""
+    """Yield `(step index, "")` for the chain of message sends that led to step `last`.
+
+    The latest comes first. The empty string means that the trace gives no reason for the step.
+    """
     for _ in range(MAX_CHAIN_LENGTH):
         cause = steps[last].cause
         if cause is None:
@@ -266,10 +271,12 @@ def _follow_causes(steps: Sequence[RecordedStep], last: int) -> Iterator[tuple[i
 
 
 def _completes_call(step: RecordedStep, call: Call) -> bool:
+    """Return whether a state machine step completed the client operation `call`."""
     return any(type(e) is CompleteOp and e.op.index == call.invoke.index for e in step.effects)
 
 
 def _observes_event(step: RecordedStep, event: Op) -> bool:
+    """Return whether a state machine step recorded the observation `event`."""
     observed = (effect.op for effect in step.effects if type(effect) is RecordObservation)
     return step.time == event.time and any(op.f == event.f for op in observed)
 
@@ -277,9 +284,10 @@ def _observes_event(step: RecordedStep, event: Op) -> bool:
 def _find_request_steps(
     steps: Sequence[RecordedStep], call: Call, last: int
 ) -> Iterator[tuple[int, str]]:
-    """Yield the steps that received a message from the call's client, latest first.
+    """Yield `(step index, "")` for the steps that handled a call's requests, latest first.
 
-    Each is followed by the step that sent the message. `last` is the step that completed the call.
+    Each is followed by the client's step that sent the request. `last` is the index of the step
+    that completed the call.
     """
     for i in range(last, -1, -1):
         if steps[i].time < call.invoke.time:
@@ -293,7 +301,7 @@ def _find_request_steps(
 def _find_key_changes(
     steps: Sequence[RecordedStep], call: Call, node: NodeId
 ) -> Iterator[tuple[int, str]]:
-    """Yield the steps in which `node` changed its state for the call's key, latest first."""
+    """Yield `(step index, "")` for each change of the call's key at `node`, latest first."""
     subscript = f"[{call.invoke.key}]"
     for i in reversed(range(len(steps))):
         if steps[i].node == node and any(subscript in name for name in steps[i].changes):
@@ -301,7 +309,7 @@ def _find_key_changes(
 
 
 def _find_restarts(steps: Sequence[RecordedStep], nodes: set[NodeId]) -> Iterator[tuple[int, str]]:
-    """Yield the last restart of each of `nodes`, and the node's last disk write before it."""
+    """Yield `(step index, reason)` for each node's last restart and its preceding disk write."""
     starts = {s.node: i for i, s in enumerate(steps) if s.kind == START and s.node in nodes}
     for node, start in starts.items():
         if steps[start].changes:  # Only a restart changes an earlier state.
@@ -311,6 +319,7 @@ def _find_restarts(steps: Sequence[RecordedStep], nodes: set[NodeId]) -> Iterato
 
 
 def _writes_to_disk(step: RecordedStep, node: NodeId) -> bool:
+    """Return whether `step` ran on `node` and wrote to its write-ahead log."""
     kinds = Persist | PersistSnapshot | CompactWal
     return step.node == node and any(isinstance(effect, kinds) for effect in step.effects)
 
@@ -318,11 +327,12 @@ def _writes_to_disk(step: RecordedStep, node: NodeId) -> bool:
 def _find_value_crossings(
     steps: Sequence[RecordedStep], tokens: set[str], nodes: set[NodeId]
 ) -> Iterator[tuple[int, str]]:
-    """Yield the steps in which a field reached or fell below a number in `tokens`.
+    """Yield `(step index, reason)` where a node's field crossed a number in a violation.
 
-    Fields that cross the number more than three times are ignored. A single-digit number counts
-    only if `tokens` also names the field. Steps of `nodes` come first, and then the others, each
-    latest first.
+    `tokens` are the words and numbers of the violation's message. A field crosses a number by
+    reaching it or falling below it. Fields that do so more than three times are ignored, and a
+    single-digit number counts only if the message also names the field. Steps of `nodes` come
+    first, and then the others, each latest first.
     """
     numbers = {int(token) for token in tokens if token.isdecimal() and len(token) < 20}
     crossings: dict[tuple[NodeId, str, int], list[int]] = {}
@@ -345,9 +355,10 @@ def _find_value_crossings(
 def _find_rare_steps(
     steps: Sequence[RecordedStep], nodes: set[NodeId], selected: Iterable[int]
 ) -> Iterator[tuple[int, str]]:
-    """Yield steps that ran a rarely executed function which no selected step ran, latest first.
+    """Yield `(step index, "")` for recent steps that ran rarely executed functions.
 
-    Steps of nodes outside `nodes` count as five times as old.
+    Functions that an already `selected` step ran are ignored. The latest steps come first, with a
+    strong preference for steps of `nodes`.
     """
     call_counts = _count_function_calls(steps)
     uncovered = {
@@ -362,11 +373,12 @@ def _find_rare_steps(
 
 
 def _changes_state(step: RecordedStep) -> bool:
-    """Return whether a step changed a node's state. Starts are excluded; see `_find_restarts`."""
+    """Return whether a step changed a node's state, other than by starting the node."""
     return step.kind != START and bool(step.changes)
 
 
 def _count_function_calls(steps: Sequence[RecordedStep]) -> Counter[str]:
+    """Return, for each state machine function, the number of steps in which it ran."""
     return Counter(function for step in steps for function in step.functions)
 
 
@@ -374,10 +386,12 @@ def _count_function_calls(steps: Sequence[RecordedStep]) -> Counter[str]:
 
 
 def _is_detail(field: str) -> bool:
+    """Return whether a state field's path is a collection entry or is deeply nested."""
     return "[" in field or field.count(".") > 2
 
 
 def _describe_input(step: RecordedStep) -> str:
+    """Describe what triggered a state machine step: a message, timer, operation or start."""
     if step.kind == MESSAGE:
         return f"gets {format_value(step.input)} from {step.source}"
     if step.kind == TIMER:
@@ -427,11 +441,13 @@ def _describe_effects(step: RecordedStep, invocations: Mapping[int, Op]) -> list
 
 
 def _describe_log_entries(step: RecordedStep) -> list[str]:
+    """Return a "logs ..." line for each state report that a state machine step emitted."""
     notes = (effect for effect in step.effects if isinstance(effect, ReportState))
     return [f"logs {note.kind} {format_value(note.data)}" for note in notes]
 
 
 def _truncate_list(texts: Sequence[str], limit: int) -> tuple[str, ...]:
+    """Keep the first `limit` strings, and replace two or more others with "and N more"."""
     omitted = len(texts) - limit
     return (*texts[:limit], f"and {omitted} more") if omitted > 1 else tuple(texts)
 
@@ -451,6 +467,7 @@ def format_value(value: Any, max_width: int = MAX_VALUE_WIDTH) -> str:
 
 
 def _format_to_depth(value: Any, depth: int) -> str:
+    """Format a value on one line, eliding long collections and structs below `depth` levels."""
     if isinstance(value, CollectionSize):
         return pluralize(value, "item")
     if isinstance(value, bytes):

@@ -17,7 +17,7 @@ _SIGINT, _SIGABRT = 2, 6  # Fixed by POSIX, so they also hold on remote hosts.
 
 
 def error_to_finding(error: ErrorInfo) -> Finding:
-    """Return the finding for an error. Its details are the error's fields."""
+    """Convert an error to a finding with the same code, whose details are the error's fields."""
     message = str(error)
     if "time_ns" in error.fields:
         message += f"; the run was stopped there, at {error.fields['time_ns'] / SECOND:.3f} s"
@@ -25,7 +25,10 @@ def error_to_finding(error: ErrorInfo) -> Finding:
 
 
 def _select_identity(error: ErrorInfo) -> dict[str, IdentityValue]:
-    """Select what tells this error from others with the same code, in any run."""
+    """Return the fields that distinguish this error from others with the same code.
+
+    They form its failure signature, so they exclude anything that varies between runs.
+    """
     fields = error.fields
     identity = {
         "service": _service_name(fields.get("node", "")),
@@ -47,7 +50,10 @@ def _select_identity(error: ErrorInfo) -> dict[str, IdentityValue]:
 
 
 def _find_fatal_error(fields: ErrorFields) -> str:
-    """Return the exception type or panic that ended a process, or "" if none or Weaklink's own."""
+    """Return the exception type or panic message with which a process crashed.
+
+    The result is "" if there is none, or if the exception class is one of Weaklink's.
+    """
     signal_number = -(fields.get("exit_status") or 0)
     if signal_number > 0 and signal_number not in (_SIGABRT, _SIGINT):
         return ""  # No runtime ends with this signal after a report, so the report was handled.

@@ -58,10 +58,10 @@ class ForeignFileError(UserError):
 
 
 def check_results_directory(results_dir: Path) -> None:
-    """Check that each name that Weaklink writes in `results_dir` is unused or Weaklink's own.
+    """Check that writing index pages and links in `results_dir` replaces no user's file.
 
     Raises:
-        ForeignFileError: If one is not.
+        ForeignFileError: If it would replace a file that Weaklink did not create.
     """
     for name, signature in _RESULTS_FILES.items():
         check_replaceable(results_dir / name, signature)
@@ -70,10 +70,10 @@ def check_results_directory(results_dir: Path) -> None:
 
 
 def check_report_files(run_dir: Path) -> None:
-    """Check that each file that a new report would replace or delete belongs to an earlier report.
+    """Check that writing a report in `run_dir` would replace only an earlier report's files.
 
     Raises:
-        ForeignFileError: If one does not.
+        ForeignFileError: If it would replace or delete a file that Weaklink did not create.
     """
     for pattern, signature in _REPORT_FILES.items():
         for path in run_dir.glob(pattern) if "*" in pattern else [run_dir / pattern]:
@@ -90,7 +90,7 @@ def check_failure_report_files(run_dir: Path) -> None:
 
 
 def delete_former_failure_report(run_dir: Path) -> None:
-    """Delete the failure report that an earlier release wrote, but no user's file of that name."""
+    """Delete a failure report saved under its old name (brief.*), if Weaklink wrote it."""
     for name, signature in (_FAILURE_REPORT_FILES | {"failure.json": FORMER_FAILURE_JSON}).items():
         path = former_path(run_dir / name)
         with suppress(ForeignFileError, OSError):
@@ -102,7 +102,11 @@ def delete_former_failure_report(run_dir: Path) -> None:
 def check_replaceable(
     path: Path, signature: re.Pattern[bytes], head_bytes: int = HEAD_BYTES
 ) -> None:
-    """Raise ForeignFileError if `path` is a dangling link, or a file that lacks the signature."""
+    """Raise ForeignFileError unless `path` is absent, empty or a file that Weaklink wrote.
+
+    Weaklink's files are recognized by `signature`, a pattern within their first `head_bytes`.
+    Directories and unreadable files also pass, because writing to them reports an error.
+    """
     try:
         if path.is_symlink() and not path.exists():
             raise _foreign_file_error(path)
@@ -130,9 +134,10 @@ def check_run_link(link: Path) -> None:
 
 @contextmanager
 def replacing_files(directory: Path, patterns: Sequence[str]) -> Iterator[None]:
-    """Let the block replace and delete the files that match `patterns` in a user-chosen directory.
+    """Guard a `with` block that writes the files matching `patterns` in a user's directory.
 
-    A manifest in the directory records the name and checksum of each file that the block leaves.
+    On entry, check that Weaklink wrote every matching file. On exit, record the name and checksum
+    of each in a manifest, for the next such check.
 
     Raises:
         ForeignFileError: If a matching file is not in the manifest, or has been changed.
@@ -160,6 +165,7 @@ def replacing_files(directory: Path, patterns: Sequence[str]) -> Iterator[None]:
 
 
 def _manifest_entry(directory: Path, path: Path) -> bytes:
+    """Return a file's line in the manifest: its SHA-256 and its path relative to `directory`."""
     from hashlib import sha256
 
     if path.is_symlink() or not path.is_file():
@@ -168,6 +174,7 @@ def _manifest_entry(directory: Path, path: Path) -> bytes:
 
 
 def _foreign_file_error(path: Path) -> ForeignFileError:
+    """Create the error for a file that Weaklink refuses to replace, as it did not create it."""
     return ForeignFileError(
         f"{path}: Weaklink did not create this and will not replace it. "
         "Move it, or choose another place for the output"

@@ -112,7 +112,9 @@ def current_or_former_path(path: Path) -> Path:
 
 
 def translate_fields(path: Path, data: bytes) -> bytes:
-    """Return the JSON that was read from `path`, with current field names.
+    """Rename the fields in an earlier release's JSON file to their current names.
+
+    `data` is the content of `path`, whose name determines which fields are renamed.
 
     Raises:
         msgspec.DecodeError: If `data` may have old names, and is not valid JSON.
@@ -129,7 +131,11 @@ def translate_fields(path: Path, data: bytes) -> bytes:
 
 
 def _rename_fields(value: Any, location: list[str], fields: Mapping[str, str]) -> None:
-    """Rename fields in place. Values of an unexpected type are left for validation to reject."""
+    """Rename keys in place, by the old-to-new map `fields`, in the JSON objects at `location`.
+
+    `location` is a path of keys within `value`, in which "*" matches any key. Values of an
+    unexpected type are left for validation to reject.
+    """
     if isinstance(value, list):
         for item in value:
             _rename_fields(item, location, fields)

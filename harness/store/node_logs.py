@@ -79,13 +79,20 @@ def read_node_log(run_dir: Path, node: NodeId) -> list[LogLine]:
 def _timestamp_from_samples(
     texts: Sequence[str], samples: _SizeSamples
 ) -> Iterator[tuple[Nanos, str]]:
+    """Yield `(time, text)` for each log line, timed by when the log was seen to contain it.
+
+    `samples` are `(line count, time)` pairs that were recorded while the log grew.
+    """
     counts = [count for count, _ in samples]
     for index, text in enumerate(texts):
         yield samples[min(bisect_right(counts, index), len(samples) - 1)][1], text
 
 
 def _timestamp_from_prefixes(texts: Sequence[str]) -> Iterator[tuple[Nanos, str]]:
-    """Yield `(time, text)` from each line's timestamp prefix, or else from the previous line's."""
+    """Yield `(time, text)` for each log line, parsing and removing its leading timestamp.
+
+    A line without a timestamp gets the time of the previous line.
+    """
     time = 0
     for text in texts:
         if match := _TIMESTAMP_PREFIX.match(text):
@@ -115,7 +122,7 @@ class LogGrowthTracker:
                     samples.append((size, now))
 
     def save(self) -> dict[NodeId, int | None]:
-        """Save the samples next to each log, and return each log's line count at the last poll.
+        """Save when each log grew, in log-times.json, and return each log's last line count.
 
         Sizes are saved as line counts, which redacting secrets does not change. The count is None
         for an unreadable log. Write errors are ignored, since only the timestamps are lost.

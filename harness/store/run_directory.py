@@ -126,7 +126,7 @@ class RunDirectory:
             file.write(f"{prefix}{text}\n")
 
     def save_history(self, history: History, node_states: Mapping[NodeId, NodeState]) -> None:
-        """Write history.edn, and each node's log.jsonl and state.json (phase two)."""
+        """Write history.edn, and each node's log.jsonl and state.json, after the workload ends."""
         from weaklink.harness.history.formats.edn import dump_edn
 
         self._close()
@@ -149,12 +149,15 @@ class RunDirectory:
         self.log(f"history saved: {len(history)} lines", history.end_time)
 
     def export(self, name: str, write: Callable[[Path], None]) -> None:
-        """Call `write` with the path of `name` in the run's directory, and record any OSError."""
+        """Save an extra file `name` in the run directory, by calling `write` with its path.
+
+        An OSError is recorded in `write_errors` instead of being raised.
+        """
         with self._recording_write_errors(name):
             write(self.path / name)
 
     def save_results(self, result: RunResult) -> None:
-        """Write results.json atomically, and update the `latest` links (phase three)."""
+        """Write results.json atomically, log the verdicts, and update the `latest` links."""
         self._close()
         with self._recording_write_errors(RESULTS_FILE):
             write_json(self.path / RESULTS_FILE, serialize_result(result))
@@ -173,7 +176,10 @@ class RunDirectory:
             update_symlink(results_dir / "latest", f"{self.path.parent.name}/{self.path.name}")
 
     def iter_node_written_files(self) -> Iterator[Path]:
-        """Yield the files that may contain the nodes' input or output: all but history and plan."""
+        """Yield the run's files that may contain the nodes' input or output.
+
+        These are all files except history.jsonl and plan.yaml.
+        """
         for directory, _, names in os.walk(self.path):
             for path in (Path(directory, name) for name in names):
                 if path not in (self.path / HISTORY_FILE, self.path / PLAN_FILE):
@@ -189,19 +195,21 @@ class RunDirectory:
 
     @contextmanager
     def _recording_write_errors(self, name: str) -> Iterator[None]:
+        """Catch an OSError from a `with` block, and record it in `write_errors` under `name`."""
         try:
             yield
         except OSError as error:
             self.write_errors.setdefault(name, error.strerror or str(error))
 
     def _close(self) -> None:
+        """Close history.jsonl, if it is still open."""
         if self._history_fd >= 0:
             os.close(self._history_fd)
             self._history_fd = -1
 
 
 def _encode_fallback(value: Any) -> Any:
-    """Convert a value that JSON does not support, so that no metric prevents saving results."""
+    """Convert a NumPy scalar to a Python number, and any other non-JSON value to a string."""
     return value.item() if hasattr(value, "item") else str(value)
 
 
@@ -211,7 +219,7 @@ _ENCODER = msgspec.json.Encoder(enc_hook=_encode_fallback)
 def create_run_directory(
     results_dir: Path, plan: Plan, started: datetime, command: str
 ) -> RunDirectory:
-    """Create a run directory with its plan.yaml, and point `current` at it (phase one).
+    """Create a new run's directory with its plan.yaml, and point the `current` link at it.
 
     `started` must have a time zone. `command` is the command that reproduces the run.
 
@@ -249,7 +257,7 @@ def save_provisional_results(run_dir: Path, result: RunResult) -> None:
 
 
 def serialize_result(result: RunResult) -> dict[str, Any]:
-    """Return the contents of results.json, which omit the fields that exist only in memory."""
+    """Convert a run's result to the JSON data of results.json, without in-memory fields."""
     fields: dict[str, Any] = msgspec.to_builtins(result, enc_hook=_encode_fallback, str_keys=True)
     del fields["directory"], fields["state_coverage"]
     return {SIGNATURE_VERSION_KEY: SIGNATURE_VERSION, **fields}
@@ -416,6 +424,7 @@ def delete_run_directory(path: Path) -> None:
 
 
 def _is_run_link(link: Path) -> bool:
+    """Return whether `link` is absent, or is a symbolic link to a run directory."""
     try:
         check_run_link(link)
     except ForeignFileError:

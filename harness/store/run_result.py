@@ -79,8 +79,7 @@ class RunResult(Struct, frozen=True):
         directory: The run directory, or None if the run was not saved.
         results: The outcome of each check, by name.
         exit_code: 0 if all verdicts were as expected, 1 if one was not, 2 if one was unknown, and
-        255
-            after an error.
+            255 after an error.
         duration_s: The wall-clock duration, in seconds.
         ops: The number of client operations.
         reproduce: The command that reproduces the run.
@@ -161,12 +160,12 @@ def _get_findings(result: CheckResult) -> tuple[Finding, ...]:
 
 
 def make_custom_finding(message: str) -> Finding:
-    """Return the finding for a message from a user-defined checker."""
+    """Wrap a user-defined checker's message in a finding with the code "custom"."""
     return FindingCode.CUSTOM.finding(message, message=normalize_summary(message) or None)
 
 
 def failure_signatures(outcomes: Mapping[str, CheckOutcome]) -> tuple[FailureSignature, ...]:
-    """Return the distinct signatures of the unexpected results, most important first."""
+    """Return the signatures that identify a run's distinct failures, most important first."""
     signatures = []
     for name, outcome in primary_failures(outcomes).items():
         if outcome.verdict == Verdict.VALID:
@@ -214,7 +213,7 @@ def describe_outcome(name: str, outcome: CheckOutcome) -> str:
 
 
 def describe_check(name: str, *, is_property: bool) -> str:
-    """Return the phrase that refers to a check in a sentence."""
+    """Return 'the check "NAME"' or 'the property "NAME"', for use in a sentence."""
     return f'the {"property" if is_property else "check"} "{name}"'
 
 

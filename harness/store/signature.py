@@ -29,7 +29,7 @@ class FailureSignature(Struct, frozen=True):
 
     @classmethod
     def from_finding(cls, check: str, verdict: Verdict, finding: Finding) -> FailureSignature:
-        """Create the signature of a finding.
+        """Create the signature that identifies a check's finding across seeds and plans.
 
         >>> finding = Finding("fault-not-applied", "kill failed", {"fault": "kill"})
         >>> print(FailureSignature.from_finding("faults-applied", Verdict.UNKNOWN, finding))
@@ -50,6 +50,7 @@ _Substitutions = tuple[tuple[re.Pattern[str], str], ...]
 
 
 def _compile(*rules: tuple[str, str]) -> _Substitutions:
+    """Compile the regular expression of each `(pattern, replacement)` pair."""
     return tuple((re.compile(pattern), replacement) for pattern, replacement in rules)
 
 
@@ -110,6 +111,7 @@ def normalize_summary(text: str) -> str:
 
 
 def _substitute(text: str, rules: _Substitutions) -> str:
+    """Apply each `(regular expression, replacement)` rule to `text`, in order."""
     for pattern, replacement in rules:
         text = pattern.sub(replacement, text)
     return text

@@ -149,10 +149,11 @@ class TriageReport(Struct, frozen=True):
 def load_triage(
     results_dir: Path, executable: str = "weaklink", unsaved: RunTally | None = None
 ) -> TriageReport:
-    """Build the triage report of a results directory, skipping unreadable files.
+    """Summarize the failures in a results directory: grouped, and marked as new or known.
 
-    Nothing is written. Commands in the report start with `executable`. An `unsaved` tally is
-    counted along with the saved ones.
+    Unreadable files are skipped, and nothing is written. Reproduction commands in the report start
+    with `executable`. `unsaved` holds the statistics of a campaign that has not been saved, which
+    are counted along with the saved ones.
     """
     with gc_paused():
         runs = campaign_stats.load_run_summaries(results_dir)
@@ -210,13 +211,18 @@ class _FailureTracker:
     """
 
     def __init__(self, signature: str, *, is_known: bool) -> None:
+        """Start tracking a failure. `is_known` means that it predates the saved test sessions."""
         self.signature, self.state = signature, ONGOING if is_known else ""
         self.failed: Counter[str] = Counter()  # Failing runs, by configuration.
         self.passed: Counter[str] = Counter()  # Passing runs up to the last occurrence.
         self.passed_since: Counter[str] = Counter()  # Passing runs after it.
 
     def add_session(self, session: RunTally) -> SessionStatus:
-        """Update the state with the next session. The first session must contain the failure."""
+        """Update the failure's status, such as new or resolved, from the next test session.
+
+        Returns the status, with the number of the session's runs that showed the failure. Sessions
+        must be added oldest first, beginning with one that contains the failure.
+        """
         retried = session.retried.get(self.signature, [])
         if stats := session.failures.get(self.signature):
             if self.state != RESOLVED:  # Passes while it was fixed must not lower its rate.
@@ -237,7 +243,10 @@ class _FailureTracker:
         return SessionStatus(self.state, 0)
 
     def expected_occurrences(self) -> float:
-        """Estimate the occurrences since the last one, had the failure rate stayed the same."""
+        """Estimate how often the failure would have recurred since it was last seen, if unfixed.
+
+        The estimate applies its earlier rate to the runs that have passed since.
+        """
         return sum(
             _expected_failures(n, self.passed[config], self.passed_since[config])
             for config, n in self.failed.items()
@@ -251,6 +260,11 @@ def _build_failure_group(
     run_dirs: Mapping[str, Path],
     executable: str,
 ) -> FailureGroup:
+    """Build the report entry for one failure: its status, occurrences and example run.
+
+    `tallies` holds the statistics of each test session, oldest first. `record` is the failure's
+    entry in failures.json.
+    """
     sightings = [
         session.failures[signature] for session in tallies if signature in session.failures
     ]
@@ -291,7 +305,7 @@ def _build_failure_group(
 def _explain_state(
     tracker: _FailureTracker, tallies: Sequence[RunTally], first_seen: datetime, runs: int
 ) -> list[str]:
-    """Return sentences that explain a failure group's state."""
+    """Return sentences on how often a failure occurred, and why it is new, resolved, etc."""
     sightings = [
         session.failures[tracker.signature]
         for session in tallies
@@ -354,10 +368,10 @@ def _explain_state(
 def _format_newly_failing_plans(
     sightings: Sequence[FailureStats], tallies: Sequence[RunTally]
 ) -> str:
-    """List the plans that show a failure for the first time, after passing many times.
+    """Return the comma-separated names of plans that used to pass but now show a failure.
 
-    A plan is listed if its earlier runs would have shown the failure at the current rate. This
-    suggests a second bug with the same signature.
+    A plan is listed if, at the current failure rate, its earlier runs would have shown the failure.
+    This suggests a second bug with the same signature.
     """
     *before, stats = sightings
     *earlier, last = tallies
@@ -392,11 +406,13 @@ def _safe_repro_command(saved_command: str, run_dir: Path | None, executable: st
 
 
 def _existing_file(run_dir: Path | None, name: str) -> Path | None:
+    """Return the path of a run's file under its current or former name, or None if absent."""
     path = current_or_former_path(run_dir / name) if run_dir else None
     return path if path and path.is_file() else None
 
 
 def _summarize_session(tally: RunTally) -> SessionSummary:
+    """Count a test session's runs by outcome: passed, failed, unknown and errored."""
     codes = (EXIT_OK, EXIT_FAILED, EXIT_UNKNOWN, EXIT_ERROR)
     passed, failed, unknown, errored = (tally.exit_codes.get(code, 0) for code in codes)
     runs = sum(tally.exit_codes.values())

@@ -51,6 +51,7 @@ class ColumnMapping:
     """
 
     def __init__(self, text: str | Path = "") -> None:
+        """Parse the value of `--columns`: comma-separated `NAME=TEXT` pairs, or a file of them."""
         self.settings: dict[str, str] = {}
         self.pattern_groups: dict[str, dict[str, list[str]]] = {
             group: {} for group in _PATTERN_GROUPS
@@ -72,7 +73,10 @@ class ColumnMapping:
                 raise UserError(f"{location}: {name} is given twice")
 
     def translate(self, group: str, cell: Any) -> str | None:
-        """Return the `f` or `type` (selected by `group`) whose patterns match a cell, or None."""
+        """Map a table cell to an operation name (group "f") or an event type (group "type").
+
+        Returns the first name whose `--columns` patterns match the cell, or None.
+        """
         members = self.pattern_groups[group].items()
         return next((name for name, patterns in members if _matches_any(cell, patterns)), None)
 
@@ -89,7 +93,10 @@ class ColumnMapping:
 
 
 def _read_pairs(text: str | Path) -> list[tuple[str, str]]:
-    """Return `(location, pair)` for each `NAME=TEXT` pair in the argument or its file."""
+    """Return `(location for error messages, "NAME=TEXT")` for each pair in `--columns`.
+
+    `text` is either the comma-separated pairs, or the path of a file with one pair per line.
+    """
     if isinstance(text, str) and ("=" in text or not text):
         return [("--columns", pair) for pair in text.split(",") if pair.strip()]
     if not Path(text).is_file():
@@ -103,11 +110,13 @@ def _read_pairs(text: str | Path) -> list[tuple[str, str]]:
 
 
 def _require_known(name: str, choices: tuple[str, ...], location: str) -> None:
+    """Raise UserError with a spelling suggestion if `name` is not one of `choices`."""
     if name not in choices:
         raise UserError(f"{location}: unknown {name!r}: {suggest_spelling(name, choices)}")
 
 
 def _matches_any(cell: Any, patterns: list[str]) -> bool:
+    """Return whether a table cell equals or matches any of the glob patterns, ignoring case."""
     text = "" if cell is None else str(cell).lower()
     return any(
         text == pattern.lower() or fnmatchcase(text, pattern.lower()) for pattern in patterns

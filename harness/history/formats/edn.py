@@ -73,13 +73,16 @@ class EdnReader:
         return self._first_line + bisect_right(self._newline_offsets, offset - 1)
 
     def iter_forms(self) -> Iterator[tuple[int, Any]]:
-        """Yield `(offset, form)` for each top-level form."""
+        """Yield `(character offset, parsed value)` for each top-level EDN value."""
         while (token := self._next_token()) is not None:
             if not self._skip_discard(token):
                 yield self._read_form_with_offset(token)
 
     def iter_records(self) -> Iterator[tuple[int, Any]]:
-        """Yield `(offset, form)` for each top-level form, or each item of an enclosing list."""
+        """Yield `(character offset, parsed value)` for each record of an EDN history.
+
+        The records are either the top-level values, or the items of one enclosing list or vector.
+        """
         token = self._next_token()
         if token is None or token.group() is None:
             return
@@ -114,7 +117,10 @@ class EdnReader:
         return match
 
     def _next_nested_token(self, open_offset: int) -> re.Match[str]:
-        """Consume the next token inside the form at `open_offset`. Raise at the end of input."""
+        """Consume and return the next token of the EDN value that starts at `open_offset`.
+
+        Raises HistoryError if the input ends first.
+        """
         token = self._next_token()
         if token is None:
             raise self._syntax_error(
@@ -140,6 +146,7 @@ class EdnReader:
             raise self._syntax_error(start, f"nested too deeply: {self._excerpt(start)}") from None
 
     def _read_form(self, token: re.Match[str]) -> Any:
+        """Parse the EDN value that starts with `token`, and return it as a Python value."""
         kind = token.lastgroup
         if kind == "word":
             return self._read_atom(token["word"])
@@ -152,6 +159,7 @@ class EdnReader:
         return self._read_collection(token["open"])
 
     def _read_collection(self, opener: str) -> Any:
+        """Parse the rest of a list, vector, map or set, after its opening delimiter."""
         open_offset, closer = self._token_start, _CLOSING_DELIMITERS.get(opener, "")
         if opener == "{" and (plain := _PLAIN_MAP.match(self._text, open_offset)):
             return self._read_plain_map(plain)
@@ -170,6 +178,7 @@ class EdnReader:
         return items
 
     def _expect_closer(self, token: re.Match[str], closer: str, open_offset: int) -> None:
+        """Raise HistoryError unless `token` is the expected closing delimiter `closer`."""
         if token["close"] != closer:
             raise self._syntax_error(
                 self._token_start,
@@ -178,6 +187,7 @@ class EdnReader:
             )
 
     def _build_map(self, items: list[Any], open_offset: int) -> dict[Any, Any]:
+        """Build a dict from alternating keys and values, or raise HistoryError if unpaired."""
         if len(items) % 2:
             raise self._syntax_error(
                 open_offset, f"a map with a key that has no value: {self._excerpt(open_offset)}"
@@ -187,7 +197,10 @@ class EdnReader:
         }
 
     def _read_plain_map(self, match: re.Match[str]) -> dict[Any, Any]:
-        """Parse a map that matched `_PLAIN_MAP`, about three times faster than token by token."""
+        """Parse an EDN map without nested maps or escapes, which the regex `match` spans.
+
+        This fast path is about three times faster than parsing token by token.
+        """
         self._offset = match.end()
         items = []
         for token in _PLAIN_TOKEN.findall(match.group(), 1):
@@ -212,6 +225,7 @@ class EdnReader:
         return value
 
     def _read_atom(self, atom: str) -> Any:
+        """Parse an EDN keyword, number, symbol or literal. Skip over a tag or metadata."""
         first = atom[0]
         if first == ":":
             if len(atom) == 1:
@@ -239,9 +253,11 @@ class EdnReader:
             raise self._syntax_error(self._token_start, f"not a number: {atom!r}") from None
 
     def _excerpt(self, offset: int) -> str:
+        """Quote up to 60 characters of the input from `offset`, for an error message."""
         return repr(self._text[offset : offset + 60].split("\n")[0])
 
     def _syntax_error(self, offset: int, message: str) -> HistoryError:
+        """Create a HistoryError that names the file and the line of the character at `offset`."""
         return HistoryError(
             f"{self._source}:{self.line_number(offset)}: {message}",
             path=self._source,
@@ -262,6 +278,7 @@ def loads(text: str, source: str = "edn", first_line: int = 1) -> list[Any]:
 
 
 def _unescape(text: str) -> str:
+    """Replace the backslash escapes in an EDN string with the characters that they denote."""
     if "\\" not in text:
         return text
     return _ESCAPE.sub(
@@ -270,6 +287,7 @@ def _unescape(text: str) -> str:
 
 
 def _parse_char(name: str) -> str:
+    """Return the character for an EDN character literal, such as `a`, `newline` or `u00e9`."""
     if len(name) == 5 and name[0] == "u":
         return chr(int(name[1:], 16))
     return _NAMED_CHARS.get(name, name)
@@ -323,6 +341,7 @@ _VALID_KEYWORD = re.compile(r"[A-Za-z*!_?<>=][\w*!?<>=.+-]*")
 
 @lru_cache(1_024)
 def _format_keyword(text: str) -> str:
+    """Format `text` as an EDN keyword if it is a valid one, and as a quoted string otherwise."""
     return f":{text}" if _VALID_KEYWORD.fullmatch(text) else format_edn(text)
 
 

@@ -157,6 +157,7 @@ class EtcdRequest(_ReportStruct, frozen=True):
     compact: CompactRequest | None = None
 
     def __post_init__(self) -> None:
+        """Raise ValueError if a request other than defragmentation has no body."""
         if self.request is None and self.type != "defragment":
             raise ValueError(f"a request of type {self.type} has no body")
 
@@ -269,9 +270,13 @@ class _JsonObjectSource(Protocol):
 
     def __len__(self) -> int: ...
 
-    def read_json(self, index: int) -> bytes: ...
+    def read_json(self, index: int) -> bytes:
+        """Return the encoded JSON of the operation or watch at `index`."""
+        ...
 
-    def locate(self, index: int) -> ReportLocation: ...
+    def locate(self, index: int) -> ReportLocation:
+        """Return the file, line and client of the operation or watch at `index`."""
+        ...
 
 
 class EtcdReport:
@@ -343,6 +348,7 @@ def write_report(history: History, directory: Path) -> None:
 def _decode_object(
     decoder: msgspec.json.Decoder[T], text: bytes | Raw, source: _JsonObjectSource, index: int
 ) -> T:
+    """Decode JSON `text`, or raise UserError with the file and line of `source[index]`."""
     try:
         return decoder.decode(text)
     except JSON_DECODE_ERRORS as error:
@@ -361,6 +367,7 @@ class _FileObjectSource:
     """The JSON objects in one file of each client. Only their offsets are kept in memory."""
 
     def __init__(self, directory: Path, name: str) -> None:
+        """Scan each client's file called `name`, and record the offsets of its JSON objects."""
         self._paths = _find_client_files(directory, name)
         self._descriptors: dict[int, int] = {}  # By file index.
         # The most recently read block of each file, as (offset, data).
@@ -389,6 +396,7 @@ class _FileObjectSource:
         return len(self._starts)
 
     def read_json(self, index: int) -> bytes:
+        """Read the JSON object at `index` from the client file that contains it."""
         file_index, start = bisect_right(self._first_indices, index) - 1, self._starts[index]
         size = self._ends[index] - start
         if size > MAX_OBJECT_BYTES:
@@ -408,6 +416,7 @@ class _FileObjectSource:
         return buffer[start - offset : start - offset + size]
 
     def locate(self, index: int) -> ReportLocation:
+        """Return the file, line and client of the JSON object at `index`."""
         file_index = bisect_right(self._first_indices, index) - 1
         lines = sum(
             block.count(b"\n") for block in self._iter_blocks(file_index, self._starts[index])
@@ -416,17 +425,20 @@ class _FileObjectSource:
         return ReportLocation(str(path), lines + 1, path.parent.name.removeprefix("client-"))
 
     def close(self) -> None:
+        """Close all open files, and discard the read-ahead buffers."""
         self._read_ahead.clear()
         while self._descriptors:
             os.close(self._descriptors.popitem()[1])
 
     def _iter_blocks(self, file_index: int, end: int = 1 << 62) -> Iterator[bytes]:
+        """Yield the contents of a client's file in blocks, up to the byte offset `end`."""
         offset = 0
         while block := self._read(file_index, offset, min(_BLOCK_BYTES, end - offset)):
             offset += len(block)
             yield block
 
     def _read(self, file_index: int, start: int, size: int) -> bytes:
+        """Read `size` bytes at the offset `start` of a client's file, opening it if necessary."""
         try:
             if file_index not in self._descriptors:
                 if len(self._descriptors) == _MAX_OPEN_FILES:
@@ -454,6 +466,7 @@ class _HistoryObjectSource:
         return len(self.calls)
 
     def read_json(self, index: int) -> bytes:
+        """Encode the history's call at `index` as an operation or watch of an etcd report."""
         invocation, completion = self.calls[index].invoke, self.calls[index].completion
         if invocation.f == WATCH_F:
             received = completion.value if completion and completion.type == OK else ()
@@ -477,6 +490,7 @@ class _HistoryObjectSource:
         return msgspec.json.encode(line)
 
     def locate(self, index: int) -> ReportLocation:
+        """Return the line in history.jsonl and the client of the call at `index`."""
         invocation, completion = self.calls[index].invoke, self.calls[index].completion
         node_suffix = f" through {completion.node}" if completion and completion.node else ""
         return ReportLocation(
@@ -489,7 +503,7 @@ class _HistoryObjectSource:
 def _split_operations_and_watches(
     history: History,
 ) -> tuple[_HistoryObjectSource, _HistoryObjectSource]:
-    """Return sources for the operations and the watches of a history.
+    """Return a history's `(key-value operations, watches)`, each as JSON objects of an etcd report.
 
     Failed operations are omitted, because a report cannot represent a definite failure.
     """

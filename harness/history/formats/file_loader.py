@@ -162,9 +162,9 @@ def load_file(
 
 
 def _extract_details(history: History, rows: Sequence[EventRow]) -> dict[int, dict[str, Any]]:
-    """Return the `DETAIL_FIELDS` of the ops that have any, by op index.
+    """Return the extra Jepsen fields in `rows`, such as `link`, by the index of their op.
 
-    If invocations were synthesized, `rows` correspond to the completions.
+    If the loader had to synthesize the invocations, `rows` correspond to the completions.
     """
     indices: Sequence[int] = range(len(rows))
     if len(history) > len(rows):
@@ -177,7 +177,10 @@ def _extract_details(history: History, rows: Sequence[EventRow]) -> dict[int, di
 
 
 def detect_format(data: bytes, source: str) -> str:
-    """Detect the format of a file's content. Raises HistoryError if it is not recognized."""
+    """Return the format of a history file's content: "jsonl", "edn", "log", "csv" or "spans".
+
+    Raises HistoryError if it is not recognized.
+    """
     if SPANS_FILE_START.match(data):
         return "spans"
     if _JSON_LOG_START.match(data[:65536].decode(errors="replace")):
@@ -318,10 +321,10 @@ def _iter_json_rows(data: bytes, source: str) -> Iterator[EventRow]:
 
 
 def _normalize_history(history: History, source: str, split_key: bool) -> History:
-    """Renumber a history's ops, resolve their times, and split off keys if `split_key`.
+    """Return a loaded history with consecutive op indices and valid times.
 
-    If the times do not define an order, the order of the lines is used. The history is returned
-    unchanged if possible.
+    If the recorded times do not define an order, the order of the lines is used. With `split_key`,
+    each `[key value]` value is split into the op's key and value.
     """
     ops, columns = history.ops, history.columns
     if columns is not None and (not history.is_timed or 0 <= columns.time[0] < columns.time[-1]):
@@ -351,6 +354,7 @@ def _normalize_history(history: History, source: str, split_key: bool) -> Histor
 
 
 def _iter_edn_rows(text: str, source: str) -> Iterator[EventRow]:
+    """Yield `(line number, fields)` for each operation in an EDN history."""
     reader = EdnReader(text, source)
     for offset, form in reader.iter_records():
         if not isinstance(form, dict):
@@ -393,9 +397,9 @@ def _history_from_rows(
 
 
 def _history_from_ops(ops: list[Op], source: str, lines: list[int], *, is_timed: bool) -> History:
-    """Validate ops and build a history, with an integer encoding if the values allow it.
+    """Validate ops and build a history, precomputing the checker's integer encoding if possible.
 
-    The encoding is done here because a file is loaded once but may be checked several times.
+    A file is loaded once but may be checked several times, so this saves repeating the encoding.
     """
     history = History(
         validate_op_types(ops, source, lines), source=source, line_numbers=lines, is_timed=is_timed
@@ -408,11 +412,14 @@ def _history_from_ops(ops: list[Op], source: str, lines: list[int], *, is_timed:
 def _resolve_times(
     times: list[Any], processes: Iterable[Any], lines: Sequence[int], source: str
 ) -> list[int] | None:
-    """Return the time of each op, or None if the order in the file must be used instead.
+    """Validate the ops' recorded times, and return them with any gaps filled in.
 
-    That is the case if no client op has a time, or if all times are equal (as from a recorder
-    without a clock), which would make all operations concurrent. A non-client op without a time
-    gets the time of the preceding op.
+    A non-client op without a time gets the time of the preceding op.
+
+    Returns:
+        The time of each op, or None if the order in the file must be used instead. That is the case
+            if no client op has a time, or if all times are equal, which would make all operations
+            concurrent.
 
     Raises:
         HistoryError: If only some client ops have a time, or a time is not a non-negative integer.
@@ -473,6 +480,7 @@ def _all_values_include_keys(rows: list[EventRow]) -> bool:
 
 
 def _value_includes_key(row: dict[str, Any]) -> bool:
+    """Return whether a row's value is a `[key value]` pair that repeats the row's `key` field."""
     value = row.get("value")
     return isinstance(value, list) and len(value) == 2 and value[0] == row["key"]
 
@@ -564,7 +572,7 @@ class _JsonLogLine(Struct):
 
 
 def _iter_json_log_messages(text: str, source: str) -> Iterator[str]:
-    """Convert each line of a JSON log to history.txt format, or to "" if it is not an op."""
+    """Yield the operation on each line of a JSON Jepsen log as text, or "" if it has none."""
     lines = text.split("\n")
     for line_number, line in enumerate(lines, 1):
         try:
@@ -589,14 +597,16 @@ class _LogMessageFilter:
     """
 
     def __init__(self, last_line_number: int) -> None:
+        """Prepare to classify the lines of a Jepsen log that has `last_line_number` lines."""
         # The last line is either blank or has no terminating newline.
         self._last_line_number = last_line_number
         self._op_count_at_last_message = -1
 
     def can_skip(self, line: str, line_number: int, op_count: int) -> bool:
-        """Return whether a line belongs to a log message, as opposed to a truncated operation.
+        """Return whether a Jepsen log line that did not parse as an operation is safe to ignore.
 
-        `op_count` is the number of operations before the line.
+        Blank lines and ordinary log messages are safe; a truncated operation is not. `op_count` is
+        the number of operations before the line.
         """
         if _LOG_MESSAGE.match(line, 0, _MAX_PREFIX_LENGTH):
             self._op_count_at_last_message = op_count
@@ -722,6 +732,7 @@ def _insert_invocations(rows: list[EventRow]) -> list[EventRow]:
 
 
 def _with_time(row: EventRow, time: Any) -> EventRow:
+    """Return a copy of a `(line number, fields)` row with its time set, unless `time` is None."""
     return row[0], row[1] | ({} if time is None else {"time": time})
 
 

@@ -48,7 +48,7 @@ def describe_assumptions(history: History, *, cas_mismatch: bool = False) -> lis
 
 
 def _count_ties(history: History) -> int:
-    """Count the invocations at the same time as an ok or fail of another process."""
+    """Count the invocations that have the same time as another process's ok or fail completion."""
     if history.columns is not None:
         return history.columns.count_ties()
     ops, partner = history.ops, history.partner

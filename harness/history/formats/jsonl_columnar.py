@@ -53,7 +53,10 @@ class StringTable:
         self.raw = [msgspec.json.encode(text) for text in initial]
 
     def add_from_bytes(self, data: bytes) -> None:
-        """Add the JSON string at the start of `data`. Raises FastPathError if that fails."""
+        """Add the JSON string at the start of `data` to the table of distinct strings.
+
+        Raises FastPathError if it is invalid or already present, or if the table is full.
+        """
         raw = _STRING.match(data)
         if raw is None or len(self.raw) >= self.max_size:
             raise FastPathError
@@ -118,7 +121,10 @@ class VectorCursor:
         self.advance(len(text))
 
     def read_string(self, table: StringTable) -> Any:
-        """Read a string in each line, and return its int8 index in `table`, adding new ones."""
+        """Read a JSON string from each line, and return an int8 array of indices into `table`.
+
+        Strings that `table` lacks are added to it.
+        """
         codes = np.full(len(self), -1, np.int8)
         for code in range(MAX_DISTINCT_STRINGS + 1):
             if code == len(table.raw):
@@ -137,7 +143,10 @@ class VectorCursor:
         return codes
 
     def read_value(self) -> tuple[Any, Any]:
-        """Read an integer, null or pair in each line, as `HistoryColumns.value_a` and `value_b`."""
+        """Read an integer, null or pair from each line, and return two int64 arrays.
+
+        They hold each value's first and second element. The second is ABSENT unless it is a pair.
+        """
         is_pair = self.is_at(b"[")
         second = np.full(len(self), ABSENT, np.int64)
         if not is_pair.any():
@@ -184,12 +193,13 @@ class VectorCursor:
             rows = rows[has_more]
 
     def _read_scalar_or_list(self, text: bytes, closing_offsets: Any) -> tuple[Any, Any, Any]:
-        """Read an integer, null or list of integers in each line.
+        """Read an integer, null or list of integers from each line.
 
         `closing_offsets` has the offset of every "]" in `text`.
 
         Returns:
-            `(value, size, elements)`, as in `MicroOpColumns`.
+            Three arrays: each line's scalar value or its list's start index in the third array;
+                each list's length, or -1 for a scalar; and the elements of all lists, concatenated.
         """
         is_list = self.is_at(b"[")
         values = np.empty(len(self), np.int64)
@@ -214,7 +224,7 @@ class VectorCursor:
         return values, sizes, np.array(list(chain.from_iterable(decoded)), np.int64)
 
     def read_scalar(self) -> Any:
-        """Read an integer or null in each line. Null is returned as NULL."""
+        """Read an integer or null from each line into an int64 array, with NULL for null."""
         is_null = self.is_at(b"null")
         if not is_null.any():
             return self.read_int()
@@ -228,7 +238,7 @@ class VectorCursor:
         return values
 
     def read_int(self) -> Any:
-        """Read an integer of at most 18 digits in each line."""
+        """Read an integer of at most 18 digits from each line, and return an int64 array."""
         word, next_word = self._current_words()
         is_negative = (word & 0xFF) == ord("-")
         has_negative = is_negative.any()
@@ -293,13 +303,13 @@ class VectorCursor:
         return table[self._current_words()[0] & 0xFF]
 
     def peek(self, row: int) -> bytes:
-        """Return the next bytes of one line. They may extend into the following lines."""
+        """Return up to 200 bytes from the cursor's position in line `row`, without advancing."""
         offset = int(self.offsets[row])
         text: bytes = self._buffer[offset : offset + _MAX_STRING_BYTES].tobytes()
         return text
 
     def _current_words(self) -> Any:
-        """Return the next 16 bytes of each line, in the format of `_words_at`."""
+        """Return the next 16 bytes of each line as two 64-bit words, shape (2, n)."""
         if self._cached_words is None:
             self._cached_words = self._words_at(self.offsets)
         return self._cached_words
@@ -350,7 +360,7 @@ def _parse_digits(word: Any) -> tuple[Any, Any]:
 
 
 def _starts_with(words: Any, text: bytes) -> Any:
-    """Return a boolean mask of the words that start with `text`, of at most 8 bytes."""
+    """Return a boolean mask of the 64-bit `words` whose first bytes are `text`."""
     shift = 8 * (_WORD_BYTES - len(text))
     return words << shift == int.from_bytes(text, "little") << shift
 
@@ -402,7 +412,7 @@ def read_columns(
 
 
 def _find_line_offsets(data: bytes) -> Any:
-    """Return the offset of each line, followed by the offset at which another would start."""
+    """Return an array of the byte offset of each line, plus one entry for the end."""
     text = np.frombuffer(data, np.uint8)
     chunks = [np.zeros(1, np.int64)]
     chunks += [
@@ -443,7 +453,10 @@ class _ColumnReader:
         self._element_count = 0
 
     def read_batch(self, start: int, stop: int) -> None:
-        """Parse lines `start` to `stop - 1`, one field at a time. Raises FastPathError."""
+        """Parse the JSON lines `start` to `stop - 1` into the column arrays.
+
+        Raises FastPathError if a line needs a full JSON parser.
+        """
         self._start, self._stop = start, stop
         if self._value_sizes:
             self._measure_values(list(self._value_sizes))
@@ -473,7 +486,10 @@ class _ColumnReader:
     def _read_next_members(
         self, cursor: VectorCursor, lines: Any, prefixes: list[tuple[bytes, str]]
     ) -> VectorCursor:
-        """Read the next field of each line, and return a cursor positioned after it."""
+        """Parse the next JSON field of each line, and return a cursor positioned after it.
+
+        `prefixes` caches the `(leading bytes, field name)` pairs seen at this position in a line.
+        """
         after: VectorCursor | None = None
         is_unmatched = np.ones(len(lines), np.bool_)
         index = 0
@@ -501,7 +517,7 @@ class _ColumnReader:
         return cursor if after is None else after
 
     def _parse_prefix(self, data: bytes) -> tuple[bytes, str]:
-        """Return the bytes that precede the next value in `data`, and the name of its field."""
+        """Return the bytes before the next JSON value, such as `, "f": `, and the field's name."""
         match = _MEMBER_PREFIX.match(data)
         if match is None:
             raise FastPathError
@@ -531,7 +547,10 @@ class _ColumnReader:
             column[rows] = values
 
     def _read_micro_ops(self, cursor: VectorCursor, lines: Any) -> tuple[Any, Any]:
-        """Read and store transactions, and return placeholders for the two value columns."""
+        """Parse and store the transaction on each line, such as `[["r", 1, null]]`.
+
+        Returns filler arrays for the two value columns, which transactions do not use.
+        """
         for rows, f, key, value, size, elements in cursor.read_micro_ops(self._micro_op_names):
             value = np.where(size >= 0, value + self._element_count, value)
             self._micro_ops.append((lines[rows], f, key, value, size, elements))
@@ -553,9 +572,9 @@ class _ColumnReader:
         cursor.advance(sizes)
 
     def _measure_values(self, names: Iterable[str]) -> None:
-        """Use msgspec to measure these fields' values in the current batch, in bytes.
+        """Record how many bytes each named field's JSON value takes in each line of the batch.
 
-        The size is 0 if a line lacks the field.
+        The sizes let the cursor skip values that it cannot parse. A missing field has size 0.
         """
         fields = {f"_{i}": name for i, name in enumerate(names)}
         empty = Raw(b"")
@@ -582,7 +601,7 @@ class _ColumnReader:
         return self._data[self._line_offsets[i] : self._line_offsets[i + 1] - 1]
 
     def _read_non_client_line(self, i: int) -> None:
-        """Decode a line that the cursor rejected, and store it as a non-client op.
+        """Decode line `i` with the full JSON parser, and store it as a fault or an observation.
 
         Raises:
             FastPathError: If it is neither a nemesis op nor an observation.
@@ -603,7 +622,9 @@ class _ColumnReader:
             column[i] = placeholders[name]
 
     def finish(self, require_native: bool) -> tuple[LazyOps, HistoryColumns, bool]:
-        """Validate the columns and return `(ops, columns, is_timed)`.
+        """Validate the parsed history, and return its ops, its columns and whether it has times.
+
+        With `require_native`, every line must have a time, and an index equal to its position.
 
         Raises:
             FastPathError: If the history is malformed or not in time order.
@@ -645,6 +666,7 @@ class _ColumnReader:
         return ops, columns, is_timed
 
     def _build_micro_op_columns(self) -> MicroOpColumns | None:
+        """Combine the parsed transactions' reads and writes into arrays, or None if empty."""
         if not self._micro_ops:
             return None
         *columns, elements = map(np.concatenate, zip(*self._micro_ops, strict=True))
@@ -656,7 +678,10 @@ class _ColumnReader:
 
 
 def _is_present(column: Any) -> bool:
-    """Return True if all lines have a field, False if none does, or raise FastPathError."""
+    """Return True if every line has a value in `column`, and False if none has.
+
+    Raises FastPathError if only some lines have one.
+    """
     present = int(np.count_nonzero(column != ABSENT))
     if 0 < present < len(column):
         raise FastPathError

@@ -26,7 +26,10 @@ _WHITESPACE = re.compile(r"\s*")
 
 
 def read_spans(text: str, source: str) -> HistoryTable:
-    """Parse the spans in one or more concatenated JSON documents. Raises HistoryError."""
+    """Parse the OpenTelemetry spans in concatenated JSON documents into one table row each.
+
+    Raises HistoryError if the input is invalid.
+    """
     records: dict[Any, TableRecord] = {}
     count = 0
     for line, raw, document in _iter_documents(text, source):
@@ -73,7 +76,7 @@ def _iter_documents(text: str, source: str) -> Iterator[tuple[int, str, Any]]:
 
 
 def _iter_otlp_spans(document: Any) -> Iterator[dict[str, Any]]:
-    """Yield the cells of each span in an OTLP document. Metrics and logs yield nothing."""
+    """Yield a flat dict of fields and attributes for each span in an OTLP JSON document."""
     if "resourceMetrics" in document or "resourceLogs" in document:
         return
     for group in document["batches" if "batches" in document else "resourceSpans"]:
@@ -95,7 +98,7 @@ def _iter_otlp_spans(document: Any) -> Iterator[dict[str, Any]]:
 
 
 def _parse_console_span(span: Any) -> dict[str, Any]:
-    """Return the cells of a span in the format of the console exporter."""
+    """Flatten a span from OpenTelemetry's console exporter into a dict of table cells."""
     return {
         "span.id": span["context"]["span_id"],
         "span.name": span["name"],
@@ -121,6 +124,7 @@ def _enum_name(code: int | str, names: tuple[str, ...]) -> str:
 
 
 def _parse_attributes(pairs: Any) -> dict[str, Any]:
+    """Convert an OTLP list of `{"key": ..., "value": ...}` attributes to a plain dict."""
     return {str(pair["key"]): _parse_any_value(pair.get("value")) for pair in pairs or ()}
 
 

@@ -182,6 +182,7 @@ class _TableReader:
             self.notes.append("no `type` column: treating every operation with an end time as ok")
 
     def read_events(self) -> list[EventRow]:
+        """Return the table's invocations and completions as `(line number, fields)`, by time."""
         records = self._select_records()
         are_events = "start" not in self.field_columns
         times = self._read_times(records, ("time",) if are_events else ("start", "end"))
@@ -244,7 +245,10 @@ class _TableReader:
     # Selecting columns and rows.
 
     def _find_columns(self) -> None:
-        """Fill `field_columns` from the user's mapping and the default column names."""
+        """Decide which table column holds each op field, and store that in `field_columns`.
+
+        The user's `--columns` mapping takes precedence over the default column names.
+        """
         explicit = {
             field: name
             for field, name in self.mapping.settings.items()
@@ -283,7 +287,7 @@ class _TableReader:
             column.pop("time", None)
 
     def _can_hold_field(self, field: str, name: str) -> bool:
-        """Return whether the column `name` can hold `field`, based on its contents.
+        """Return whether the contents of the column `name` suit the op field `field`.
 
         This matters only for a column called `result`, which may hold outcomes or returned values.
         """
@@ -358,7 +362,7 @@ class _TableReader:
         )
 
     def _require_value_columns(self, rows: Sequence[EventRow]) -> None:
-        """Raise HistoryError if written or read values are missing and some column is unused."""
+        """Raise HistoryError if operations lack values that an unused column probably holds."""
         has_value_column = "value" in self.field_columns or "value" in self.mapping.settings
         if (
             self.unused_columns
@@ -431,6 +435,7 @@ class _TableReader:
         return rows
 
     def _build_invocation(self, record: TableRecord) -> dict[str, Any]:
+        """Return the fields of the invocation event for a table row: `f`, value, key and node."""
         f, value = self._read_f(record), self._read_value(record, "value")
         if not f:
             raise self._record_error(record, f"{self.field_columns['f']} is empty")
@@ -470,6 +475,10 @@ class _TableReader:
     def _build_completion(
         self, record: TableRecord, invocation: dict[str, Any], type_: str
     ) -> dict[str, Any]:
+        """Return the fields of the completion event for a table row, with its result or error.
+
+        `type_` is the row's outcome: "ok", "fail" or "info".
+        """
         f = self._read_f(record) or invocation["f"]
         completion = invocation | {"type": type_, "f": f}
         if self._has_error(record):
@@ -506,23 +515,32 @@ class _TableReader:
     # Interpreting cells.
 
     def _cell(self, record: TableRecord, field: str) -> Any:
+        """Return a row's cell for an op field such as "key", or None if no column holds it."""
         return record.cells.get(self.field_columns.get(field, ""))
 
     def _has_cell(self, record: TableRecord, field: str) -> bool:
+        """Return whether a row has a non-empty cell for an op field such as "key"."""
         return not _is_empty(self._cell(record, field))
 
     def _has_error(self, record: TableRecord) -> bool:
+        """Return whether a row's error cell holds anything other than null, false or 0."""
         cell = self._cell(record, "error")
         return not _is_null(cell) and _parse_boolean(cell) not in (False, "0")
 
     def _read_f(self, record: TableRecord) -> str:
+        """Return a row's operation name, mapped by `--columns` or else lowercased, or ""."""
         cell = self._cell(record, "f")
         return "" if _is_empty(cell) else self.mapping.translate("f", cell) or str(cell).lower()
 
     def _translate_type(self, cell: Any) -> str | None:
+        """Convert a status cell to "invoke", "ok", "fail" or "info", or None if unrecognized."""
         return self.mapping.translate("type", cell) or _TYPE_SYNONYMS.get(str(cell).lower())
 
     def _read_type(self, record: TableRecord) -> str:
+        """Return a row's event type: "invoke", "ok", "fail" or "info".
+
+        Raises HistoryError if its status is not recognized.
+        """
         status = self._cell(record, "type")
         if _is_empty(status) or (_is_null(status) and not self._translate_type(status)):
             has_type_column = "type" in self.field_columns
@@ -540,6 +558,7 @@ class _TableReader:
         return type_
 
     def _read_value(self, record: TableRecord, field: str) -> Any:
+        """Parse a row's cell for an op field such as "value", or keep it as text if requested."""
         cell = self._cell(record, field)
         if "values" in self.mapping.settings:
             text = record.unstripped.get(self.field_columns.get(field, ""), cell)
@@ -550,11 +569,13 @@ class _TableReader:
             raise self._record_error(record, "nested too deeply") from None
 
     def _record_error(self, record: TableRecord, message: str) -> HistoryError:
+        """Create a HistoryError that names the file and line of a table row."""
         return HistoryError(
             f"{record.location}: {message}", path=self.table.source, line=record.line
         )
 
     def _read_processes(self, records: Sequence[TableRecord]) -> list[int]:
+        """Return each row's process number, assigning numbers if the table has names or none."""
         if "process" not in self.field_columns:
             self.notes.append("no `process` column: assuming one process per operation")
             return list(range(len(records)))
@@ -600,9 +621,9 @@ class _TableReader:
     def _infer_time_units(
         self, records: Sequence[TableRecord], fields: Sequence[str]
     ) -> dict[str, int]:
-        """Return the unit of each time field, in nanoseconds.
+        """Return the number of nanoseconds per unit for each time field, such as "start".
 
-        It comes from the user's mapping, the column name or the magnitude of the values, in that
+        The unit comes from `--columns`, the column name or the magnitude of the values, in that
         order.
         """
         unit = self.mapping.settings.get("unit") or ("ns" if self.table.is_spans else "")
@@ -630,6 +651,10 @@ class _TableReader:
         }
 
     def _read_time(self, record: TableRecord, field: str, unit: int) -> int | None:
+        """Parse a row's time cell into nanoseconds, or return None for a missing end time.
+
+        A plain number is multiplied by `unit`, which is in nanoseconds.
+        """
         cell = self._cell(record, field)
         if field == "end" and _is_null(cell):
             return None
@@ -643,9 +668,9 @@ class _TableReader:
 
 
 def parse_cell(cell: Any) -> Any:
-    """Parse a cell into a value, normalizing the spellings of a number.
+    """Parse a table cell as JSON or a Python literal, so that 1, 1.0 and "1" all become 1.
 
-    Otherwise a store that is given 1 and returns "1" would cause a false positive.
+    Without this, a store that is given 1 and returns "1" would cause a false positive.
 
     >>> [parse_cell(cell) for cell in ("1", "1.0", '"1"', "007", "NULL", '["1", 2.5]')]
     [1, 1, 1, '007', None, [1, 2.5]]
@@ -710,6 +735,7 @@ def _is_empty(cell: Any) -> bool:
 
 
 def _is_null(cell: Any) -> bool:
+    """Return whether a table cell is empty or spells null, such as "NULL", "nil" or "NaN"."""
     return _LITERALS.get(str(cell), cell) is None
 
 
