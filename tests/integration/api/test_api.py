@@ -1,4 +1,4 @@
-"""A program of one's own runs plans, with parts of its own, and records histories."""
+"""Tests of the Python API: running plans with custom components, and recording histories."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from weaklink.harness.base.errors import HistoryError, PlanError, UserError
 from weaklink.harness.generator import log
 from weaklink.systems.toy import ToySystem
 
-RunPlanFixture = Any  # the fixture
+RunPlanFixture = Any  # The type of the `weaklink` fixture.
 
 
 def register_workload(nodes: Sequence[str], rng: Random, share: float = 0.5) -> Workload:
@@ -55,7 +55,7 @@ def logging_workload(nodes: Sequence[str], rng: Random) -> Workload:
 
 
 class EveryNodeResponded:
-    """The checker that wants an answer of every node."""
+    """A checker that requires a successful operation on every node."""
 
     name = "answered"
 
@@ -65,7 +65,7 @@ class EveryNodeResponded:
 
 
 class ToyWithoutStateDump(ToySystem):
-    """Its nodes do not say what they hold."""
+    """A toy system whose nodes do not report their state."""
 
     def node(self, node_id: str, rng: Random) -> Any:
         node: Any = super().node(node_id, rng)
@@ -74,7 +74,7 @@ class ToyWithoutStateDump(ToySystem):
 
 
 class convergence(EveryNodeResponded):
-    """A checker that is called as one of ours."""
+    """A custom checker with the same name as a built-in one."""
 
 
 def workload_with_custom_checker(nodes: Sequence[str], rng: Random) -> Workload:
@@ -134,12 +134,13 @@ def test_custom_checker_may_share_name_with_builtin(weaklink: RunPlanFixture) ->
     }
     results = weaklink(plan).results
     assert results["convergence"].verdict == "valid"
-    assert not results["availability"].data  # ours has figures
+    assert not results["availability"].data  # The built-in checker would report metrics.
 
 
 def test_saved_plan_with_unmarked_component_says_what_to_mark(weaklink: RunPlanFixture) -> None:
     outcome = weaklink(PLAN)
-    del register_workload.__weaklink__  # type: ignore[attr-defined]  # as another program finds it
+    # Remove the mark that the run added, as if another process had imported the function.
+    del register_workload.__weaklink__  # type: ignore[attr-defined]
     with pytest.raises(
         PlanError, match=r"plan.yaml:\d+: .*register_workload is not marked for use in plans"
     ):
@@ -174,7 +175,7 @@ def test_exception_in_custom_fault_propagates(tmp_path: Path) -> None:
 
 
 class LaggingRegister:
-    """A register whose replica may be late."""
+    """A register whose reads lag one write behind if `is_stale` is set."""
 
     def __init__(self, is_stale: bool = False) -> None:
         self.values: list[int | None] = [None]
@@ -257,7 +258,7 @@ def test_recorded_value_is_unaffected_by_later_mutation(is_stale: bool) -> None:
 
 def test_nested_operations_on_one_thread_are_paired() -> None:
     history = weaklink.HistoryRecorder()
-    with history.op("read") as outer, history.op("read") as inner:  # one thread, two at a time
+    with history.op("read") as outer, history.op("read") as inner:
         outer.value = inner.value = None
     try:
         assert len(History(history.ops).calls) == 2

@@ -1,4 +1,4 @@
-"""Plans as tests of another project: the fixture, used here as it is there."""
+"""Tests of the `weaklink` pytest fixture."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ rate: 60
 
 @pytest.fixture
 def plan(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A plan that is right; what comes of it is not drawn."""
+    """Write a plan that passes, and disable report rendering."""
     monkeypatch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])
     path = tmp_path / "toy.yaml"
     path.write_text(PLAN)

@@ -1,4 +1,4 @@
-"""The checks of tests/support/browser.py find what they are meant to find."""
+"""The page checks in tests/support/browser.py detect each kind of defect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The pages of a run in Chromium: at a desk and on a phone, light and dark, and by keyboard."""
+"""Report pages in Chromium: desktop and phone widths, both color schemes, and keyboard use."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ PLANS: dict[str, dict[str, Any]] = {
 
 
 def run_named_plan(name: str, results: Path) -> tuple[Path, str]:
-    """The folder of a run of this plan, and its headline."""
+    """Run one of `PLANS`, and return its run directory and its failure summary."""
     plan = load_plan({"name": name, **SHORT_RUN_SETTINGS, **PLANS[name]})
     outcome = run_plan(plan, RunOptions(results_dir=results, command="again"))
     assert outcome.directory and bool(outcome.summary) == (name != "passing")
@@ -54,7 +54,8 @@ def test_anomaly_page_is_keyboard_navigable_on_narrow_screen(
 ) -> None:
     run_dir, _ = run_named_plan("register", tmp_path)
     with browser.open(run_dir / "report.html", 390, "dark") as page:
-        assert page.is_visible(".narrow ol")  # the operations in words, since the picture is wider
+        # The plot is too wide for this screen, so the operations are listed as text.
+        assert page.is_visible(".narrow ol")
         with page.expect_navigation():
             page.get_by_text("Explore it step by step").first.press("Enter")
         page.keyboard.press("f")

@@ -1,4 +1,4 @@
-"""Campaigns: what they keep, what they say, and that no failure gets lost."""
+"""Tests of `chaos` and `fuzz` campaigns: every failure is saved and reported."""
 
 from __future__ import annotations
 
@@ -35,12 +35,15 @@ Output = pytest.CaptureFixture[str]
 
 @pytest.fixture(autouse=True)
 def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_process_runs: None) -> Path:
-    """To be in; a look at the clock takes 100 ms, so that as many runs fit on every machine."""
+    """Change to a temporary project, and make campaigns deterministic.
+
+    Each clock reading advances by 100 ms, so the number of runs does not depend on the machine.
+    """
     monkeypatch.chdir(tmp_path)
     clock_ticks = count()
     clock = SimpleNamespace(monotonic=lambda: next(clock_ticks) / 10)
     monkeypatch.setattr("weaklink.harness.cli.commands.fuzz.time", clock)
-    seeds = count(0, 1000)  # with a few seeds split.yaml passes
+    seeds = count(0, 1000)  # Fixed, because split.yaml passes with a few seeds.
     monkeypatch.setattr("secrets.randbelow", lambda upper_bound: next(seeds))
     Path("good.yaml").write_text(PLAN)
     Path("split.yaml").write_text(PLAN.replace("toy", "{name: toy, timeout: 300ms}") + PARTITION)
@@ -61,7 +64,7 @@ def test_failure_is_saved_once_and_shrunk(capsys: Output) -> None:
         and name not in out
         and f"  History:   Seen in {failure['count']} run" in out
     )
-    assert len(list(Path("results/split").glob("2*"))) == 2  # as it was, and smaller
+    assert len(list(Path("results/split").glob("2*"))) == 2  # The original run and the shrunk one.
     (example,) = failure["examples"]
     assert (Path("results") / example["plan"]).name == "shrunk.yaml"
 
@@ -93,7 +96,7 @@ def test_every_plan_runs_before_shrinking_starts(capsys: Output) -> None:
 
 
 def test_shrinking_uses_at_most_a_quarter_of_campaign_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each run fails in a new way, and shrinking takes all the time that it is given."""
+    """Each fake run fails with a new signature, and each shrink uses its whole time limit."""
     now, shrink_times_s, runs = [0.0], [], count()
     first = run_catching_errors(
         load_plan(Path("split.yaml")), RunOptions(results_dir=Path("results"), command="")
@@ -229,11 +232,11 @@ def test_program_rejecting_generated_settings_is_not_a_failure(
 
     def fake_execute(results: Path, retention: Retention, task: fuzz.RunTask) -> RunResult:
         now, plan = datetime.now().astimezone(), task.plan
-        broke = error_result(
+        errored = error_result(
             plan, now, None, task.command, error.with_context(log_path=f"{plan.seed}/node.log")
         )
         return (
-            replace(broke, ops=ops) if plan.overrides else replace(passing_result, directory=None)
+            replace(errored, ops=ops) if plan.overrides else replace(passing_result, directory=None)
         )
 
     monkeypatch.setattr(fuzz, "_execute_task", fake_execute)

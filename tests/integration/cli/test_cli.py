@@ -1,4 +1,4 @@
-"""The command line: what it says, what it keeps, and its exit code."""
+"""Tests of the command line: its output, saved files and exit codes."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ from weaklink.harness.runner.repro_command import (
 )
 from weaklink.systems import EXTERNAL_SYSTEMS
 
-pytestmark = pytest.mark.xdist_group("cli")  # `made` is made once
+pytestmark = pytest.mark.xdist_group("cli")  # So that `sample_runs` is built only once.
 
-# A node of nothing that answers nobody, and one whose very making fails.
+# A system that raises an exception when it creates a node.
 BROKEN_SYSTEM_SOURCE = """
 from weaklink.systems.toy import ToySystem
 
@@ -70,13 +70,13 @@ rate: 60
 
 @pytest.fixture(autouse=True)
 def run_in_process(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Runs in this process: others take seconds to start, and know nothing of what is patched."""
+    """Run plans in this process, because workers start slowly and do not see monkeypatches."""
     monkeypatch.setattr("weaklink.harness.cli.execution.available_cpus", lambda: 1)
 
 
 @pytest.fixture(autouse=True)
 def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """An empty folder with two plans, to be in."""
+    """Change to a temporary project that contains two plans."""
     monkeypatch.chdir(tmp_path)
     write_plans()
     return tmp_path
@@ -92,7 +92,7 @@ Output = pytest.CaptureFixture[str]
 
 
 class CompletedCommand(NamedTuple):
-    """What a command made: its exit code, what it said, and the folder that it was called in."""
+    """The exit code, output and working directory of a CLI command."""
 
     exit_code: int
     stdout: str
@@ -101,7 +101,7 @@ class CompletedCommand(NamedTuple):
 
 @pytest.fixture(scope="module")
 def sample_runs(tmp_path_factory: pytest.TempPathFactory) -> CompletedCommand:
-    """A run that is not as expected and one that is, with pictures and reports: these take long."""
+    """Produce a failing and a passing run once per module, because rendering them is slow."""
     cwd, out = tmp_path_factory.mktemp("made"), io.StringIO()
     args = ["run", "plans/split.yaml", "toy", "--seed", "1", "--set", "system.timeout=500ms"]
     with contextlib.chdir(cwd), contextlib.redirect_stdout(out):
@@ -112,13 +112,13 @@ def sample_runs(tmp_path_factory: pytest.TempPathFactory) -> CompletedCommand:
 
 @pytest.fixture
 def passing_run(sample_runs: CompletedCommand, project_dir: Path) -> Path:
-    """The folder of a run of toy that was as expected, a copy of one's own."""
+    """Return a private copy of the directory of the passing run."""
     return copy_sample_run(sample_runs, project_dir, "toy")
 
 
 @pytest.fixture
 def failing_run(sample_runs: CompletedCommand, project_dir: Path) -> Path:
-    """The same of a run of split, which is not linearizable."""
+    """Return a private copy of the directory of the run that is not linearizable."""
     return copy_sample_run(sample_runs, project_dir, "split")
 
 
@@ -133,8 +133,7 @@ def copy_sample_run(sample_runs: CompletedCommand, project_dir: Path, name: str)
 
 @pytest.fixture
 def skip_rendering(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
-    """The folders of runs that would be drawn: for tests that look at no picture, as each takes a
-    second."""
+    """Disable slow report rendering, and collect the run directories that it would render."""
     run_dirs: list[Path] = []
 
     def fake_render(run_dir: Path, *_: object, **__: object) -> list[str]:
@@ -146,7 +145,6 @@ def skip_rendering(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
 
 
 def read_json_lines(output: Output) -> list[Any]:
-    """The JSON objects that were printed, a line each."""
     return [json.loads(line) for line in output.readouterr().out.splitlines()]
 
 
@@ -163,7 +161,7 @@ USAGE_ERRORS = {
     "seed that is no number": (["run", "toy", "--seed", "x"], "Invalid value for '--seed'"),
     "missing plan": (["run", "plans/toi.yaml"], "plans/toi.yaml: no such file; did you mean 'toy'"),
     "unknown name": (["run", "splt"], "splt: no such file; did you mean 'split'?"),
-    "folder without plans": (["run", "."], "no plans (*.yaml) in this directory"),
+    "directory without plans": (["run", "."], "no plans (*.yaml) in this directory"),
     "unknown driver": (
         ["run", "toy", "--driver", "simm"],
         "--driver simm: driver: ",
@@ -179,11 +177,11 @@ USAGE_ERRORS = {
         ["run", "toy", "--junit-xml", "plans/toy.yaml/x"],
         "plans/toy.yaml/x: cannot be",
     ),
-    "JUnit file at night": (
+    "JUnit file of a campaign": (
         ["chaos", "toy", "--junit-xml", "/proc/x/y"],
         "/proc/x/y: cannot be writt",
     ),
-    "bad budget": (["chaos", "toy", "--max-time", "5 parsecs"], "--max-time: not a duration"),
+    "bad maximum time": (["chaos", "toy", "--max-time", "5 parsecs"], "--max-time: not a duration"),
     "no model": (["check", "plans/toy.yaml"], "a history needs --model, one of register"),
     "unknown model": (["check", "x", "--model", "registr"], "did you mean 'register'?"),
     "bad size": (
@@ -208,7 +206,7 @@ USAGE_ERRORS = {
     ),
     "missing history": (["check", "x.jsonl", "--model", "register"], "x.jsonl: No such file"),
     "no run": (["report", "nope"], "nope: no such run in the current directory or in results/"),
-    "folder that is no run": (
+    "directory that is not a run": (
         ["replay", "plans"],
         "plans: not a run directory: it has no plan.yaml",
     ),
@@ -438,7 +436,7 @@ def test_internal_error_prints_one_line_and_saves_traceback(
         ("exec $WEAKLINK list >/dev/full", 255, "No space left on device\n"),
         ("ulimit -n 10; exec $WEAKLINK run toy --driver live", 255, "[open-file-limit]"),
     ],
-    ids=["no output", "no folder", "no room", "no files"],
+    ids=["closed stdout", "deleted working directory", "full disk", "open file limit"],
 )
 def test_unusable_environment_gives_one_error_without_traceback(
     shell_command: str, code: int, message: str
@@ -452,7 +450,7 @@ def test_unusable_environment_gives_one_error_without_traceback(
     )
     assert process.returncode == code
     assert (process.stdout + process.stderr).count(message) == 1
-    assert "Traceback" not in process.stderr and "broke:" not in process.stderr
+    assert "Traceback" not in process.stderr and "internal error" not in process.stderr
 
 
 def test_unwritable_results_directory_exits_254(capsys: Output) -> None:
@@ -462,7 +460,7 @@ def test_unwritable_results_directory_exits_254(capsys: Output) -> None:
     assert err == "results/toy: cannot save results: Not a directory\n"
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="root may look into every folder")
+@pytest.mark.skipif(os.geteuid() == 0, reason="root ignores directory permissions")
 def test_results_directory_without_permission_exits_254(capsys: Output) -> None:
     Path("closed").mkdir(mode=0)
     assert main(["run", "toy", "--results-dir", "closed/results"]) == 254
@@ -498,7 +496,7 @@ def test_reproduce_command_names_variables_but_hides_their_values(
         == f"{prefix} run kvd.yaml --driver live --seed 0"
     )
     assert format_replay_command(Path("there"), plan) == f"{prefix} replay there"
-    # Whoever judges a kept run has no variables, and takes them for no words of the program's.
+    # Saved runs are checked without these variables, which must not be mistaken for placeholders.
     assert find_plan_errors(read_plan(Path("kvd.yaml"), environ=UnexpandedEnviron())) == []
 
 
@@ -605,7 +603,7 @@ def test_unreadable_or_unwritable_run_file_exits_254(capsys: Output, passing_run
     assert f"{passing_run}: the report cannot be written: Is a dir" in capsys.readouterr().err
     (passing_run / "report.html").rmdir()
     (passing_run / "history.jsonl").unlink()
-    # a file whose reading fails, for root
+    # Reading this file fails even for root.
     (passing_run / "history.jsonl").symlink_to("/proc/self/mem")
     for command in (["check"], ["report"], ["check", "--model", "register"]):
         assert main([*command, str(passing_run)]) == 254

@@ -1,4 +1,4 @@
-"""Whatever a plan, a history or a run's folder holds comes to a result or one clear error."""
+"""A corrupt plan, history or run directory gives a result or a single clear error."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ PLANS = sorted((ROOT / "plans").rglob("*.yaml"))
 HISTORIES = sorted(
     p for p in (ROOT / "tests/data/histories").iterdir() if p.suffix in (".edn", ".jsonl")
 )
-HANDLED_EXIT_CODES = (0, 1, 2, 254)  # exit codes of a verdict, and of what cannot be read
+HANDLED_EXIT_CODES = (0, 1, 2, 254)  # The three verdicts, and invalid input.
 
 
 @pytest.fixture(scope="module")
 def saved_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder of a short run."""
+    """Return the directory of a short run."""
     plan = load_plan(find_bundled_plan("toy-split-brain"))
     short_plan = replace(plan, time_limit=SECOND, driver=DriverMode.SIM)
     results = tmp_path_factory.mktemp("results")
@@ -84,7 +84,7 @@ def test_corrupted_run_directory_gives_verdict_or_usage_error(
         file.write_bytes(corrupt_bytes(file.read_bytes(), rng))
         for command in ("check", "report"):
             assert main([command, str(run_dir)]) in HANDLED_EXIT_CODES, (command, file.name)
-        if file.name != "plan.yaml":  # one that is another may run for hours
+        if file.name != "plan.yaml":  # A corrupted plan could run for hours.
             with pytest.MonkeyPatch.context() as patch:
                 patch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])
                 assert main(["replay", str(run_dir)]) in HANDLED_EXIT_CODES, file.name

@@ -1,5 +1,4 @@
-"""The workers of a Dask cluster share the work: they have this checkout's code, and what a lost one
-was at is done again."""
+"""Tests of runs on a Dask cluster: code upload, result transfer and recovery from lost workers."""
 
 from __future__ import annotations
 
@@ -23,7 +22,7 @@ from weaklink.harness.cli.commands.fuzz import ShrinkTask
 from weaklink.harness.cli.main import main
 
 pytest.importorskip("distributed", reason="pip install distributed")
-import psutil  # which comes with it
+import psutil  # A dependency of `distributed`.
 
 from weaklink.harness.cli.executors import dask as cluster
 from weaklink.harness.runner import process_pool
@@ -44,21 +43,21 @@ from weaklink.systems.toy import ToySystem
 class Own(ToySystem):
     pass
 
-def noted(piece):
-    text = (piece.run_dir / "plan.yaml").read_text()
-    (piece.run_dir / "shrunk.yaml").write_text(f"{text}, smaller")
+def shrink(task):
+    text = (task.run_dir / "plan.yaml").read_text()
+    (task.run_dir / "shrunk.yaml").write_text(f"{text}, smaller")
 
-def hashed(word):
+def hash_word(word):
     return hash(word)
 
-def handled(word):
+def handle(word):
     if word == "dies":
         os.kill(os.getpid(), signal.SIGKILL)
     if word == "hangs":
         time.sleep(600)
     if word == "is wrong":
         raise PlanError.from_location(SourceLocation("x.yaml", 1), "a", "invalid-yaml")
-    if word.startswith("/"):  # says which worker it is at, and waits
+    if word.startswith("/"):  # Record the worker's PID in this directory, and wait.
         Path(word, str(os.getppid())).touch()
         while not Path(word, "go").exists():
             time.sleep(0.01)
@@ -79,7 +78,7 @@ rate: 60
 
 
 class LocalDaskCluster(NamedTuple):
-    """A scheduler's address, and the folder of its workers."""
+    """The scheduler's address, and the working directory of the workers."""
 
     address: str
     directory: Path
@@ -87,7 +86,7 @@ class LocalDaskCluster(NamedTuple):
 
 @pytest.fixture(scope="module")
 def dask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalDaskCluster]:
-    """A scheduler and three workers, each a process."""
+    """Start a scheduler and three workers as separate processes."""
     directory = tmp_path_factory.mktemp("dask")
     scheduler_file = directory / "scheduler.json"
     args = ["--scheduler-file", str(scheduler_file), "--no-dashboard"]
@@ -116,7 +115,7 @@ def start_dask_process(directory: Path, *args: str) -> subprocess.Popen[bytes]:
 
 @pytest.fixture(autouse=True)
 def user_module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
-    """A module that is only in the user's folder, which we are in."""
+    """Change to a temporary project, and import a module that exists only there."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(str(tmp_path))
     Path("cluster_own.py").write_text(USER_MODULE_SOURCE)
@@ -128,7 +127,7 @@ def test_each_task_returns_its_result_and_files(dask: LocalDaskCluster, user_mod
     tasks = ["a", "dies", "b", "hangs", "c"]
     timeouts_s = {"hangs": 0.5}
     results = cluster.imap_unordered(
-        dask.address, user_module.handled, tasks, 0, lambda task: timeouts_s.get(task, 200)
+        dask.address, user_module.handle, tasks, 0, lambda task: timeouts_s.get(task, 200)
     )
     completed = list(results)
     assert sorted((index, task) for index, task, _ in completed) == list(enumerate(tasks))
@@ -138,7 +137,7 @@ def test_each_task_returns_its_result_and_files(dask: LocalDaskCluster, user_mod
         "hangs": "worker-timeout",
     }
     assert {path.name for path in Path("made").iterdir()} == {"a", "b", "c"}
-    assert "/weaklink/run-" in Path("made/a").read_text()  # the code that was sent
+    assert "/weaklink/run-" in Path("made/a").read_text()  # The worker used the uploaded code.
 
 
 def test_task_of_killed_worker_is_retried_on_another(
@@ -157,7 +156,7 @@ def test_task_of_killed_worker_is_retried_on_another(
 
     Thread(target=kill_first_worker).start()
     tasks = [str(started_dir), *"abcdef"]
-    completed = list(cluster.imap_unordered(dask.address, user_module.handled, tasks, 0))
+    completed = list(cluster.imap_unordered(dask.address, user_module.handle, tasks, 0))
     assert sorted(completed) == [(index, task, task.upper()) for index, task in enumerate(tasks)]
 
 
@@ -166,8 +165,8 @@ def test_closing_the_iterator_stops_tasks_and_cleans_up(
 ) -> None:
     Path("begun").mkdir()
     started_dir = Path("begun").absolute()
-    before = {*dask.directory.rglob("weaklink-*")}  # of a worker that was killed
-    results = cluster.imap_unordered(dask.address, user_module.handled, [str(started_dir), "a"], 0)
+    before = {*dask.directory.rglob("weaklink-*")}  # Left by a worker that an earlier test killed.
+    results = cluster.imap_unordered(dask.address, user_module.handle, [str(started_dir), "a"], 0)
     assert next(results) == (1, "a", "A")
     while not os.listdir(started_dir):
         time.sleep(0.01)
@@ -175,12 +174,12 @@ def test_closing_the_iterator_stops_tasks_and_cleans_up(
     assert {*dask.directory.rglob("weaklink-*")} <= before
 
 
-# A client that has what it is told done, until it is killed.
+# A client that submits one blocking task and waits until it is killed.
 CLIENT_SOURCE = """
 import sys
-from cluster_own import handled
+from cluster_own import handle
 from weaklink.harness.cli.executors import dask as cluster
-list(cluster.imap_unordered(sys.argv[1], handled, [sys.argv[2]], 0))
+list(cluster.imap_unordered(sys.argv[1], handle, [sys.argv[2]], 0))
 """
 
 
@@ -202,15 +201,15 @@ def test_tasks_of_killed_client_are_stopped(dask: LocalDaskCluster) -> None:
 def test_remote_and_local_workers_use_the_same_hash_seed(
     dask: LocalDaskCluster, user_module: Any
 ) -> None:
-    local = list(process_pool.imap_unordered(user_module.hashed, ["n1"], 1))
-    assert list(cluster.imap_unordered(dask.address, user_module.hashed, ["n1"], 0)) == local
+    local = list(process_pool.imap_unordered(user_module.hash_word, ["n1"], 1))
+    assert list(cluster.imap_unordered(dask.address, user_module.hash_word, ["n1"], 0)) == local
 
 
 def test_plan_error_in_worker_is_reraised_unchanged(
     dask: LocalDaskCluster, user_module: Any
 ) -> None:
     with pytest.raises(PlanError) as raised:
-        list(cluster.imap_unordered(dask.address, user_module.handled, ["a", "is wrong"], 0))
+        list(cluster.imap_unordered(dask.address, user_module.handle, ["a", "is wrong"], 0))
     assert raised.value.issues == ((("x.yaml", 1), "", "a", "invalid-yaml"),)
 
 
@@ -243,11 +242,11 @@ def list_file_names(run_dirs: list[Path]) -> set[str]:
 def test_task_directory_is_copied_to_worker_and_back(
     dask: LocalDaskCluster, user_module: Any
 ) -> None:
-    """As a failed run does whose plan is made smaller."""
+    """Shrinking a failed run depends on this."""
     Path("run").mkdir()
     Path("run/plan.yaml").write_text("a")
     task = ShrinkTask("", Path("run").absolute(), 0)
-    assert list(cluster.imap_unordered(dask.address, user_module.noted, [task], 0)) == [
+    assert list(cluster.imap_unordered(dask.address, user_module.shrink, [task], 0)) == [
         (0, task, None)
     ]
     assert Path("run/shrunk.yaml").read_text() == "a, smaller"

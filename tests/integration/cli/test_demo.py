@@ -1,4 +1,4 @@
-"""`weaklink demo` says what a finding takes, gets it, and shows it."""
+"""`weaklink demo` lists a demo's dependencies, installs them, and runs the demo."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PYTHON = ("yes", sys.version)
 
 @pytest.fixture
 def probe_results(monkeypatch: pytest.MonkeyPatch) -> dict[str, tuple[str, str]]:
-    """What is found on this machine: at first nothing but Python, and an ordinary user."""
+    """Fake the host probe. Initially it finds only Python, and the user is not root."""
     results = {"python": PYTHON, "root": ("no", "an ordinary user")}
     monkeypatch.setattr(demo, "probe_host", lambda: results)
     monkeypatch.setattr("os.geteuid", lambda: 1000)
@@ -28,7 +28,7 @@ def probe_results(monkeypatch: pytest.MonkeyPatch) -> dict[str, tuple[str, str]]
 def executed_commands(
     probe_results: dict[str, tuple[str, str]], monkeypatch: pytest.MonkeyPatch
 ) -> list[tuple[str, ...]]:
-    """The commands that were carried out, which install what they name, and the plans run."""
+    """Record install commands and plan runs. A fake install adds its packages to the probe."""
     commands: list[tuple[str, ...]] = []
 
     def install(command: list[str], **_: Any) -> Any:

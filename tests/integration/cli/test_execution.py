@@ -1,4 +1,4 @@
-"""What is said of a run that breaks off."""
+"""Tests of how a run that aborts with an error is reported."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A failure has one name, over plans and nights, and its smallest plan is tried again."""
+"""Tests of the failure database, which saves an example of each failure to retry later."""
 
 from __future__ import annotations
 
@@ -73,7 +73,8 @@ def test_manually_added_link_is_preserved(tmp_path: Path) -> None:
 def test_shrunk_plan_of_a_failure_is_retried_next_time(tmp_path: Path) -> None:
     shrunk_path = write_plan(tmp_path / "one/9" / SHRUNK_PLAN_FILE)
     save_failures({LOST: make_failed_runs(shrunk_path=shrunk_path)}, tmp_path)
-    save_failures({LOST: make_failed_runs(day=2)}, tmp_path)  # which is no reason to forget it
+    # A later run without a shrunk plan must not replace the example.
+    save_failures({LOST: make_failed_runs(day=2)}, tmp_path)
     assert saved_examples(tmp_path, replace(PLAN, name="any")) == [(LOST, shrunk_path)]
     assert not saved_examples(tmp_path, replace(PLAN, system=ComponentSpec("raft")))
     shrunk_path.unlink()
@@ -165,7 +166,7 @@ def test_concurrent_campaigns_lose_no_updates(tmp_path: Path) -> None:
         make_failed_runs(run_dir=write_plan(tmp_path / "one/8/plan.yaml").parent),
         make_failed_runs(day=2),
     )
-    for _ in range(2):  # by turns
+    for _ in range(2):  # The two campaigns save alternately.
         save_failures({LOST: first}, tmp_path)
         save_failures({LOST: second, STALE: make_failed_runs()}, tmp_path)
         first.runs, second.runs = first.runs * 2, second.runs * 2

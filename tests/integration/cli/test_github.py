@@ -1,5 +1,4 @@
-"""A night in GitHub: `weaklink github` against a stand-in for its API, and the workflow of
-docs/examples with its steps run as a runner runs them."""
+"""Tests of `weaklink github` and the example workflow, with a fake API and Actions runner."""
 
 from __future__ import annotations
 
@@ -40,14 +39,15 @@ from weaklink.harness.report import github as report
 from weaklink.harness.store.triage import load_triage
 
 RESULTS, SUMMARY = Path("results"), Path("summary.md")
-NOW_HOURS = (datetime.now(UTC) - START).total_seconds() / 3600  # in the hours of `campaign`
+# `write_campaign` takes times in hours since START.
+NOW_HOURS = (datetime.now(UTC) - START).total_seconds() / 3600
 PNG = b"\x89PNG\r\n\x1a\n a picture"
 
 Output = pytest.CaptureFixture[str]
 
 
 class FakeGitHub(HTTPServer):
-    """As much of the REST API as is asked, for the repository me/store."""
+    """The part of the REST API that Weaklink uses, for the repository me/store."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _GitHubRequestHandler)
@@ -83,7 +83,7 @@ class FakeGitHub(HTTPServer):
         return self.issues[-1]
 
     def fetch_images(self, markdown: str) -> list[bytes]:
-        """What a browser gets for the pictures of a text."""
+        """Return the content of each image that `markdown` embeds."""
         images = []
         for url in re.findall(r'<img src="(.*?)"', MarkdownIt().render(markdown)):
             match = re.fullmatch(r"https://github.test/me/store/blob/(\w+)/(.+)\?raw=true", url)
@@ -117,7 +117,7 @@ class _GitHubRequestHandler(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def github(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeGitHub]:
-    """A job of that repository, in an empty folder."""
+    """Start the fake API, and set up an Actions job's environment in an empty directory."""
     monkeypatch.chdir(tmp_path)
     with FakeGitHub() as server:
         job = {"GITHUB_TOKEN": "ghs_token", "GITHUB_RUN_ID": "7", "GITHUB_STEP_SUMMARY": SUMMARY}
@@ -146,7 +146,7 @@ def run_github_command(*options: str, code: int = 0) -> str:
 def test_summary_lists_all_failures_but_annotates_only_new_ones(
     github: FakeGitHub, capsys: Output
 ) -> None:
-    record_session(1, {LOST: 10, "kv: mended": 50, PASS: 40})
+    record_session(1, {LOST: 10, "kv: fixed": 50, PASS: 40})
     record_session(0, {LOST: 10, STALE: 1, PASS: 89})
     summary = run_github_command("--upload-images")
     assert summary.startswith("## 1 new, 1 ongoing, 1 resolved\n")
@@ -154,7 +154,7 @@ def test_summary_lists_all_failures_but_annotates_only_new_ones(
         ("New", STALE),
         ("Ongoing", LOST),
     ]
-    assert "- **Resolved:** kv: mended" in summary and "| 100 | 89 | 11 | 0 | 0 |" in summary
+    assert "- **Resolved:** kv: fixed" in summary and "| 100 | 89 | 11 | 0 | 0 |" in summary
     assert github.fetch_images(summary) == [PNG, PNG] and not github.issues
     (annotation,) = capsys.readouterr().out.splitlines()
     assert annotation.startswith("::error title=New%3A kv%3A linearizable%3A read returned #::Seen")
@@ -240,8 +240,11 @@ def test_results_cannot_inject_commands_or_upload_linked_files(
 
 
 class FakeActionsRunner:
-    """Runs the steps of a job, each time in a new workspace. Actions do what their pages say; the
-    Python is a new environment, which later jobs use again. `sudo` does nothing."""
+    """Runs the steps of a workflow job, in a new workspace each time.
+
+    Actions are emulated as documented. `setup-python` creates a virtual environment that later jobs
+    reuse, and `sudo` does nothing.
+    """
 
     def __init__(self, directory: Path, repository: Path, github: FakeGitHub) -> None:
         self._directory, self._repository, self._github = directory, repository, github
@@ -251,7 +254,7 @@ class FakeActionsRunner:
         (directory / "bin/sudo").symlink_to(str(shutil.which("true")))
 
     def run_job(self) -> dict[str, int]:
-        """The exit code of each step that ran, by its name."""
+        """Run the job, and return the exit code of each executed step by name."""
         self.job_count += 1
         self.job_dir = self._directory / str(self.job_count)
         self.log, codes = "", {}
@@ -304,7 +307,7 @@ class FakeActionsRunner:
                 ]:
                     shutil.copytree(self._caches[key], workspace / inputs["path"], symlinks=True)
             case "cache/save":
-                assert inputs["key"] not in self._caches  # a cache cannot be changed
+                assert inputs["key"] not in self._caches  # Cache entries are immutable.
                 self._caches[inputs["key"]] = self.job_dir / "cache"
                 shutil.copytree(workspace / inputs["path"], self.job_dir / "cache", symlinks=True)
             case "upload-artifact":
@@ -335,9 +338,11 @@ def test_example_workflow_tracks_a_failure_over_three_runs(github: FakeGitHub) -
     workflow = (ROOT / "docs/examples/weaklink.yml").read_text()
     for old, new in {
         "git+https://github.com/OWNER/weaklink": f"git+file://{ROOT}",
-        "--max-time 30m": "--driver sim --seed 0 --max-time 1ms",  # one run, on any machine
+        "--max-time 30m": "--driver sim --seed 0 --max-time 1ms",  # Exactly one run.
         "--upload-images  #": "--upload-images --issues  #",
-        "env.WEAKLINK_ARGS }}\n": 'env.WEAKLINK_ARGS }}\n        env: {TOKEN: "${{ secrets.TOKEN }}"}\n',
+        "env.WEAKLINK_ARGS }}\n": (
+            'env.WEAKLINK_ARGS }}\n        env: {TOKEN: "${{ secrets.TOKEN }}"}\n'
+        ),
     }.items():
         assert old in workflow
         workflow = workflow.replace(old, new)

@@ -1,4 +1,4 @@
-"""--version, -q, -v and shell completion."""
+"""Tests of --version, -q, -v and shell completion."""
 
 from __future__ import annotations
 

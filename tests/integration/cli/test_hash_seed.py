@@ -1,4 +1,4 @@
-"""A seed gives one history in every process, also of a protocol that iterates over a set."""
+"""A seed gives the same history in every process, even if the protocol iterates over a set."""
 
 from __future__ import annotations
 
@@ -95,7 +95,8 @@ def test_cli_workers_replay_and_library_give_the_same_history():
         path.read_bytes() for path in Path("jobs").glob("*/2*/history.jsonl")
     }
     assert "identical to the recording" in run_command("3", WEAKLINK, "replay", "one/sets/latest")
-    # A plan in code stays in its process. It says so, and shows that the order matters here.
+    # A plan defined in code runs in the calling process and warns about the hash seed. Its
+    # different history shows that this protocol does depend on set order.
     assert RANDOM_HASH_SEED_WARNING in run_via_library("2", PLAN, "code")
     assert read_history("code") != read_history("one")
 
@@ -105,7 +106,8 @@ def test_cli_workers_replay_and_library_give_the_same_history():
 @pytest.mark.parametrize("campaign", ["fuzz", "chaos"])
 def test_campaign_history_is_independent_of_hash_seed_and_jobs(campaign: str):
     kill = {"fault": "kill", "targets": "n1", "at": "300ms", "duration": "50ms", "every": "300ms"}
-    Path("lossy.yaml").write_text(repr({**PLAN, "nemesis": [kill]}))  # only failures are kept
+    # The plan must fail, because campaigns save only failed runs.
+    Path("lossy.yaml").write_text(repr({**PLAN, "nemesis": [kill]}))
     for path in "12":
         options = "--seed", "0", "--max-time", "0s", "--jobs", path, "--results-dir", path
         run_command(path, WEAKLINK, campaign, "lossy.yaml", *options, exit_code=1)
@@ -113,7 +115,10 @@ def test_campaign_history_is_independent_of_hash_seed_and_jobs(campaign: str):
 
 
 def test_reexec_fixes_hash_seed_and_restores_users_value():
-    code = "import os; from weaklink.harness.base.hash_seed import reexec_with_fixed_hash_seed; reexec_with_fixed_hash_seed(); "
+    code = (
+        "import os; from weaklink.harness.base.hash_seed import reexec_with_fixed_hash_seed; "
+        "reexec_with_fixed_hash_seed(); "
+    )
     code += "print(hash('n1'), os.environ.get('PYTHONHASHSEED'))"
     one, two, unset = (
         run_command(seed, sys.executable, "-c", code).split() for seed in ("1", "2", "")

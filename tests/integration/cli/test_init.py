@@ -1,4 +1,4 @@
-"""`weaklink init` finds out how nodes want to be started."""
+"""`weaklink init` detects how to start a program's nodes."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_init_simulates_python_and_falls_back_to_live_on_error(
     Path("db").write_text("#!/usr/bin/env python3\n")
     Path("db").chmod(0o755)
     for name in ("db", "sleep"):
-        Path(f"{name}.yaml").touch()  # so that nothing is started
+        Path(f"{name}.yaml").touch()  # With an existing plan, `init` does not probe the program.
     monkeypatch.setattr(init.run, "run_plans", run)
     init.init_plan([*command, "{client}"], tmp_path)
     assert drivers_tried == drivers

@@ -1,4 +1,4 @@
-"""What is installed from a wheel works without a checkout."""
+"""An installation from a wheel works without a source checkout."""
 
 from __future__ import annotations
 
@@ -104,7 +104,8 @@ recovery_time: 1s
 concurrency: 3
 rate: 60
 """
-PROJECT_FILES = {  # of somebody who has folders of the names that our rooms have, two of them packages
+# A user's project whose directories have the same names as Weaklink's subpackages.
+PROJECT_FILES = {
     "checker/__init__.py": "raise RuntimeError('not ours')",
     "systems/__init__.py": "raise RuntimeError('not ours')",
     "workloads/notes.txt": "",
@@ -123,7 +124,7 @@ def factory(nodes):
 def test_mine(weaklink):
     assert weaklink("mine.yaml", "seed=3").seed == 3
 """,
-    "judge.py": """
+    "check_history.py": """
 import sys, weaklink
 assert weaklink.check(sys.argv[1], "register").verdict == "invalid"
 """,
@@ -132,7 +133,7 @@ assert weaklink.check(sys.argv[1], "register").verdict == "invalid"
 
 @pytest.mark.real
 @pytest.mark.ci
-@pytest.mark.timeout(900)  # a dozen processes, each of which imports a lot for the first time
+@pytest.mark.timeout(900)  # Starts a dozen processes with cold imports.
 def test_wheel_works_in_project_with_clashing_package_names(tmp_path: Path) -> None:
     pip = [sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "-w", str(tmp_path), str(ROOT)]
     subprocess.run(pip, check=True)
@@ -151,7 +152,7 @@ def test_wheel_works_in_project_with_clashing_package_names(tmp_path: Path) -> N
             env={
                 **os.environ,
                 "PYTHONPATH": f"{site}{os.pathsep}{project}",
-                "PYTHONDONTWRITEBYTECODE": "",  # or each of them compiles all it imports
+                "PYTHONDONTWRITEBYTECODE": "",  # Otherwise each process recompiles its imports.
             },
             capture_output=True,
             text=True,
@@ -166,7 +167,7 @@ def test_wheel_works_in_project_with_clashing_package_names(tmp_path: Path) -> N
     run_python(*weaklink, "report", "latest")
     history = "results/latest/history.jsonl"
     run_python(*weaklink, "check", history, "--model", "register", code=1)
-    run_python("judge.py", history)
+    run_python("check_history.py", history)
     run_python(*weaklink, "run", "mine.yaml", "craq.yaml", "--driver", "live")
     run_python("-m", "pytest", "-q", "test_mine.py")
     seeded_bug = ("validate", "demo-craq", "--set", "system.bug=any")

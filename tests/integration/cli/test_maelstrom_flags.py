@@ -1,4 +1,4 @@
-"""Maelstrom's flags as a plan."""
+"""Tests of the conversion of Maelstrom's flags to a plan."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_flags_become_a_plan() -> None:
             latency=100,
             nemesis="partition",
             topology="tree4",
-            key_count=3,  # of no use here, as in Maelstrom
+            key_count=3,  # This workload ignores it, as in Maelstrom.
         )
     )
     assert (plan.nodes, plan.concurrency, plan.time_limit) == (25, 50, 20 * SECOND)
@@ -45,7 +45,7 @@ def test_flags_become_a_plan() -> None:
 
 
 def documented_exercises() -> list[str]:
-    """What the page on the Gossip Glomers says to type after the program."""
+    """Return the arguments of each exercise in the Gossip Glomers guide."""
     page = ROOT / "docs/how-to/gossip-glomers.md"
     return re.findall(r"^\| \d.* \| `(-w .*)` \|$", page.read_text(), re.MULTILINE)
 

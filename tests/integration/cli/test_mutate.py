@@ -1,4 +1,4 @@
-"""`weaklink mutate` says which lies a plan missed, and what helps."""
+"""`weaklink mutate` reports the mutations that survive a plan, and suggests improvements."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_thorough_plan_detects_every_mutation(
     assert run_mutate(tmp_path, reads=0.5, targets="all") == EXIT_OK
     output = capsys.readouterr().out
     assert output.count("  detected") == 4 and "a read sees half a transaction       not" in output
-    assert list(tmp_path.iterdir()) == [tmp_path / "some.yaml"]  # nothing is kept
+    assert list(tmp_path.iterdir()) == [tmp_path / "some.yaml"]  # No runs are saved.
 
 
 def test_weak_plan_gets_suggestions_for_surviving_mutations(
@@ -54,9 +54,8 @@ def test_weak_plan_gets_suggestions_for_surviving_mutations(
         "dropped  SURVIVED" in output
         and "write `read_ratio: 0.5` under `workload`: then 2" in output
     )
-    assert (
-        "its data     SURVIVED" in output and "{fault: kill, targets: all, interval: 4s}" in output
-    )
+    assert "its data     SURVIVED" in output
+    assert "{fault: kill, targets: all, interval: 4s}" in output
 
 
 def test_plan_that_expects_a_violation_is_rejected(

@@ -1,5 +1,8 @@
-"""What was made with an older version still works, or says what to change. The run is of commit
-5af1fd2, when the rooms were imported as `harness`, `checker`, and so on."""
+"""Files from an older version still work, or give an error that says what to change.
+
+The saved run is from commit 5af1fd2, when `harness`, `checker` and the other subpackages were
+top-level packages.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ Output = pytest.CaptureFixture[str]
 
 @pytest.fixture
 def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A project of somebody else, whose modules can be imported."""
+    """Change to a temporary project whose modules can be imported."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(str(tmp_path))
     return tmp_path
@@ -35,7 +38,7 @@ def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_old_run_can_be_checked_reported_and_replayed(
     project_dir: Path, capsys: Output, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    render_calls: list[Any] = []  # which would take some seconds
+    render_calls: list[Any] = []  # Real rendering would take seconds.
 
     def fake_render(*args: Any, **_: object) -> list[str]:
         render_calls.append(args)
@@ -48,7 +51,8 @@ def test_old_run_can_be_checked_reported_and_replayed(
     _, plan, history, results = render_calls[0]
     assert (plan.name, len(history.ops), results["linearizable"].verdict) == ("toy", 82, "invalid")
     capsys.readouterr()
-    main(["replay", "run"])  # its history has lines today that it had not
+    # The exit code is ignored, because histories now contain additional lines.
+    main(["replay", "run"])
     assert "invalid, as the plan expects" in capsys.readouterr().out
 
 

@@ -125,7 +125,7 @@ def test_failure_that_no_longer_reproduces_keeps_its_signature() -> None:
 def test_commands_that_run_plans_convert_first(
     command: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # By age.
+    # Pruning would delete the saved runs because of their age.
     monkeypatch.setattr("weaklink.harness.cli.failure_db.prune_old_results", lambda *_: None)
     Path("layouts.yaml").write_text(dump_plan(saved_plan("layouts")))
     assert main([*command, "layouts.yaml"]) == 1
@@ -243,7 +243,7 @@ def test_text_from_user_code_is_converted_from_its_record(
 
 
 def copy_run(name: str, number: int, old: str = "", new: str = "") -> Path:
-    """Copy a saved run, and replace a text in the copy's results.json."""
+    """Copy a saved run, and replace `old` with `new` in the copy's results.json."""
     original = saved_run(name)
     copy = shutil.copytree(original, original.with_name(f"20270101T0000{number:02}.000+0000"))
     (copy / "results.json").write_text((original / "results.json").read_text().replace(old, new))

@@ -1,5 +1,8 @@
-"""Three nights over five planted bugs: one is mended after the first night, and one is planted only
-in the third. Only the code changes; the plans and the system's name stay the same."""
+"""Triage of five seeded bugs over three sessions.
+
+One bug is fixed after the first session, and another is introduced in the third. Only the code
+changes; the plans and the system's name stay the same.
+"""
 
 from __future__ import annotations
 
@@ -90,7 +93,8 @@ def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
-    clock_ticks, seeds = count(), count(0, 1000)  # so that as many runs fit on every machine
+    # A fake clock and fixed seeds give the same runs on every machine.
+    clock_ticks, seeds = count(), count(0, 1000)
     clock = SimpleNamespace(monotonic=lambda: next(clock_ticks) / 40)
     monkeypatch.setattr("weaklink.harness.cli.commands.fuzz.time", clock)
     monkeypatch.setattr("weaklink.harness.cli.commands.fuzz._first_seed", lambda _: next(seeds))
@@ -101,7 +105,7 @@ def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
         finally:
             sys.modules.pop("shop", None)
 
-    # of one cause only, since that takes seconds
+    # Render only one failure group, because each takes seconds.
     monkeypatch.setattr(report, "write_report", real_render)
     assert main(["report", str(load_triage(Path("results")).groups[0].run_dir)]) == 0
     groups = load_triage(Path("results")).groups

@@ -1,5 +1,8 @@
-"""Files of strangers: what they name is not run, what they link to is not written, and what they
-say is only shown. What a plan takes from the environment stays there."""
+"""Tests of the handling of untrusted plans and run directories.
+
+Reading them executes no code that they name, writes through no links, and passes no control
+characters to the terminal. The values of a plan's environment variables are never saved or shown.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ from weaklink.harness.store.run_directory import MAX_BYTES_BY_FILE, RESULTS_FILE
 Output = pytest.CaptureFixture[str]
 SPLIT_BRAIN_PLAN = ROOT / "plans/demo/toy-split-brain.yaml"
 
-# A system of one's own that leaves a trace where it is imported.
+# A custom system whose module creates a marker file when it is imported.
 USER_SYSTEM_SOURCE = """
 from pathlib import Path
 from weaklink.systems.toy import ToySystem
@@ -59,7 +62,7 @@ rate: 60
 
 @pytest.fixture(autouse=True)
 def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A folder to be in, with a system of one's own and a plan for it; nothing is drawn."""
+    """Change to a temporary project with a custom system and a plan for it."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(str(tmp_path))
     monkeypatch.setenv("TOKEN", "s3cret")
@@ -72,7 +75,7 @@ def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.fixture
 def render_calls(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
-    """What reports are made from, instead of them: each would take a second."""
+    """Disable slow report rendering, and collect the keyword arguments of each call."""
     calls: list[Any] = []
 
     def fake_render(*_: object, **kwargs: object) -> list[str]:
@@ -85,14 +88,13 @@ def render_calls(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
 
 @pytest.fixture
 def saved_run(render_calls: list[Any]) -> Path:
-    """The folder of a run, as a stranger may have sent it."""
+    """Return a run directory whose system module is no longer imported."""
     assert main(["run", "own"]) == 0
     unload_user_module()
     return Path("results/latest").resolve()
 
 
 def unload_user_module() -> None:
-    """As if own_toy had never been imported."""
     sys.modules.pop("own_toy", None)
     Path("imported").unlink(missing_ok=True)
 
@@ -103,7 +105,7 @@ def test_only_running_a_plan_imports_its_modules(saved_run: Path, capsys: Output
     note = "Note: own_toy:Own and its options are validated only when the plan runs"
     assert note in capsys.readouterr().out
     assert main(["check", str(saved_run)]) == main(["report", str(saved_run)]) == 0
-    assert "convergence" not in capsys.readouterr().out  # judged by what is kept
+    assert "convergence" not in capsys.readouterr().out  # Only the saved data is checked.
     assert not Path("imported").exists()
     assert main(["replay", str(saved_run)]) == 0
     assert Path("imported").exists()
@@ -116,7 +118,7 @@ def test_missing_system_module_is_reported_with_its_line(
     assert main(["run", "p.yaml"]) == 254
     prefix = "p.yaml:3: system: nowhere:Own: No module named 'nowhere'; "
     assert f"{prefix}add its directory to PYTHONPATH" in capsys.readouterr().err
-    Path("nowhere.py").touch()  # where an installed program does not look
+    Path("nowhere.py").touch()  # The installed CLI does not import from the working directory.
     other_paths = [path for path in sys.path if path not in ("", ".", str(Path.cwd()))]
     monkeypatch.setattr(sys, "path", other_paths)
     assert main(["run", "p.yaml"]) == 254
@@ -164,7 +166,7 @@ def make_fifo(path: Path) -> None:
 
 
 def link_to_device(path: Path) -> None:
-    path.symlink_to("/dev/null")  # as harmless as /dev/zero is not
+    path.symlink_to("/dev/null")  # Stands in for /dev/zero, which is unsafe to read in a test.
 
 
 def write_deeply_nested_json(path: Path) -> None:
@@ -173,7 +175,7 @@ def write_deeply_nested_json(path: Path) -> None:
 
 def write_oversized_file(path: Path) -> None:
     path.touch()
-    os.truncate(path, MAX_BYTES_BY_FILE[RESULTS_FILE] + 1)  # which takes no room
+    os.truncate(path, MAX_BYTES_BY_FILE[RESULTS_FILE] + 1)  # A sparse file.
 
 
 def write_null_duration(path: Path) -> None:
@@ -213,14 +215,15 @@ def test_run_on_full_disk_is_checked_from_in_memory_history(
     project_dir: Path, render_calls: list[Any], capsys: Output
 ) -> None:
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (2_000, limits[1]))  # bytes of any file
+    # The maximum file size, in bytes.
+    resource.setrlimit(resource.RLIMIT_FSIZE, (2_000, limits[1]))
     try:
         assert main(["run", "own", "--json"]) == 0
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
     assert json.loads(capsys.readouterr().out)["results"]["linearizable"]["verdict"] == "valid"
     run_dir = next(Path("results/own").glob("2*"))
-    assert main(["check", str(run_dir)]) == 2  # of so few operations nobody can say more
+    assert main(["check", str(run_dir)]) == 2  # Too few operations were saved for a verdict.
     assert "this run did not finish: only its history up to " in capsys.readouterr().out
 
 
@@ -231,7 +234,8 @@ def test_node_crash_on_full_disk_is_reported_as_disk_full(project_dir: Path) -> 
         DriverResult({}, node_failures=(ErrorInfo(ErrorCode.NODE_CRASHED, "n1 crashed"),)),
     )
     assert not disk_full_error(run_dir, crashed_ending)
-    run_dir.write_errors["history.edn"] = "No space left on device"  # written when all is over
+    # This file is written only after the run.
+    run_dir.write_errors["history.edn"] = "No space left on device"
     assert not disk_full_error(run_dir, clean_ending)
     assert disk_full_error(run_dir, crashed_ending).code == ErrorCode.DISK_FULL
     run_dir.write_errors["history.jsonl"] = "No space left on device"

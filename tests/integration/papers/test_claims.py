@@ -1,4 +1,4 @@
-"""The claims: every plan they name is right, some cheap rows hold, and one that breaks is told."""
+"""Tests of the paper claims: valid plans, a few cheap measurements, and failure reporting."""
 
 from __future__ import annotations
 
@@ -58,8 +58,11 @@ def test_cheap_claim_holds(name: str, tmp_path: Path) -> None:
 
 def test_latency_claim_fails_with_different_service_times(tmp_path: Path) -> None:
     class SlowerUpdateLab(ExperimentRunner):
-        def simulate(self, plan: object, *overrides: str, **options: object) -> object:  # type: ignore[override]
-            return super().simulate(plan, *overrides, "service_times.update=21ms", **options)  # type: ignore[arg-type]
+        def simulate(  # type: ignore[override]
+            self, plan: object, *overrides: str, **options: object
+        ) -> object:
+            overrides = (*overrides, "service_times.update=21ms")
+            return super().simulate(plan, *overrides, **options)  # type: ignore[arg-type]
 
     claim = next(claim for claim in CLAIMS if claim.name == "cr-latency")
     measurement = claim.measure(SlowerUpdateLab(tmp_path, tmp_path))

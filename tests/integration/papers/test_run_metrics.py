@@ -1,4 +1,4 @@
-"""What the claims make of a run: rates, silences, crossings; and which reads asked the tail."""
+"""Tests of the metrics behind the paper claims: rates, gaps, crossovers and dirty reads."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ PLAN = Plan("x", ComponentSpec("toy"), ComponentSpec("load"))
 
 
 def make_run(*calls: tuple[str, int, int, bool]) -> ExperimentRun:
-    """A run of calls: f, begun and over (ms), whether it was ok. Each has a process of its own."""
+    """Build a run from `(f, start_ms, end_ms, is_ok)` tuples, with one process per call."""
     ops: list[Op] = []
     for process, (f, start_ms, end_ms, is_ok) in enumerate(calls):
         call = invoke(f, process=process, time=start_ms * MS)
@@ -41,12 +41,12 @@ def make_run(*calls: tuple[str, int, int, bool]) -> ExperimentRun:
 
 def test_rate_counts_ok_completions_in_the_window() -> None:
     run = make_run(
-        ("read", 50, 99, True),  # before it
+        ("read", 50, 99, True),  # Completes before the window.
         ("read", 90, 100, True),
         ("write", 90, 110, True),
         ("read", 110, 120, False),
         ("read", 110, 199, True),
-        ("read", 150, 200, True),  # after it
+        ("read", 150, 200, True),  # Completes after the window.
     )
     window = MeasurementWindow(100 * MS, 200 * MS)
     assert [call.invoke.time for call in select_ok_calls(run, "read", window)] == [
@@ -75,7 +75,8 @@ def test_longest_gap_includes_window_boundaries() -> None:
 def test_crossover_is_where_larger_ensemble_becomes_faster() -> None:
     flat = dict.fromkeys(READ_RATIOS, 100.0)
     rising = {ratio: 25.0 if ratio < 0.8 else 400.0 for ratio in READ_RATIOS}
-    assert find_crossover(flat, rising) == pytest.approx(0.7)  # half way from 0.6, in logarithms
+    # The curves cross halfway between 0.6 and 0.8 when throughput is on a log scale.
+    assert find_crossover(flat, rising) == pytest.approx(0.7)
     assert find_crossover(rising, flat) is None
     assert find_crossover(flat, {**rising, 0.9: 50.0}) is None
 

@@ -1,4 +1,4 @@
-"""What claims count: old reads, messages an operation; and watching a run does not change it."""
+"""Tests of stale-read and message counts, and that tracing does not change a run."""
 
 from __future__ import annotations
 

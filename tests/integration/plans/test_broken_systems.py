@@ -1,4 +1,4 @@
-"""A broken system never passes: the bundled plans catch each of these within a few seeds."""
+"""The bundled plans detect each deliberately broken system within a few seeds."""
 
 from __future__ import annotations
 
@@ -14,14 +14,15 @@ from weaklink.harness.runner.plan_loader import find_bundled_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 
-pytestmark = SLOW_MARKS  # they say what plans are worth, and change with these
+# These measure the plans' detection power, which changes only with the plans.
+pytestmark = SLOW_MARKS
 MAX_SEEDS = 20
-KNOWN_FAILING_SEEDS = {  # seeds that show it, tried first
+KNOWN_FAILING_SEEDS = {  # Tried first.
     **{"mid_read": [2], "no_resend": [1], "no_lease": [1], "dirty_newest": [4]},
     **{"reads_without_round": [6], "leader_serves_early": [13]},
 }
 
-DETECTED_BY = {  # system: plan, and the checker that gives it away
+DETECTED_BY = {  # Maps a system to the plan and the checker that detect it.
     "forgetful_craq": ("craq-kill-all", "linearizable"),
     "head_read": ("chain-spread", "linearizable"),
     "mid_read": ("chain-spread", "linearizable"),

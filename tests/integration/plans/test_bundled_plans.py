@@ -1,4 +1,4 @@
-"""Every bundled plan comes out as it says, in the simulator."""
+"""Every bundled plan gives its expected verdicts in the simulator."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import load_run
 
 PLANS = bundled_system_plans()
-QUICK_PLANS = set(  # of each system and each kind of fault; `make real`, CI and the night run all
+# Covers each system and kind of fault. `make real`, CI and the nightly workflow run all plans.
+QUICK_PLANS = set(
     """
     toy-split-brain chain-storm craq-storm craq-member craq-lost-disk shard-storm raft-storm
     raft-member raft-snapshot zookeeper-moves zookeeper-multi zookeeper-sync-reads clock-raft-lease
@@ -41,7 +42,9 @@ def test_plan_gives_its_expected_verdicts(path: Path, seeds: Seeds) -> None:
         plan = replace(load_plan(path), seed=seed, driver=DriverMode.SIM)
         outcome = run_plan(plan, RunOptions(started=STARTED))
         unexpected = {name: result for name, result in outcome.results.items() if result.exit_code}
-        if seed != 1:  # under some seeds too little happens for any verdict, or nobody can be hit
+        # With other seeds, a run may observe too little for a verdict, or a fault may have no
+        # target.
+        if seed != 1:
             tolerated_causes = (TOO_LITTLE_OBSERVED, "never applied")
             unexpected = {
                 name: result

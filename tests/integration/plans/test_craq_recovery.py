@@ -1,4 +1,4 @@
-"""What a chain does when it loses a node: reads go on, updates return, an old tail falls silent."""
+"""Tests of CRAQ after a node failure: reads continue, writes resume, and old leases expire."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 def run_bundled_plan(name: str, results: Path, *overrides: str, driver: str = "sim") -> History:
-    """The history of a bundled plan that came out as it expects."""
+    """Run a bundled plan, assert that it meets its expectations, and return its history."""
     plan = load_plan(find_bundled_plan(name), [f"driver={driver}", *overrides])
     outcome = run_plan(
         plan, RunOptions(results_dir=results, started=STARTED, retention=Retention.HISTORIES)
@@ -33,7 +33,10 @@ def run_bundled_plan(name: str, results: Path, *overrides: str, driver: str = "s
 
 
 def last_read_offsets(history: History, node: str) -> list[int]:
-    """For each fault, how long after its start this node last answered a read within it, in ns."""
+    """Return the time of `node`'s last successful read during each fault.
+
+    Times are in nanoseconds since the start of the fault, or 0 if there was no such read.
+    """
     times = [
         call.completion.time
         for call in history.calls
@@ -69,7 +72,8 @@ def test_partitioned_old_tail_serves_reads_until_its_lease_expires(
     history = run_bundled_plan("craq-old-tail", tmp_path, "time_limit=14s", driver=driver)
     offsets = last_read_offsets(history, "n3")
     assert len(offsets) == 2
-    slack = 50 * MS if driver == "sim" else 1 * SECOND  # what a busy machine takes to tell us
+    # Live responses can be delayed on a busy machine.
+    slack = 50 * MS if driver == "sim" else 1 * SECOND
     assert all(
         CraqTimeouts().lease // 2 < offset < CraqTimeouts().lease + slack for offset in offsets
     )

@@ -1,5 +1,4 @@
-"""What faults of clocks and disks uncover: bugs planted where only they look, and what no log
-survives."""
+"""Clock and disk faults expose a seeded bug and unrecoverable log corruption."""
 
 from __future__ import annotations
 
@@ -12,7 +11,7 @@ from weaklink.harness.runner.run_options import RunOptions
 
 
 def has_violation(plan: str, seed: int, *settings: str) -> bool:
-    """Whether a run of it finds something that is invalid."""
+    """Run a bundled plan, and return whether any check is invalid."""
     loaded = load_plan(find_bundled_plan(plan), [*settings, f"seed={seed}"])
     outcome = run_plan(loaded, RunOptions(started=STARTED))
     return any(result.verdict == "invalid" for result in outcome.results.values())
@@ -32,7 +31,7 @@ def test_corrupting_last_record_on_all_nodes_causes_violation() -> None:
 
 
 def test_clock_jump_within_lease_margin_causes_no_violation(seeds: Seeds) -> None:
-    """A jump of a few ms is within what a lease leaves for clocks of other speeds."""
+    """A jump of a few milliseconds is within the lease's allowance for clock drift."""
     small_jump = ("nemesis.1.delta=-5ms", "nemesis.1.jitter=1ms", "expect={}")
     for seed in seeds(1):
         assert not has_violation("clock-raft-lease", seed, *small_jump)

@@ -1,7 +1,7 @@
-"""Rare bugs of the Raft store are real: each has a short plan, aimed by hand, under which it shows
-without a look into the nodes, and under which the correct store passes.
+"""Each rare seeded Raft bug is observable by clients.
 
-`weaklink fuzz` does not know these plans: it has to find the bugs by itself.
+Each bug has a short, hand-written plan that exposes it without invariant checks, and that the
+correct store passes. `weaklink fuzz` does not use these plans, and must find the bugs unaided.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from weaklink.harness.runner.build import load_plan
 from weaklink.systems.raft.kv_store import RaftStore
 
 pytestmark = SLOW_MARKS
-MAX_EXTRA_SEEDS = 12  # tried after the one that is known to show a bug
+MAX_EXTRA_SEEDS = 12  # Tried after the seed that is known to expose the bug.
 COMMON_SETTINGS = """
 recovery_time: 2s
 thresholds: {min_ok_ops_during_faults: 0}
@@ -26,7 +26,7 @@ thresholds: {min_ok_ops_during_faults: 0}
 
 
 def partition_targets(*sides: list[int]) -> dict[str, list[str]]:
-    """The targets of a partition between these sides. Nodes of no side hear everybody."""
+    """Return the grudge that separates `sides`. Nodes in no side stay fully connected."""
     return {
         f"n{node}": [
             f"n{other}" for other_side in sides if other_side != side for other in other_side
@@ -37,12 +37,12 @@ def partition_targets(*sides: list[int]) -> dict[str, list[str]]:
 
 
 def fault_electing_n1(nodes: int) -> str:
-    """A fault under which only n1 can win the first election, of four nodes or more."""
+    """Return a fault that lets only n1 win the first election. Requires four or more nodes."""
     targets = partition_targets(*([node] for node in range(2, nodes + 1)))
     return f"{{fault: partition, targets: {targets}, at: 100ms, duration: 700ms}}"
 
 
-REPRODUCERS = {  # bug: a seed that shows it, and the plan
+REPRODUCERS = {  # Maps a bug to a seed and a plan that expose it.
     "snapshot-without-members": (
         0,
         f"""
@@ -52,7 +52,8 @@ REPRODUCERS = {  # bug: a seed that shows it, and the plan
         nemesis:
           - {{fault: kill, targets: n5, at: 200ms, duration: 1800ms}}
           - {{fault: membership, targets: [n1, n2], at: 800ms, duration: 9s}}
-          - {{fault: partition, targets: {partition_targets([1, 2, 5], [3, 4])}, at: 2500ms, duration: 9s}}
+          - {{fault: partition, targets: {partition_targets([1, 2, 5], [3, 4])},
+              at: 2500ms, duration: 9s}}
         time_limit: 4s
         rate: 50
         """,
@@ -103,7 +104,8 @@ REPRODUCERS = {  # bug: a seed that shows it, and the plan
           - {fault_electing_n1(4)}
           - {{fault: membership, targets: n4, at: 800ms, duration: 200ms}}
           - {{fault: packet, targets: n4, delay: 50ms, jitter: 0, at: 900ms, duration: 9s}}
-          - {{fault: partition, targets: {partition_targets([1, 4], [2, 3])}, at: 950ms, duration: 1500ms}}
+          - {{fault: partition, targets: {partition_targets([1, 4], [2, 3])},
+              at: 950ms, duration: 1500ms}}
         time_limit: 2500ms
         concurrency: 20
         rate: 60
@@ -139,7 +141,8 @@ REPRODUCERS = {  # bug: a seed that shows it, and the plan
         workload: {{name: kv, keys: 1, kinds: [counter], read_ratio: 0.1}}
         nemesis:
           - {fault_electing_n1(5)}
-          - {{fault: partition, targets: {partition_targets([1, 2], [3, 4, 5])}, at: 900ms, duration: 1s}}
+          - {{fault: partition, targets: {partition_targets([1, 2], [3, 4, 5])},
+              at: 900ms, duration: 1s}}
           - {{fault: packet, targets: n2, delay: 50ms, at: 1800ms, duration: 9s}}
         time_limit: 2300ms
         rate: 50
@@ -198,7 +201,7 @@ def test_rare_bug_is_detected_black_box_while_correct_store_passes(
             if not run_trial(buggy, seed, 0, 0).accused_by:
                 continue
         trial = run_trial(correct, seed, 0, 0)
-        assert not trial.accused_by, f"the correct store, with seed {seed}: {trial.cause}"
+        assert not trial.accused_by, f"false positive with seed {seed}: {trial.cause}"
         if not trial.unknown:
             return
-    pytest.fail("no seed shows the bug while the correct store is valid")
+    pytest.fail("no seed exposes the bug and also passes on the correct store")

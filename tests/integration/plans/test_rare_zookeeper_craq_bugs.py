@@ -1,5 +1,7 @@
-"""Rare bugs of zookeeper and craq are real: a plan aimed at each shows it from outside, and does
-not accuse the correct system."""
+"""Each rare seeded ZooKeeper or CRAQ bug is observable by clients.
+
+Each bug has a plan that exposes it without invariant checks, and that the correct system passes.
+"""
 
 from __future__ import annotations
 
@@ -115,6 +117,6 @@ def test_rare_bug_is_detected_black_box_while_correct_system_passes(
         for system in (Craq, BundledZooKeeper):
             patch.setattr(system, "invariants", lambda self: NullInvariantChecker())
         seed = next((seed for seed in SEEDS if run_trial(buggy, seed, 0, 0).accused_by), None)
-    assert seed is not None, "no seed shows the bug"
+    assert seed is not None, "no seed exposes the bug"
     correct = run_trial(load_plan(settings), seed, 0, 0)
     assert (correct.cause, correct.unknown) == ("", False)

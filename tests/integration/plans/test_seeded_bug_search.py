@@ -1,4 +1,4 @@
-"""Hunts: how long they go on, what they keep, and that they go on where they were."""
+"""Tests of the search for seeded bugs: its length, saved trials and resumption."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def short_plan(name: str, **fields: object) -> Plan:
 
 
 def make_trials(*hit_positions: int) -> list[BugTrial]:
-    """Hunts that hit in their trial of this number (from 1)."""
+    """Build one search per argument, which finds the bug in that trial (counted from 1)."""
     return [
         BugTrial(c, n, "p", n, 1.0, accused_by="linearizable" if n + 1 == last else "")
         for c, last in enumerate(hit_positions)
@@ -131,14 +131,14 @@ def test_median_includes_searches_that_missed() -> None:
 
 
 class Broken:
-    """A node that breaks at once."""
+    """A node that crashes on startup."""
 
     def start(self, stored: Any, now: int) -> Any:
         raise KeyError("a node broke")
 
 
 class Crashing(ToySystem):
-    """The toy, with such nodes."""
+    """A toy system whose nodes crash on startup."""
 
     def node(self, node_id: str, rng: Random) -> NodeStateMachine:
         return Broken()  # type: ignore[return-value]

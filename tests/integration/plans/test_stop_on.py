@@ -1,4 +1,4 @@
-"""A run that ends at its first violation: soon, in the same place each time, healed and judged."""
+"""With `stop_on`, a run stops soon after its first violation, heals faults and is checked."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ STARTED = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 def run_until_violation(tmp_path: Path, driver: str = "sim") -> Path:
-    """The folder of a run of a split brain that is stopped at its first stale read."""
+    """Run a split-brain plan until its first stale read, and return the run directory."""
     plan = load_plan(
         find_bundled_plan("toy-split-brain"),
         [f"driver={driver}", "stop_on=invalid", "nemesis.0.at=1s"],
@@ -40,7 +40,7 @@ def run_until_violation(tmp_path: Path, driver: str = "sim") -> Path:
 def test_run_stops_deterministically_at_first_violation_and_heals(tmp_path: Path) -> None:
     run_dir = run_until_violation(tmp_path / "a")
     history = load_run(run_dir).history
-    assert history.end_time < 5 * SECOND  # of 20 s and a recovery
+    assert history.end_time < 5 * SECOND  # The full run would take 20 s plus recovery time.
     assert history.faults[-1].f == "stop-partition"
     assert not any(history.partner[i] < 0 for i in history.invocation_indices)
     second_run_dir = run_until_violation(tmp_path / "b")

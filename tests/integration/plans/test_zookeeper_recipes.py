@@ -1,4 +1,4 @@
-"""Every plan of a recipe comes out as it says, in the simulator."""
+"""Every ZooKeeper recipe plan gives its expected verdicts in the simulator."""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
-"""What sockets answer, line by line: a program that runs the same on real ones and in the simulated
-world (test_socket_conformance.py compares). Each function is a story, and `print_result` prints
-what came of a step: a value, or the error."""
+"""Socket scenarios that must print the same output on real and simulated sockets.
+
+Each `scenario_*` function prints the return value or error of each step. test_socket_conformance.py
+compares the two outputs.
+"""
 
 # ruff: noqa: T201
 from __future__ import annotations
@@ -24,7 +26,7 @@ POLL_FLAGS |= {"POLLRDHUP": select.POLLRDHUP, "POLLNVAL": select.POLLNVAL}
 
 
 def print_result(label: str, fn: Callable[..., Any], *args: Any) -> Any:
-    """Print what a step gives."""
+    """Call `fn`, and print its return value or OSError. Return None after an error."""
     try:
         result = fn(*args)
     except OSError as error:
@@ -37,12 +39,10 @@ def print_result(label: str, fn: Callable[..., Any], *args: Any) -> Any:
 
 
 def wait_for_delivery() -> None:
-    """Let everything arrive."""
     time.sleep(0.01)
 
 
 def make_listener(backlog: int = 5) -> socket.socket:
-    """One that listens."""
     listener = socket.socket()
     listener.bind((HOST, 0))
     listener.listen(backlog)
@@ -50,7 +50,7 @@ def make_listener(backlog: int = 5) -> socket.socket:
 
 
 def connected_pair() -> tuple[socket.socket, socket.socket]:
-    """Both ends of a connection."""
+    """Return the client and server ends of a new TCP connection."""
     with make_listener() as listener:
         sock = socket.create_connection(listener.getsockname())
         peer, _ = listener.accept()
@@ -58,7 +58,7 @@ def connected_pair() -> tuple[socket.socket, socket.socket]:
 
 
 def poll_flags(*sockets: socket.socket) -> str:
-    """What poll says of each."""
+    """Wait for pending data, and format the poll events of each socket."""
     wait_for_delivery()
     poll = select.poll()
     for sock in sockets:
@@ -73,18 +73,19 @@ def poll_flags(*sockets: socket.socket) -> str:
 def scenario_addresses() -> None:
     listener = make_listener()
     sock = socket.socket()
-    print_result("its name before", sock.getsockname)
-    print_result("its peer before", sock.getpeername)
+    print_result("getsockname before connect", sock.getsockname)
+    print_result("getpeername before connect", sock.getpeername)
     sock.connect(listener.getsockname())
     peer, name = listener.accept()
-    print("  names fit:", name == sock.getsockname() == peer.getpeername())
+    print("  client addresses match:", name == sock.getsockname() == peer.getpeername())
     print(
-        "  and the other way:", sock.getpeername() == peer.getsockname() == listener.getsockname()
+        "  server addresses match:",
+        sock.getpeername() == peer.getsockname() == listener.getsockname(),
     )
     print_result("connect again", sock.connect, listener.getsockname())
     print_result("connect_ex again", sock.connect_ex, listener.getsockname())
     print_result("listen when connected", sock.listen)
-    print("  of the listener:", poll_flags(listener))
+    print("  poll listener:", poll_flags(listener))
 
 
 def scenario_send_and_receive() -> None:
@@ -92,17 +93,17 @@ def scenario_send_and_receive() -> None:
     print_result("send", sock.send, b"hello world")
     wait_for_delivery()
     print_result("peek", peer.recv, 5, socket.MSG_PEEK)
-    print_result("some", peer.recv, 5)
+    print_result("partial recv", peer.recv, 5)
     buffer = bytearray(4)
-    print_result("into", peer.recv_into, buffer)
-    print_result("what came", bytes, buffer)
+    print_result("recv_into", peer.recv_into, buffer)
+    print_result("buffer contents", bytes, buffer)
     print_result("nothing", peer.recv, 0)
     print_result("the rest", peer.recv, 100)
-    print_result("at once", peer.recv, 1, socket.MSG_DONTWAIT)
+    print_result("MSG_DONTWAIT", peer.recv, 1, socket.MSG_DONTWAIT)
     print_result("send nothing", sock.send, b"")
     sock.sendmsg([b"a", b"bc"])
     peer.settimeout(1)
-    print_result("all at once", peer.recv, 3, socket.MSG_WAITALL)
+    print_result("MSG_WAITALL", peer.recv, 3, socket.MSG_WAITALL)
 
 
 def scenario_unconnected() -> None:
@@ -123,17 +124,17 @@ def scenario_half_closed() -> None:
     sock.sendall(b"last")
     sock.shutdown(socket.SHUT_WR)
     print("  poll:", poll_flags(sock, peer))
-    print_result("it sends no more", sock.send, b"a")
-    print_result("the other reads", peer.recv, 10)
-    print_result("the end", peer.recv, 10)
-    print_result("the end again", peer.recv, 10)
-    print_result("and still sends", peer.send, b"answer")
+    print_result("send after shutdown", sock.send, b"a")
+    print_result("peer recv", peer.recv, 10)
+    print_result("recv at EOF", peer.recv, 10)
+    print_result("recv at EOF again", peer.recv, 10)
+    print_result("peer send", peer.send, b"answer")
     wait_for_delivery()
-    print_result("who is heard", sock.recv, 10)
+    print_result("recv after shutdown", sock.recv, 10)
     peer.shutdown(socket.SHUT_WR)
     print("  poll, both:", poll_flags(sock, peer))
-    print_result("once more", sock.shutdown, socket.SHUT_WR)
-    print_result("the peer's name", lambda: len(sock.getpeername()))
+    print_result("repeated call", sock.shutdown, socket.SHUT_WR)
+    print_result("getpeername", lambda: len(sock.getpeername()))
 
 
 def scenario_read_shutdown() -> None:
@@ -142,10 +143,10 @@ def scenario_read_shutdown() -> None:
     wait_for_delivery()
     sock.shutdown(socket.SHUT_RD)
     print("  poll:", poll_flags(sock, peer))
-    print_result("what had come", sock.recv, 10)
-    print_result("then", sock.recv, 10)
-    print_result("it still sends", sock.send, b"a")
-    print_result("to the other", peer.recv, 10)
+    print_result("recv buffered data", sock.recv, 10)
+    print_result("next recv", sock.recv, 10)
+    print_result("send after shutdown", sock.send, b"a")
+    print_result("peer recv", peer.recv, 10)
 
 
 def scenario_peer_closed() -> None:
@@ -153,9 +154,9 @@ def scenario_peer_closed() -> None:
     sock.sendall(b"bye")
     sock.close()
     print("  poll:", poll_flags(peer))
-    print_result("what it said", peer.recv, 10)
-    print_result("the end", peer.recv, 10)
-    print_result("send to nobody", peer.send, b"a")
+    print_result("recv buffered data", peer.recv, 10)
+    print_result("recv at EOF", peer.recv, 10)
+    print_result("send to closed peer", peer.send, b"a")
     print("  poll:", poll_flags(peer))
     print_result("again", peer.send, b"a")
     print_result("read", peer.recv, 10)
@@ -168,9 +169,9 @@ def scenario_closed_with_unread_data() -> None:
     wait_for_delivery()
     sock.close()
     print("  poll:", poll_flags(peer))
-    print_result("what it said", peer.recv, 10)
-    print_result("then", peer.recv, 10)
-    print_result("then", peer.recv, 10)
+    print_result("recv buffered data", peer.recv, 10)
+    print_result("next recv", peer.recv, 10)
+    print_result("next recv", peer.recv, 10)
     print_result("send", peer.send, b"a")
 
 
@@ -185,8 +186,8 @@ def scenario_reset() -> None:
         elif first_call == "send":
             print_result("send", peer.send, b"a")
         elif first_call == "error":
-            print_result("its error", peer.getsockopt, socket.SOL_SOCKET, socket.SO_ERROR)
-        print_result("its peer", peer.getpeername)
+            print_result("SO_ERROR", peer.getsockopt, socket.SOL_SOCKET, socket.SO_ERROR)
+        print_result("getpeername", peer.getpeername)
         print_result("recv later", peer.recv, 10)
         print_result("send later", peer.send, b"a")
         print("  poll:", poll_flags(peer))
@@ -201,13 +202,13 @@ def scenario_refused() -> None:
     print_result("again", sock.connect_ex, address)
     nonblocking = socket.socket()
     nonblocking.setblocking(False)
-    print_result("without waiting", nonblocking.connect_ex, address)
+    print_result("nonblocking connect", nonblocking.connect_ex, address)
     print("  poll:", poll_flags(nonblocking))
-    print_result("its error", nonblocking.getsockopt, socket.SOL_SOCKET, socket.SO_ERROR)
-    print_result("its error again", nonblocking.getsockopt, socket.SOL_SOCKET, socket.SO_ERROR)
+    print_result("SO_ERROR", nonblocking.getsockopt, socket.SOL_SOCKET, socket.SO_ERROR)
+    print_result("SO_ERROR again", nonblocking.getsockopt, socket.SOL_SOCKET, socket.SO_ERROR)
     with_timeout = socket.socket()
     with_timeout.settimeout(1)
-    print_result("with a limit", with_timeout.connect, address)
+    print_result("connect with timeout", with_timeout.connect, address)
 
 
 def scenario_nonblocking() -> None:
@@ -218,10 +219,10 @@ def scenario_nonblocking() -> None:
     sock.setblocking(False)
     print_result("connect", sock.connect, listener.getsockname())
     print("  poll:", poll_flags(listener, sock))
-    print_result("its error", sock.getsockopt, socket.SOL_SOCKET, socket.SO_ERROR)
-    print_result("once more", sock.connect_ex, listener.getsockname())
+    print_result("SO_ERROR", sock.getsockopt, socket.SOL_SOCKET, socket.SO_ERROR)
+    print_result("repeated call", sock.connect_ex, listener.getsockname())
     peer, _ = listener.accept()
-    print_result("does it wait", peer.getblocking)
+    print_result("getblocking", peer.getblocking)
     print_result("recv", sock.recv, 1)
     print_result("recv_into", sock.recv_into, bytearray(1))
 
@@ -232,10 +233,10 @@ def scenario_timeouts() -> None:
     first = socket.create_connection(address)
     sock = socket.socket()
     sock.settimeout(0.05)
-    print_result("a full queue", sock.connect, address)
+    print_result("connect with full backlog", sock.connect, address)
     nonblocking = socket.socket()
     nonblocking.setblocking(False)
-    print_result("without waiting", nonblocking.connect_ex, address)
+    print_result("nonblocking connect", nonblocking.connect_ex, address)
     print_result("and again", nonblocking.connect_ex, address)
     print("  poll:", poll_flags(nonblocking))
     first.settimeout(0.05)
@@ -259,21 +260,21 @@ def scenario_full_buffer() -> None:
     while received < sent:
         received += len(peer.recv(65536))
         wait_for_delivery()
-    print("  all came:", received == sent, poll_flags(sock, peer))
+    print("  all received:", received == sent, poll_flags(sock, peer))
     sock.settimeout(0.05)
-    print_result("more than anybody reads", sock.sendall, bytes(50_000_000))
+    print_result("sendall without a reader", sock.sendall, bytes(50_000_000))
 
 
 def scenario_port_binding() -> None:
     listener = make_listener()
     address = listener.getsockname()
-    print_result("two listen", lambda: socket.create_server(address))
+    print_result("second listener", lambda: socket.create_server(address))
     plain = socket.socket()
     print_result("bind", plain.bind, address)
-    print_result("elsewhere", plain.bind, ("192.0.2.1", 0))
+    print_result("bind to nonlocal address", plain.bind, ("192.0.2.1", 0))
     plain.bind((HOST, 0))
     print_result("bind twice", plain.bind, (HOST, 0))
-    print_result("nobody listens there", socket.create_connection, plain.getsockname())
+    print_result("connect without listener", socket.create_connection, plain.getsockname())
     sharing = [socket.socket() for _ in range(2)]
     for sock in sharing:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
@@ -299,7 +300,7 @@ def scenario_unaccepted() -> None:
 
 def scenario_listener_shutdown() -> None:
     listener = make_listener()
-    thread = threading.Thread(target=lambda: print_result("who waits for clients", listener.accept))
+    thread = threading.Thread(target=lambda: print_result("blocked accept", listener.accept))
     thread.start()
     wait_for_delivery()
     listener.shutdown(socket.SHUT_RDWR)
@@ -312,18 +313,18 @@ def scenario_duplicated_descriptors() -> None:
     copy = sock.dup()
     sock.close()
     wait_for_delivery()
-    print_result("the copy lives", copy.send, b"a")
-    print_result("and is heard", peer.recv, 1)
+    print_result("send on duplicate", copy.send, b"a")
+    print_result("peer recv", peer.recv, 1)
     os.write(copy.fileno(), b"written")
     wait_for_delivery()
-    print_result("by number", os.read, peer.fileno(), 10)
+    print_result("os.read", os.read, peer.fileno(), 10)
     with copy.makefile("rw") as file:
         file.write("line\n")
-    print_result("by a file", peer.makefile("r").readline)
+    print_result("makefile", peer.makefile("r").readline)
     fd = copy.detach()
     print_result("detached", copy.send, b"a")
     os.close(fd)
-    print_result("the end", peer.recv, 1)
+    print_result("recv at EOF", peer.recv, 1)
 
 
 def scenario_select() -> None:
@@ -335,7 +336,7 @@ def scenario_select() -> None:
     peer.close()
     sock.recv(1)
     wait_for_delivery()
-    print("  over:", [len(ready) for ready in select.select([sock], [sock], [sock], 1)])
+    print("  peer closed:", [len(ready) for ready in select.select([sock], [sock], [sock], 1)])
     fd = sock.fileno()
     sock.close()
     print_result("closed", select.select, [fd], [], [], 0)
@@ -347,8 +348,8 @@ def scenario_epoll() -> None:
     epoll = select.epoll()
     epoll.register(sock, select.EPOLLIN | select.EPOLLET)
     print_result("twice", epoll.register, sock, select.EPOLLIN)
-    print_result("who is not there", epoll.modify, peer, select.EPOLLIN)
-    print_result("gone", epoll.unregister, peer)
+    print_result("modify unregistered", epoll.modify, peer, select.EPOLLIN)
+    print_result("unregister unregistered", epoll.unregister, peer)
     peer.send(b"ab")
     wait_for_delivery()
     fd = sock.fileno()
@@ -363,14 +364,14 @@ def scenario_epoll() -> None:
     epoll.modify(sock, select.EPOLLIN | select.EPOLLOUT | select.EPOLLRDHUP)
     peer.close()
     wait_for_delivery()
-    print("  over:", [mask for _, mask in epoll.poll(1)])
+    print("  peer closed:", [mask for _, mask in epoll.poll(1)])
     sock.close()
     print("  closed:", epoll.poll(0))
 
 
 def scenario_datagrams() -> None:
     sock, peer = (socket.socket(type=socket.SOCK_DGRAM) for _ in range(2))
-    print_result("its name", sock.getsockname)
+    print_result("getsockname", sock.getsockname)
     sock.bind((HOST, 0))
     peer.bind((HOST, 0))
     print_result("sendto", sock.sendto, b"hello", peer.getsockname())
@@ -378,33 +379,33 @@ def scenario_datagrams() -> None:
     wait_for_delivery()
     print("  poll:", poll_flags(sock, peer))
     data, source = peer.recvfrom(3)
-    print("  cut short:", data, source == sock.getsockname())
+    print("  truncated:", data, source == sock.getsockname())
     print_result("empty", peer.recv, 3)
     peer.settimeout(0.01)
     print_result("none", peer.recv, 3)
-    print_result("send to nobody in particular", peer.send, b"a")
+    print_result("send without destination", peer.send, b"a")
     peer.connect(sock.getsockname())
     third = socket.socket(type=socket.SOCK_DGRAM)
-    third.sendto(b"a stranger", peer.getsockname())
+    third.sendto(b"third party", peer.getsockname())
     sock.sendto(b"its peer", peer.getsockname())
     wait_for_delivery()
-    print_result("from its peer alone", peer.recv, 10)
-    print_result("and no more", peer.recv, 10)
-    print_result("taken", socket.socket(type=socket.SOCK_DGRAM).bind, sock.getsockname())
+    print_result("recv only from connected peer", peer.recv, 10)
+    print_result("recv again", peer.recv, 10)
+    print_result("address in use", socket.socket(type=socket.SOCK_DGRAM).bind, sock.getsockname())
     sock.close()
-    print_result("to who has gone", peer.send, b"a")
+    print_result("send to closed peer", peer.send, b"a")
     wait_for_delivery()
-    print_result("which it hears", peer.recv, 10)
+    print_result("recv reports the error", peer.recv, 10)
 
 
 def scenario_unix_sockets() -> None:
-    path = os.path.join(tempfile.mkdtemp(), "door")
+    path = os.path.join(tempfile.mkdtemp(), "socket")
     sock = socket.socket(socket.AF_UNIX)
-    print_result("no such door", sock.connect, path)
+    print_result("connect to missing path", sock.connect, path)
     listener = socket.socket(socket.AF_UNIX)
     listener.bind(path)
-    print_result("not open yet", sock.connect, path)
-    print_result("is it there", os.path.exists, path)
+    print_result("connect before listen", sock.connect, path)
+    print_result("path exists", os.path.exists, path)
     listener.listen()
     print_result("connect", sock.connect, path)
     peer, name = listener.accept()
@@ -412,11 +413,11 @@ def scenario_unix_sockets() -> None:
     print_result("send", sock.send, b"a")
     print_result("recv", peer.recv, 10)
     peer.close()
-    print_result("the end", sock.recv, 10)
-    print_result("send to nobody", sock.send, b"a")
-    print_result("taken", socket.socket(socket.AF_UNIX).bind, path)
+    print_result("recv at EOF", sock.recv, 10)
+    print_result("send to closed peer", sock.send, b"a")
+    print_result("address in use", socket.socket(socket.AF_UNIX).bind, path)
     listener.close()
-    print_result("who has gone", socket.socket(socket.AF_UNIX).connect, path)
+    print_result("connect to closed listener", socket.socket(socket.AF_UNIX).connect, path)
 
 
 def scenario_socketpair() -> None:
@@ -428,7 +429,7 @@ def scenario_socketpair() -> None:
     print("  poll:", poll_flags(sock, peer))
     peer.close()
     print_result("the rest", sock.recv, 5)
-    print_result("the end", sock.recv, 5)
+    print_result("recv at EOF", sock.recv, 5)
     print_result("send", sock.send, b"a")
 
 
@@ -440,14 +441,14 @@ def scenario_peer_killed() -> None:
             peer.sendall(b"alive")
             time.sleep(60)
         peer.close()
-        print_result("it is", sock.recv, 10)
+        print_result("recv from child", sock.recv, 10)
         sock.sendall(unread)
         wait_for_delivery()
         os.kill(child, signal.SIGKILL)
         _, status = os.waitpid(child, 0)
         print("  it ended by signal", os.WTERMSIG(status))
         print("  poll:", poll_flags(sock))
-        print_result("the end", sock.recv, 10)
+        print_result("recv at EOF", sock.recv, 10)
 
 
 if __name__ == "__main__":

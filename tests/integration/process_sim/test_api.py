@@ -1,4 +1,4 @@
-"""Programs and functions in a simulated world, as tests of another project have them."""
+"""Tests of `weaklink.simulation`, the API that runs programs and functions in the simulator."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from weaklink.harness.drivers.process_sim.api import Simulation
 
 
 def serve(port: int) -> None:
-    """Count requests, and answer with how many there were."""
+    """Reply to each connection with the number of connections so far."""
     with socket.create_server(("", port)) as listener:
         for count in range(1, 1_000_000):
             client, _ = listener.accept()
@@ -29,7 +29,7 @@ def serve(port: int) -> None:
 
 
 def poll_server(host: str, port: int, times: int) -> None:
-    """Ask so often, once a second, and print each answer, or what was wrong."""
+    """Connect `times` times, one second apart, and print each response or error type."""
     for _ in range(times):
         try:
             with socket.create_connection((host, port), timeout=1) as server:
@@ -113,7 +113,7 @@ def test_store(weaklink):
     world = weaklink.simulation(seed=7)
     program = world.start([sys.executable, "-c", "import os; print('half'); input()"], host="a")
     world.run("1s")
-    assert program.code == 0
+    assert program.exit_code == 0
 """
 
 
@@ -166,7 +166,8 @@ def test_the_date_can_be_set() -> None:
 def test_directory_of_killed_simulation_is_removed_by_the_next(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    with tempfile.TemporaryDirectory() as temp_dir:  # short enough for a socket
+    # Unlike tmp_path, short enough for a Unix socket path.
+    with tempfile.TemporaryDirectory() as temp_dir:
         monkeypatch.setenv("TMPDIR", temp_dir)
         monkeypatch.setattr(tempfile, "tempdir", temp_dir)
         with weaklink.simulation():

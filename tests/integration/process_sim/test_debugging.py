@@ -1,4 +1,4 @@
-"""Somebody stops a simulated program in pdb, in a terminal."""
+"""Tests of debugging a simulated program with pdb in a terminal."""
 
 from __future__ import annotations
 
@@ -48,18 +48,20 @@ with weaklink.simulation() as world:
 def run_in_terminal(
     command: list[str], prompt: str, lines: list[str], cwd: Path, code: int = 0
 ) -> str:
-    """All that a terminal shows of a command that ends with this code, where these lines are typed,
-    each at a prompt. At the end the terminal is as it was."""
+    """Run a command in a pseudo-terminal, type a line at each prompt, and return the output.
+
+    Asserts that the command exits with `code` and restores the terminal modes.
+    """
     child, terminal = pty.fork()
     if not child:
-        signal.signal(signal.SIGINT, signal.SIG_DFL)  # which shells ignore in the background
+        signal.signal(signal.SIGINT, signal.SIG_DFL)  # Background jobs inherit an ignored SIGINT.
         os.chdir(cwd)
         os.execvp(command[0], command)
     output, last_prompt_end, modes = "", 0, termios.tcgetattr(terminal)
     while True:
         try:
             output += os.read(terminal, 1 << 16).decode()
-        except OSError:  # the command has ended
+        except OSError:  # The command has exited.
             break
         if output.endswith(prompt) and len(output) > last_prompt_end and lines:
             last_prompt_end = len(output)
@@ -72,7 +74,7 @@ def run_in_terminal(
 
 @pytest.fixture(scope="module")
 def saved_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder of a simulated run of a store."""
+    """Return the directory of a simulated run of the example store."""
     results = tmp_path_factory.mktemp("results")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("weaklink.harness.report.write_report", lambda *_, **__: [])
@@ -130,7 +132,7 @@ def test_terminal_is_released_when_simulation_is_killed(tmp_path: Path) -> None:
         output += os.read(terminal, 1 << 16)
     os.kill(child, signal.SIGKILL)
     os.waitpid(child, 0)
-    with pytest.raises(OSError):  # for nobody has it open
+    with pytest.raises(OSError):  # Reading fails once no process has the terminal open.
         while True:
             os.read(terminal, 1 << 16)
     os.close(terminal)
@@ -168,7 +170,7 @@ def test_how_to_guide_finds_replays_and_fixes_a_failure(
         return subprocess.run(line, shell=True, cwd=tmp_path, capture_output=True, text=True)
 
     if (installed := run_shell(install)).returncode:
-        pytest.skip(f"PyPI does not give what the service needs: {installed.stderr[-300:]}")
+        pytest.skip(f"cannot install the service's dependencies: {installed.stderr[-300:]}")
     output = run_shell(run).stdout
     assert "FAIL  " in output and "acknowledged orders lost" in output
     output = run_in_terminal(debug.split(), "(api1) ", ["p order", "c"], tmp_path, code=1)

@@ -1,4 +1,4 @@
-"""Disks of a simulated world: what a power cut leaves, and what programs have of it."""
+"""Tests of simulated disks: what survives a power failure, and the effect on programs."""
 
 from __future__ import annotations
 
@@ -43,7 +43,8 @@ def test_power_failure_keeps_synced_data_and_directory_entries(data_dir: Path) -
     disk = DurabilityTracker(data_dir)
     (data_dir / "old").write_text("old")
     (data_dir / "log").write_text("one ")
-    disk.sync(str(data_dir / "log"))  # and the name of the other, but not what is in it
+    # This also makes the directory entry of "old" durable, but not its contents.
+    disk.sync(str(data_dir / "log"))
     (data_dir / "log").write_text("one two ")
     (data_dir / "new").write_text("new")
     (data_dir / "old").rename(data_dir / "moved")
@@ -52,7 +53,7 @@ def test_power_failure_keeps_synced_data_and_directory_entries(data_dir: Path) -
     assert lost == {"files": 3, "bytes": 10}  # log, new and moved
 
     (data_dir / "log").unlink()
-    # its removal was lost
+    # The unsynced removal is undone.
     assert disk.apply_power_loss(torn=False, tear_fraction=0) == {"files": 1, "bytes": 0}
     assert read_files(data_dir) == {"old": "", "log": "one "}
     disk.close()
@@ -72,7 +73,7 @@ def test_replaced_file_is_the_old_one_or_the_new_one(data_dir: Path) -> None:
     replace_atomically("first")
     disk.sync(str(data_dir))
     replace_atomically("second")
-    (data_dir / "other").write_text("")  # its inode must not be that of the first
+    (data_dir / "other").write_text("")  # Must not reuse the inode of the replaced file.
     disk.apply_power_loss(torn=False, tear_fraction=0)
     assert (data_dir / "there").readlink() == Path("inner")
     assert read_files(data_dir) == {"whole": "first", "half": "second", "inner/link": "first"}
@@ -107,7 +108,10 @@ while True:
 
 
 def count_lost_commits(directory: Path, mode: str, synchronous: str, changes: int) -> int:
-    """How many commits sqlite3 loses in a power cut before so many more changes of its files."""
+    """Return how many commits SQLite loses if power fails just before file change `changes`.
+
+    File changes are counted from 0.5 s into the run.
+    """
     (directory / "data").mkdir(parents=True)
     store, log = directory / "data" / "store", directory / "log"
     world = ProcessSimulator(1, ["n1"])
@@ -137,7 +141,8 @@ def test_sqlite_durability_under_power_failure_matches_its_mode(tmp_path: Path) 
         }
 
     assert loss_counts("wal", "full") == loss_counts("delete", "extra") == {0}
-    assert loss_counts("delete", "full") == {0, 1}  # the last commit is the removal of the journal
+    # In this mode a commit is the removal of the journal, which is not synced.
+    assert loss_counts("delete", "full") == {0, 1}
 
 
 def run_kvd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str, *faults: str) -> Any:

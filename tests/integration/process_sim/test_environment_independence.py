@@ -1,4 +1,4 @@
-"""A seed gives the same run wherever it is run."""
+"""A seed gives the same run regardless of environment variables, directory and machine load."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ OTHER_ENVIRONMENT = {
 BUSY_LOOP = "while True: pass"
 ENVIRONMENT_PROBE = """
 import getpass, locale, os, own, platform, random, socket, sys, time, uuid
-print(list({object() for _ in range(1000)})[0])  # now, since `platform` starts a real program
+print(list({object() for _ in range(1000)})[0])  # First, because `platform` starts a real program.
 print(getpass.getuser(), platform.platform(), platform.node(), socket.getfqdn(), uuid.uuid1())
 print(locale.getlocale(), time.tzname, time.ctime(), os.cpu_count(), os.getloadavg())
 print(hash("a"), {"a", "b", "c"}, random.random(), os.urandom(4), os.listdir("files"))
@@ -37,7 +37,7 @@ print(sorted(os.environ), os.getpid(), os.getppid())
 
 
 def run_kvd_example(directory: Path, environment: Mapping[str, str]) -> Path:
-    """Run the store of the docs in a copy of its folder: where the run is kept."""
+    """Run the example store from a copy of docs/examples, and return the run directory."""
     shutil.copytree(ROOT / "docs/examples", directory / "docs/examples")
     args = "run docs/examples/kvd.yaml --driver sim --seed 3 --time-limit 3s"
     subprocess.run(
@@ -59,14 +59,15 @@ def test_a_seed_gives_the_same_history_everywhere(tmp_path: Path) -> None:
         busy.kill()
         busy.wait()
     for name in ("history.jsonl", "n1/node.log", "n2/node.log", "n3/node.log"):
-        # tracebacks
+        # Tracebacks contain the path of the copy.
         second_text = (second / name).read_text().replace("quite/another/docs", "one/docs")
         assert (first / name).read_text() == second_text
     assert len((first / "history.jsonl").read_text().splitlines()) > 100
 
 
 def test_program_cannot_observe_the_real_environment(tmp_path: Path) -> None:
-    outputs = []  # with names as long: addresses in memory (`id`) depend on that
+    # The directory names have equal length, because memory addresses (`id`) depend on it.
+    outputs = []
     for name, environment in (("one", BASE_ENVIRONMENT), ("two", OTHER_ENVIRONMENT)):
         directory = tmp_path / name
         (directory / "files").mkdir(parents=True)

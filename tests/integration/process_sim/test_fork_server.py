@@ -1,4 +1,4 @@
-"""Programs are forked from a template that has done their imports, and cannot tell."""
+"""Programs forked from the fork server, which preloads imports, behave like new processes."""
 
 from __future__ import annotations
 
@@ -13,32 +13,36 @@ import pytest
 from weaklink.harness.drivers.process_sim import fork_server
 from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 
-pytestmark = pytest.mark.needs("clock faults (databases)")  # a compiler
+pytestmark = pytest.mark.needs("clock faults (databases)")  # That is, a C compiler.
 
-PROCESS_DEPENDENT_MODULES = {  # modules, and what each notes when it is imported
-    "by_chance": "import random; it = random.random()",
-    "by_uuid": "import uuid; it = uuid.uuid4()",
-    "by_device": "with open('/dev/urandom', 'rb') as file: it = file.read(8)",
-    "by_chance_in_c": "import ctypes; b = ctypes.create_string_buffer(8)\n"
-    "ctypes.CDLL(None).getrandom(b, 8, 0); it = b.raw",
-    "by_host": "import socket; it = socket.gethostname()",
-    "by_platform": "import platform; it = platform.node()",
-    "by_uname": "import os; it = os.uname().nodename",
-    "by_number": "import os; it = os.getpid()",
-    "by_folder": "import os; it = os.getcwd()",
-    "by_file": "import os; it = os.path.exists('name') and open('name').read()",
-    "by_arguments": "import sys; it = sys.argv[-1]",
-    "by_variable": "import os; it = os.environ.get('NAME')",
-    "by_all_variables": "import os; it = dict(os.environ).get('NAME')",
+# Each module stores a process-specific value when it is imported.
+PROCESS_DEPENDENT_MODULES = {
+    "by_random": "import random; value = random.random()",
+    "by_uuid": "import uuid; value = uuid.uuid4()",
+    "by_device": "with open('/dev/urandom', 'rb') as file: value = file.read(8)",
+    "by_random_in_c": "import ctypes; b = ctypes.create_string_buffer(8)\n"
+    "ctypes.CDLL(None).getrandom(b, 8, 0); value = b.raw",
+    "by_host": "import socket; value = socket.gethostname()",
+    "by_platform": "import platform; value = platform.node()",
+    "by_uname": "import os; value = os.uname().nodename",
+    "by_pid": "import os; value = os.getpid()",
+    "by_cwd": "import os; value = os.getcwd()",
+    "by_file": "import os; value = os.path.exists('name') and open('name').read()",
+    "by_arguments": "import sys; value = sys.argv[-1]",
+    "by_variable": "import os; value = os.environ.get('NAME')",
+    "by_all_variables": "import os; value = dict(os.environ).get('NAME')",
     "by_c": "import ctypes; f = ctypes.CDLL(None).getenv; f.restype = ctypes.c_char_p\n"
-    "it = f(b'NAME')",
-    "by_another": "import by_host; it = by_host.it",
+    "value = f(b'NAME')",
+    "by_another": "import by_host; value = by_host.value",
 }
 IMPORT_COUNTER_TEMPLATE = "open({!r}, 'a').write('x')"
 
 
 def run_python(directory: Path, *args: str, hosts: str = "a", **variables: str) -> list[str]:
-    """What Python prints with these arguments on each host, whose name is its last one."""
+    """Run Python on each host, with the host name as its last argument, and return the outputs.
+
+    Each character of `hosts` names a host.
+    """
     world = ProcessSimulator(1, hosts)
     world.on_process_exit = lambda _: setattr(world, "should_stop", not world.processes)
     try:
@@ -79,7 +83,7 @@ def test_a_library_is_imported_once_for_all_nodes_and_runs(tmp_path: Path) -> No
 def test_process_dependent_library_is_imported_by_each_process(tmp_path: Path) -> None:
     site = install_modules(tmp_path, **PROCESS_DEPENDENT_MODULES, loud="print('imported')")
     program = [*(f"import {module}" for module in ("loud", *PROCESS_DEPENDENT_MODULES))]
-    program += [f"print({module!r}, {module}.it)" for module in PROCESS_DEPENDENT_MODULES]
+    program += [f"print({module!r}, {module}.value)" for module in PROCESS_DEPENDENT_MODULES]
     output_a, output_b = run_python(tmp_path, "-c", "\n".join(program), hosts="ab", PYTHONPATH=site)
     assert len(output_a.splitlines()) == len(PROCESS_DEPENDENT_MODULES) + 1, output_a
     assert set(output_a.splitlines()) & set(output_b.splitlines()) == {"imported"}
@@ -110,7 +114,8 @@ def test_forked_process_starts_and_fails_like_a_new_process(
     )
     forked = run_python(tmp_path, *args, PYTHONPATH="..")
     monkeypatch.setattr(fork_server, "fork_program", lambda *_: None)
-    quoted = "    import main\n"  # since 3.13, in the traceback of a new process only
+    # Since Python 3.13, only a new process quotes this line in its traceback.
+    quoted = "    import main\n"
     assert forked == [
         output.replace(quoted, "") for output in run_python(tmp_path, *args, PYTHONPATH="..")
     ]
@@ -118,7 +123,7 @@ def test_forked_process_starts_and_fails_like_a_new_process(
 
 
 def test_killed_fork_server_is_restarted(tmp_path: Path) -> None:
-    program = "print(open('/proc/self/stat').read().split()[3])"  # its real parent
+    program = "print(open('/proc/self/stat').read().split()[3])"  # The real parent PID.
     [before] = run_python(tmp_path, "-c", program)
     assert int(before) != os.getpid()
     os.kill(int(before), signal.SIGKILL)
@@ -126,7 +131,8 @@ def test_killed_fork_server_is_restarted(tmp_path: Path) -> None:
 
 
 def test_all_forks_have_the_same_memory_layout(tmp_path: Path) -> None:
-    site = install_modules(tmp_path, library="class Some: pass\n" * 100)  # and not compiled yet
+    # Not yet compiled to bytecode.
+    site = install_modules(tmp_path, library="class Some: pass\n" * 100)
     program = "import library; print(id([]), id(object()), id('x' * 1000))"
     seen = set()
     for _ in range(2):

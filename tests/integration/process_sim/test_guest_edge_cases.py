@@ -1,4 +1,4 @@
-"""Correct programs that do something unusual say in a simulated world what they would outside."""
+"""Correct programs that use unusual features behave the same inside and outside the simulator."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ CONNECT_SOCKETS = """
 server = socket.create_server(("", 80))
 client = socket.create_connection(("localhost", 80))
 """
-PROGRAMS = {  # each prints "True"
-    "files are as old as the clock says": """
+PROGRAMS = {  # Each program prints "True".
+    "file timestamps follow the simulated clock": """
 open("new", "w").close(), os.mkdir("folder")
 with open("written", "w") as file:
     time.sleep(2), file.write("x")
@@ -36,7 +36,7 @@ print(ages == [6, 6, 4, 0] or ages)
     "a child that is not simulated does not time out": """
 print(subprocess.run(["sleep", "0.1"], timeout=5).returncode == 0)
 """,
-    "Python is simulated by whatever way a shell comes to it": """
+    "Python is simulated however a shell starts it": """
 open("tool", "w").write(f"#!{sys.executable}\\nimport time; exit(time.monotonic() // 1 != 100_000)")
 open("start.sh", "w").write("cd .\\n./tool\\n")
 open("wrapper", "w").write("#!/bin/sh\\n\\nexec sh start.sh\\n")
@@ -54,12 +54,12 @@ print(bool(sqlite3.connect("db", timeout=5).execute("create table t (x)")))
 os.write(os.dup2(client.fileno(), 50), b"a"), os.fdopen(50, "wb", 0).write(b"b")
 print(server.accept()[0].recv(2, socket.MSG_WAITALL) == b"ab")
 """,
-    "a port of UDP is free though that of TCP lingers": CONNECT_SOCKETS
+    "a UDP port is free while the same TCP port lingers": CONNECT_SOCKETS
     + """
 server.accept()[0].close(), server.close()
 print(not socket.socket(type=socket.SOCK_DGRAM).bind(("", 80)))
 """,
-    "a program learns its address by a socket that sends nothing": """
+    "a connected UDP socket reveals the local address": """
 one = socket.socket(type=socket.SOCK_DGRAM)
 one.connect(("192.0.2.1", 53))
 print(one.getsockname()[0] == socket.gethostbyname(socket.gethostname()))
@@ -72,15 +72,15 @@ for fd in range(3, 1024):
         pass
 print(not time.sleep(1))
 """,
-    "a child is stopped and goes on": """
+    "a child is stopped and resumed": """
 if not (child := os.fork()):
     time.sleep(2), os._exit(3)
 os.kill(child, signal.SIGSTOP), time.sleep(3)
-stood = os.waitpid(child, os.WNOHANG) == (0, 0)
+stopped = os.waitpid(child, os.WNOHANG) == (0, 0)
 os.kill(child, signal.SIGCONT)
-print(stood and os.waitpid(child, 0)[1] == 3 << 8)
+print(stopped and os.waitpid(child, 0)[1] == 3 << 8)
 """,
-    "a signal that is blocked comes later": """
+    "a blocked signal is delivered when it is unblocked": """
 came = []
 signal.signal(signal.SIGUSR1, lambda *_: came.append("signal"))
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
@@ -88,13 +88,13 @@ os.kill(os.getpid(), signal.SIGUSR1), time.sleep(1), came.append("first")
 signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGUSR1])
 print(came == ["first", "signal"])
 """,
-    "a function of the system is no method in a class": """
+    "a replaced builtin does not bind as a method": """
 import io
 class Own:
     open, stat, sleep = io.open, os.stat, time.sleep
 print(Own().open("file", "w").write("x") == Own().stat("file").st_size and not Own().sleep(1))
 """,
-    "a process finds itself by its number": """
+    "a process finds itself in /proc by its PID": """
 print(open(f"/proc/{os.getpid()}/comm").read() == open("/proc/self/comm").read())
 """,
     "replaced functions accept the keyword arguments of the originals": CONNECT_SOCKETS

@@ -1,4 +1,4 @@
-"""A bug that a published library had is found again, and not in the version that mended it."""
+"""The fuzzer finds a known bug in a published library, but not in the fixed version."""
 
 from __future__ import annotations
 

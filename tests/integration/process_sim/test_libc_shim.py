@@ -1,4 +1,4 @@
-"""What C code asks of the system is answered by the simulated world, too."""
+"""The libc shim simulates the system calls of C code."""
 
 from __future__ import annotations
 
@@ -54,7 +54,10 @@ exec(open(__path__[0] + "/__init__.py").read())
 
 
 def run_programs(tmp_path: Path, *programs: tuple[str, ...]) -> str:
-    """What the last of these programs prints, which begin at the same time on one host."""
+    """Start these Python programs together on one host, and return their output.
+
+    Each program is its source code followed by its arguments.
+    """
     log = tmp_path / "log"
     run_on_simulated_host(
         log, *([sys.executable, "-c", *args] for args in programs), environment={}
@@ -200,7 +203,7 @@ def test_crash_point_kills_process_between_two_file_writes(tmp_path: Path) -> No
     try:
         command = [sys.executable, "-c", FILE_WRITER, str(tmp_path)]
         process = world.start("n1", command, {}, log_path=str(tmp_path / "log"))
-        # the second change from then on
+        # Kill the process at its second file change after 1.5 s.
         world.call_at(int(1.5e9), world.deliver, process, [("doom", 2)])
         world.on_process_exit = lambda ended: setattr(world, "should_stop", True)
         world.run()

@@ -1,4 +1,4 @@
-"""Real databases stand beside the simulated world: their time, chance and races are the seed's."""
+"""Tests of real databases inside the simulation, where the seed controls time and interleaving."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import sys
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
@@ -45,8 +46,13 @@ for words in sys.argv[1:]:
 def query_valkey(
     directory: Path, *command_batches: Sequence[str], kill_at_send: int = 0
 ) -> tuple[str, str]:
-    """What a Valkey answers to one client after another, which it is killed after, or before the
-    answer of this number; and the fingerprint of all that happened."""
+    """Send each batch of commands to Valkey from a new client, and kill the server after each.
+
+    If `kill_at_send` is nonzero, the server is also killed just before the reply with that number.
+
+    Returns:
+        The clients' output and the trace hash of the simulation.
+    """
     directory.mkdir()
     log = directory / "client.log"
     world = ProcessSimulator(1, ["db", "client"])
@@ -106,8 +112,8 @@ def test_valkey_can_be_killed_between_executing_and_replying(tmp_path: Path) -> 
     assert "GET a -> ['$1', '2'" in output
 
 
-def make_plan(**fields: object) -> Plan:
-    return Plan(name="x", driver=DriverMode.SIM, workload=ComponentSpec("register"), **fields)  # type: ignore[arg-type]
+def make_plan(**fields: Any) -> Plan:
+    return Plan(name="x", driver=DriverMode.SIM, workload=ComponentSpec("register"), **fields)
 
 
 @pytest.mark.parametrize("name", ["etcd", "postgres", "redis", "galera"])

@@ -1,4 +1,4 @@
-"""A plan means the same for a simulated program as for a live one."""
+"""A plan has the same meaning for a simulated program as for a live one."""
 
 from __future__ import annotations
 
@@ -57,8 +57,10 @@ def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def make_store_plan(
     on_start: str = "", on_request: str = "", system: Any = None, **overrides: Any
 ) -> Plan:
-    """A plan for a store of one value, which does this `on_start`, and that at `on_request`
-    request."""
+    """Build a plan for a single-value store.
+
+    The store executes the Python code `on_start` at startup and `on_request` before each request.
+    """
     read = {"send": "get\n", "response": "is {value}\n", "not_found_on": "none\n"}
     plan = {
         "system": {
@@ -82,7 +84,6 @@ def make_store_plan(
 def run_without_report(
     plan: Plan, retention: Retention = Retention.HISTORIES, mutation: Mutation | None = None
 ) -> RunResult:
-    """Nothing is drawn."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("weaklink.harness.runner.run._render_report", lambda *_: [])
         return run_plan(

@@ -1,4 +1,4 @@
-"""Unmodified programs run in the simulated world, each time alike (programs.yaml lists them)."""
+"""The unmodified programs in programs.yaml run deterministically in the simulator."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from weaklink.harness.drivers.process_sim.host import GuestMessage, GuestProcess
 from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 
 PROGRAMS: dict[str, Any] = yaml.safe_load(Path(__file__).with_name("programs.yaml").read_text())
-PYPI_REPETITIONS = 20  # times that a program from PyPI has to come out alike
+PYPI_REPETITIONS = 20  # The number of runs to compare for each program from PyPI.
 TIME_LIMIT = 120 * SECOND
 CERTIFICATE_COMMAND = (
     "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 -subj /CN=n1"
@@ -33,22 +33,23 @@ CERTIFICATE_COMMAND = (
 
 
 class TracingSimulator(ProcessSimulator):
-    """A world that keeps what its fingerprint is made of."""
+    """A simulator that logs the deliveries that make up its trace hash."""
 
     def __init__(self, hosts: Sequence[str]) -> None:
         super().__init__(1, hosts)
         self.delivery_log: list[str] = []
 
     def deliver(self, process: GuestProcess, events: Sequence[GuestMessage]) -> None:
-        if not (events and isinstance(events[0], dict)):  # its settings name folders
+        # Skip the settings message, which contains directory names.
+        if not (events and isinstance(events[0], dict)):
             self.delivery_log.append(
-                f"at {self.now} ns {process.name} ({process.sim_pid}) is told {events}"
+                f"at {self.now} ns {process.name} ({process.sim_pid}) receives {events}"
             )
         super().deliver(process, events)
 
 
 def run_and_trace(spec: Mapping[str, Any], python: str, directory: Path) -> list[str]:
-    """Run it: what its processes were told, then its fingerprint, then what its client said."""
+    """Run a program, and return its deliveries, then the trace hash, then the client's output."""
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
     for name, text in spec["files"].items():
@@ -83,7 +84,7 @@ def run_and_trace(spec: Mapping[str, Any], python: str, directory: Path) -> list
 
 
 def assert_deterministic(name: str, python: str, directory: Path, times: int) -> None:
-    """Run it so often, and compare."""
+    """Run a program `times` times, and assert that all traces are identical."""
     if "certificate.pem" in str(PROGRAMS[name]["files"]):
         subprocess.run(CERTIFICATE_COMMAND.split(), cwd=directory, check=True, capture_output=True)
         with open(directory / "certificate.pem", "a") as pem_file:
@@ -94,7 +95,7 @@ def assert_deterministic(name: str, python: str, directory: Path, times: int) ->
         later = run_and_trace(PROGRAMS[name], python, directory / "run")
         for turn, (expected, actual) in enumerate(zip_longest(first, later), 1):
             assert expected == actual, (
-                f"runs 1 and {number} first differ in turn {turn}:\n{expected}\n{actual}"
+                f"runs 1 and {number} first differ at trace entry {turn}:\n{expected}\n{actual}"
             )
 
 
@@ -105,7 +106,7 @@ def test_standard_library_programs_run_deterministically(name: str, tmp_path: Pa
 
 @pytest.fixture(scope="session")
 def python(tmp_path_factory: pytest.TempPathFactory) -> str:
-    """A Python with all that the programs need."""
+    """Create a virtual environment with all programs' dependencies, and return its interpreter."""
     directory = tmp_path_factory.mktemp("programs")
     venv.create(directory, with_pip=True)
     names = sorted(
@@ -114,13 +115,13 @@ def python(tmp_path_factory: pytest.TempPathFactory) -> str:
     pip = [directory / "bin/pip", "install", "-q", "--disable-pip-version-check", *names]
     process = subprocess.run(pip, capture_output=True, text=True)
     if process.returncode:
-        pytest.skip(f"PyPI does not give what the programs need: {process.stderr.strip()[-300:]}")
+        pytest.skip(f"cannot install the programs' dependencies: {process.stderr.strip()[-300:]}")
     return str(directory / "bin/python")
 
 
 @pytest.mark.real
 @pytest.mark.timeout(900)
-@pytest.mark.xdist_group("programs")  # who share one Python
+@pytest.mark.xdist_group("programs")  # So that the virtual environment is created only once.
 @pytest.mark.parametrize("name", [name for name, spec in PROGRAMS.items() if "install" in spec])
 def test_pypi_programs_run_deterministically(name: str, python: str, tmp_path: Path) -> None:
     assert_deterministic(name, python, tmp_path, PYPI_REPETITIONS)
@@ -129,38 +130,39 @@ def test_pypi_programs_run_deterministically(name: str, python: str, tmp_path: P
 BUSY_PROGRAM = """
 import os, threading, time
 
-def think():
-    time.sleep(1)  # until the main thread waits, too
-    open("thinks", "w").close()
-    while not os.path.exists("go on"):
+def spin():
+    time.sleep(1)  # Let the main thread block first.
+    open("spinning", "w").close()
+    while not os.path.exists("resume"):
         pass
 
-threading.Thread(target=think).start()
+threading.Thread(target=spin).start()
 time.sleep(60)
 """
 SIMULATOR_SOURCE = """
 import os, sys
 from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 world = ProcessSimulator(1, ["n1"])
-environment = {"PATH": os.environ["PATH"], "PYTHON_WORD": sys.argv[1]}  # which a template has, too
-world.start("n1", [sys.executable, "thinks.py"], environment, cwd=os.getcwd())
+# The fork server also gets variables whose names start with PYTHON.
+environment = {"PATH": os.environ["PATH"], "PYTHON_WORD": sys.argv[1]}
+world.start("n1", [sys.executable, "busy.py"], environment, cwd=os.getcwd())
 world.run()
 """
 
 
 def test_busy_program_exits_after_simulator_is_killed(tmp_path: Path) -> None:
     marker = uuid4().hex
-    (tmp_path / "thinks.py").write_text(BUSY_PROGRAM)
+    (tmp_path / "busy.py").write_text(BUSY_PROGRAM)
     world = subprocess.Popen([sys.executable, "-c", SIMULATOR_SOURCE, marker], cwd=tmp_path)
     try:
-        while not (tmp_path / "thinks").exists():
+        while not (tmp_path / "spinning").exists():
             assert world.poll() is None
             time.sleep(0.01)
     finally:
         world.kill()
         world.wait()
     assert find_processes(marker)
-    (tmp_path / "go on").touch()
+    (tmp_path / "resume").touch()
     leaked = wait_for_leaked_processes(marker, 30)
     for pid in leaked:
         os.kill(pid, signal.SIGKILL)

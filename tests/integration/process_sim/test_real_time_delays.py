@@ -1,4 +1,4 @@
-"""A busy machine changes no run: real delays are put where threads and children could race."""
+"""Real-time delays at points where threads and child processes could race do not change a run."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.skipif(
     shutil.which("cc") is None, reason="needs a C compiler: apt-get install gcc"
 )
 
-# A thread that has called `dawdle` is late whenever it gives up the interpreter, and at its end.
+# After a thread calls `dawdle`, it sleeps whenever it releases the GIL, and when it exits.
 DELAY_SHIM_SOURCE = """
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -44,7 +44,7 @@ PROLOGUE = """
 import ctypes, platform, subprocess, threading, time
 dawdle, delay_us = ctypes.PyDLL(None).dawdle, int(open("delay").read()) * 20_000
 """
-# where memory is free
+# Prints a fingerprint of the free memory addresses.
 EPILOGUE = "print(hash(tuple(map(id, [bytes(size) for size in range(2, 2000)]))))"
 PROGRAMS = {
     "a thread ends": """
@@ -52,21 +52,22 @@ for _ in range(3):
     thread = threading.Thread(target=dawdle, args=[delay_us])
     thread.start(), thread.join(), print(thread.ident)
 """,
-    "a thread gives way, and then spins on the clock": """
+    "a thread yields, and then spins on the clock": """
 threading.Thread(target=lambda: [time.sleep(1), time.sleep(9)], daemon=True).start()
 dawdle(delay_us), time.sleep(2), dawdle(0)
 print(len([*iter(lambda now=time.time(): time.time() == now, False)]))
 """,
-    "Python asks for the processor, as it does for Celery": """
+    "platform.processor() starts a child, as under Celery": """
 print(platform.processor())
 """,
-    "a child that Python may ask says more than a pipe holds": """
+    "a helper process writes more than a pipe holds": """
 threading.Thread(target=lambda: [time.sleep(0), print("the other thread")]).start()
 print(len(subprocess.check_output("ldconfig")))
 """,
 }
 CHILD_SCRIPTS = {
-    "uname": '[ "$(cat delay)" = 1 ] && sleep 1.2; echo x86',  # longer than a silent child is given
+    # The sleep exceeds the time that the simulator waits for a child without output.
+    "uname": '[ "$(cat delay)" = 1 ] && sleep 1.2; echo x86',
     "ldconfig": 'head -c 99999 /dev/zero; [ "$(cat delay)" = 1 ] && sleep 1.2; echo',
 }
 
@@ -91,5 +92,5 @@ def test_real_time_delay_does_not_change_the_run(name: str, tmp_path: Path) -> N
         )
         return (tmp_path / "log").read_text()
 
-    assert "Traceback" not in run_with_delay(0)  # what is not compiled yet is compiled now
+    assert "Traceback" not in run_with_delay(0)  # This first run also fills the bytecode cache.
     assert run_with_delay(0) == run_with_delay(1)

@@ -1,4 +1,4 @@
-"""Choices are numbers that are kept, can be given again, and find races by PCT."""
+"""The scheduler finds races with PCT, and its recorded choices can be replayed and shrunk."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 
-ACTORS, STEPS = 3, 4  # of each
-# Races, as the pairs of steps that have to come in this order. No other order has them.
+ACTORS, STEPS = 3, 4  # STEPS is per actor.
+# For each depth, a race: pairs of (actor, step) that must all occur in the given order.
 RACES = {
     1: [((1, 3), (0, 0))],
     2: [((0, 1), (1, 0)), ((1, 3), (0, 2))],
@@ -37,14 +37,14 @@ RACES = {
 def sample_interleavings(
     seed: int, depth: int, rounds: int
 ) -> tuple[list[list[tuple[int, int]]], list[str]]:
-    """In which order some actors took their steps in each round, and the schedule's notes."""
+    """Return the order of (actor, step) pairs in each round, and the scheduler's notes."""
     now = 0
     schedule = SeededScheduler(seed, lambda: now, depth)
     schedule.start_rounds(0)
     interleavings = []
     for number in range(rounds):
         now, order = number * ROUND_DURATION, []
-        # A step is counted in the round in which the actors began, however long they are held.
+        # A step belongs to the round in which the actors started, however long it is delayed.
         pending = [
             (schedule.step_delay(actor, str) + actor * US, actor, 0) for actor in range(ACTORS)
         ]
@@ -70,7 +70,7 @@ def test_race_is_hit_with_the_stated_probability(depth: int) -> None:
     odds = ACTORS * (ACTORS * STEPS) ** (depth - 1)
     interleavings, [note] = sample_interleavings(1, depth, 30 * odds)
     assert note.endswith(f"1 in {odds}")
-    assert count_hits(interleavings) >= 20  # of 30 that the chance promises on average
+    assert count_hits(interleavings) >= 20  # The stated probability predicts 30 hits on average.
     assert count_hits(sample_interleavings(1, 0, 100)[0]) == 0
 
 
@@ -94,7 +94,7 @@ print(count)
 """
 
 
-# Libraries take locks around a fork, as logging does, and start their threads anew in the child.
+# Libraries such as logging take locks around a fork, and restart their threads in the child.
 FORKING_PROGRAM = """
 import os, threading, time
 lock, count, done = threading.Lock(), 0, 0

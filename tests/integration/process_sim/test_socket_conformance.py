@@ -1,5 +1,4 @@
-"""The simulated network is lawful: a program gets the answers and errors that it gets from real
-sockets."""
+"""Simulated sockets give the same results and errors as real sockets."""
 
 from __future__ import annotations
 
@@ -18,4 +17,4 @@ def test_simulated_sockets_behave_like_real_sockets(tmp_path: Path) -> None:
     log = tmp_path / "log"
     run_on_simulated_host(log, PROGRAM, environment=os.environ)
     assert log.read_text().splitlines() == real.splitlines()
-    assert "unix sockets" in real  # it came that far
+    assert "unix sockets" in real  # The scenarios did not stop early.

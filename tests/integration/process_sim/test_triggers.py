@@ -1,5 +1,4 @@
-"""A kill at the moment at which a program writes a file or logs a line finds what it does wrong
-there, simulated and live."""
+"""A kill triggered by a file write or log line exposes a bug there, both simulated and live."""
 
 from __future__ import annotations
 
@@ -20,19 +19,19 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import RunResult
 
-# A store of one value. The broken one empties its file before it writes the new value.
+# A single-value store. The buggy version truncates its file before it writes the new value.
 STORE_SOURCE = """
 import os, socket, sys, threading, time
-port, file, is_mended, takes = int(sys.argv[1]), sys.argv[2] + "/value", *map(float, sys.argv[3:])
+port, file, is_fixed, delay = int(sys.argv[1]), sys.argv[2] + "/value", *map(float, sys.argv[3:])
 server, lock = socket.create_server(("", port)), threading.Lock()
 
 def save(value):
-    with open(file + ".new" if is_mended else file, "w") as out:
+    with open(file + ".new" if is_fixed else file, "w") as out:
         print("saving", value, flush=True)
-        if takes:
-            time.sleep(takes)
+        if delay:
+            time.sleep(delay)
         out.write(value)
-    if is_mended:
+    if is_fixed:
         os.replace(file + ".new", file)
 
 def serve(line):
@@ -57,7 +56,10 @@ def project_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def make_store_plan(trigger: Any, *, is_fixed: bool = False, driver: str = "sim") -> Plan:
-    """Simulated, no time passes while it saves. Live that takes a while, as it would with much."""
+    """Build a plan that kills the store on `trigger`.
+
+    A simulated save is instantaneous. A live save takes 0.2 s, as a large write would.
+    """
     read = {"send": "get\n", "response": "is {value}\n", "not_found_on": "none"}
     store_args = str(int(is_fixed)), "0.2" if driver == "live" else "0"
     plan = {
@@ -129,7 +131,7 @@ def test_same_seed_and_explicit_faults_reproduce_trigger_times():
     (_, first), (_, second) = run_with_history(plan), run_with_history(plan)
     assert first.ops == second.ops
     _, fixed = run_with_history(replace(plan, nemesis=extract_applied_faults(plan, first)))
-    # The controller wakes up at other times, and so rounds some of them to another nanosecond.
+    # The controller wakes at different times, so rounding shifts some timestamps by nanoseconds.
     op_lists = (
         [op for op in history.ops if op.time < plan.time_limit] for history in (first, fixed)
     )

@@ -1,5 +1,4 @@
-"""What cannot be simulated is refused where it happens, and a run does not leave the simulation in
-silence."""
+"""Features that cannot be simulated fail where they are used, and never escape silently."""
 
 from __future__ import annotations
 
@@ -14,11 +13,11 @@ import weaklink
 from tests.support.simulated_program import run_on_simulated_host
 from weaklink.harness.base.errors import InfrastructureError
 
-BASH_OPEN_SOCKET = "exec 3<>/dev/tcp/127.0.0.1/9"  # bash opens one
+BASH_OPEN_SOCKET = "exec 3<>/dev/tcp/127.0.0.1/9"
 
 
 def simulate_command(directory: Path, command: Sequence[str]) -> tuple[str, list[str]]:
-    """Run a program alone in a world: its log, and the notes."""
+    """Run a command alone in the simulator, and return its output and the simulator's notes."""
     log = directory / "log"
     world = run_on_simulated_host(log, command, environment=os.environ)
     return log.read_text(), list(map(str, world.notes))
@@ -90,7 +89,7 @@ def test_a_shell_may_start_one_python_after_another(tmp_path: Path) -> None:
     output, _ = simulate_python(
         tmp_path, f"import subprocess; subprocess.run({f'{command}; {command}'!r}, shell=True)"
     )
-    assert output == "1\n1\n2\n2\n"  # the log goes on
+    assert output == "1\n1\n2\n2\n"  # The second simulation appends to the same log.
 
 
 def test_busy_waiting_advances_simulated_time(tmp_path: Path) -> None:
