@@ -12,6 +12,7 @@ from weaklink.harness.analysis.fault_intervals import NemesisEvent, nemesis_even
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.nemesis import find_fault_kind
+from weaklink.harness.history.formatting import join_with_conjunction
 from weaklink.harness.history.history import History
 
 INSTALLED = "installed"
@@ -68,7 +69,7 @@ class FaultsAppliedChecker:
             data[f"{kind} {package}" if package else kind] = metrics = _count_effects(fault_events)
             problems += filter(None, [_check_package(kind, fault_events, Counter(metrics))])
         if problems and self._required:
-            cause = "; ".join(problem.message for problem in problems)
+            cause = _describe_problems(problems)
             return CheckResult(Verdict.UNKNOWN, cause, data, findings=tuple(problems))
         return CheckResult(Verdict.VALID, None, data)
 
@@ -117,11 +118,27 @@ def _count_effects(fault_events: Sequence[NemesisEvent]) -> dict[str, int]:
 
 def _not_scheduled_finding(kind: str) -> Finding:
     """Return the finding that the run ended before any fault of this kind started."""
-    return FindingCode.FAULT_NOT_SCHEDULED.finding(
-        f"the run ended before the first `{kind}` fault (increase --time-limit or schedule the "
-        "fault earlier)",
-        fault=kind,
+    return FindingCode.FAULT_NOT_SCHEDULED.finding(_describe_not_scheduled([kind]), fault=kind)
+
+
+def _describe_not_scheduled(kinds: Sequence[str]) -> str:
+    """Say that the run ended before any fault of these kinds started, and what to change."""
+    names = join_with_conjunction([f"`{kind}`" for kind in kinds], "or")
+    return (
+        f"the run ended before the first {names} fault (increase --time-limit or schedule the "
+        f"{'fault' if len(kinds) == 1 else 'faults'} earlier)"
     )
+
+
+def _describe_problems(problems: Sequence[Finding]) -> str:
+    """Join the findings' messages, with a single clause for all faults that never started."""
+    late = [problem for problem in problems if problem.code == FindingCode.FAULT_NOT_SCHEDULED]
+    kinds = [*dict.fromkeys(str(problem.identity["fault"]) for problem in late)]
+    messages = (
+        _describe_not_scheduled(kinds) if problem in late else problem.message
+        for problem in problems
+    )
+    return "; ".join(dict.fromkeys(messages))
 
 
 def _check_package(

@@ -15,6 +15,7 @@ from weaklink.harness.analysis.fault_intervals import (
 )
 from weaklink.harness.contracts.checker import CheckBudget, Checker, CheckResult, Verdict
 from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Thresholds
@@ -24,7 +25,17 @@ def _describe_timeouts(history: History) -> list[str]:
     """Return a note about timeouts if they caused most unsuccessful operations, else `[]`."""
     errors = [call.last_op.error for call in history.calls if call.completion and not call.is_ok]
     timeouts = sum(error == "timeout" for error in errors)
-    return [f"{timeouts} timed out"] if timeouts > len(errors) / 2 else []
+    return [f"{pluralize(timeouts, 'operation')} timed out"] if timeouts > len(errors) / 2 else []
+
+
+def _describe_shortfall(counts: Sequence[str], key: str, minimum: int, remedy: str) -> list[str]:
+    """Return one clause for the `counts` that miss the threshold `key`, or `[]` if none do."""
+    if not counts:
+        return []
+    return [
+        f"{join_with_conjunction(counts, 'and')}, but `thresholds.{key}` requires {minimum:,}"
+        f"{' each' if len(counts) > 1 else ''} ({remedy})"
+    ]
 
 
 def _mostly_lacks_quorum(span: Interval, no_quorum: Sequence[QuorumLoss]) -> bool:
@@ -76,26 +87,36 @@ class ThresholdChecker:
         by_f = Counter(op.f for op in ok_ops)
         by_node = Counter(op.node for op in ok_ops if op.f in READ_OPS)
         limits = self._thresholds
-        shortfalls = [
-            f"{by_f[f]} of {limits.min_ok_ops} ok operations {f!r}"
-            for f in sorted(self._required_ops)
-            if by_f[f] < limits.min_ok_ops
-        ]
+        shortfalls = _describe_shortfall(
+            [
+                f"{pluralize(by_f[f], f'`{f}` operation')} succeeded"
+                for f in sorted(self._required_ops)
+                if by_f[f] < limits.min_ok_ops
+            ],
+            "min_ok_ops",
+            limits.min_ok_ops,
+            "increase --time-limit or lower the threshold",
+        )
         if any(f in READ_OPS for f in self._required_ops):
-            shortfalls += [
-                f"{by_node[node]} of {limits.reads_per_node} ok reads served by {node}"
-                for node in self._nodes
-                if by_node[node] < limits.reads_per_node
-            ]
+            shortfalls += _describe_shortfall(
+                [
+                    f"{node} served {pluralize(by_node[node], 'read')}"
+                    for node in self._nodes
+                    if by_node[node] < limits.reads_per_node
+                ],
+                "reads_per_node",
+                limits.reads_per_node,
+                "increase --time-limit, or set the threshold to 0 if some nodes serve no reads",
+            )
         return shortfalls + self._find_fault_shortfalls(history)
 
     def _find_fault_shortfalls(self, history: History) -> list[str]:
-        """Describe each kind of fault during which too few operations succeeded."""
+        """Describe the kinds of fault during which too few operations succeeded."""
         faults = find_fault_intervals(history)
         no_quorum = find_quorum_losses(faults, self._nodes)
         min_ok = self._thresholds.min_ok_ops_during_faults
         ok_times = sorted(call.end_time for call in history.calls if call.is_ok)
-        shortfalls = []
+        counts = []
         for kind in dict.fromkeys(fault.kind for fault in faults):
             spans = [(fault.start, fault.end) for fault in faults if fault.kind == kind]
             count = sum(
@@ -103,5 +124,7 @@ class ThresholdChecker:
                 for start, end in merge_intervals(spans)
             )
             if count < min_ok and not all(_mostly_lacks_quorum(span, no_quorum) for span in spans):
-                shortfalls.append(f"{count} of {min_ok} ok operations during {kind}")
-        return shortfalls
+                counts.append(f"{pluralize(count, 'operation')} succeeded during `{kind}` faults")
+        return _describe_shortfall(
+            counts, "min_ok_ops_during_faults", min_ok, "lengthen the faults or lower the threshold"
+        )

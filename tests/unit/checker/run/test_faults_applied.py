@@ -118,3 +118,12 @@ def test_fault_intervals_overlap_by_package_and_run_to_the_end() -> None:
         ("partition [n1] | [n2]", 6, 21, True),
         ("kill", 16, 21, False),
     ]
+
+
+def test_faults_that_never_started_share_one_sentence_but_keep_their_findings() -> None:
+    result = run_checker(FaultsAppliedChecker(["kill", "pause"]), build_history())
+    assert result.message == (
+        "the run ended before the first `kill` or `pause` fault "
+        "(increase --time-limit or schedule the faults earlier)"
+    )
+    assert [finding.identity["fault"] for finding in result.findings] == ["kill", "pause"]

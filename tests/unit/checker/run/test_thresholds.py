@@ -18,6 +18,12 @@ from weaklink.harness.contracts.checker import Checker, CheckResult, Verdict
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Thresholds
 
+MIN_OK_OPS = "`thresholds.min_ok_ops` requires {} (increase --time-limit or lower the threshold)"
+READS_PER_NODE = (
+    "`thresholds.reads_per_node` requires {} "
+    "(increase --time-limit, or set the threshold to 0 if some nodes serve no reads)"
+)
+
 
 def run_checker(checker: Checker, history: History) -> CheckResult:
     return checker.check(history, UnlimitedBudget())
@@ -55,14 +61,17 @@ def test_enough_evidence_is_valid() -> None:
 @pytest.mark.parametrize(
     ("parts", "shortfall"),
     [
-        (ok_ops(9, {"n1": 9, "n2": 1}), "9 of 10 ok operations 'write'"),
-        (ok_ops(10, {"n1": 10}), "0 of 1 ok reads served by n2"),
+        (ok_ops(9, {"n1": 9, "n2": 1}), f"9 `write` operations succeeded, but {MIN_OK_OPS.format(10)}"),
+        (ok_ops(10, {"n1": 10}), f"n2 served 0 reads, but {READS_PER_NODE.format(1)}"),
         (
             [*ok_ops(10, {"n1": 9, "n2": 1}), partition_events(50, 60, dropped=1)],
-            "0 of 1 ok operations during partition",
+            "0 operations succeeded during `partition` faults, but "
+            "`thresholds.min_ok_ops_during_faults` requires 1 "
+            "(lengthen the faults or lower the threshold)",
         ),
-        ([], "0 of 10 ok operations 'read'; 0 of 10 ok operations 'write'; 0 of 1 ok reads "
-             "served by n1; 0 of 1 ok reads served by n2"),
+        ([], "0 `read` operations succeeded and 0 `write` operations succeeded, but "
+             f"{MIN_OK_OPS.format('10 each')}; n1 served 0 reads and n2 served 0 reads, but "
+             f"{READS_PER_NODE.format('1 each')}"),
     ],
 )  # fmt: skip
 def test_too_little_evidence_is_unknown(parts: list[Any], shortfall: str) -> None:
