@@ -28,6 +28,14 @@ class SectionedGroup(TyperGroup):
                     [(name.ljust(width), _get_summary(self.commands[name])) for name in names]
                 )
 
+    def format_epilog(self, ctx: Any, formatter: Any) -> None:
+        """Write the epilog or, for a nested group, the examples of its commands."""
+        if ctx.parent is None:
+            super().format_epilog(ctx, formatter)
+            return
+        for command in self.commands.values():
+            command.format_epilog(ctx, formatter)
+
 
 class CommandWithExamples(TyperCommand):
     """Treats each line of the epilog as an example, and prints it without wrapping.

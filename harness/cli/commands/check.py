@@ -659,6 +659,20 @@ def _elapsed_ms(start: float) -> float:
     return round((time.perf_counter() - start) * 1000, 3)
 
 
+def _format_model(model: str) -> str:
+    """Format a model's name for the terminal, with its initial value if it has one.
+
+    >>> _format_model("cas-register:null"), _format_model("my_models:Stack")
+    ('cas-register with initial value null', 'my_models:Stack')
+    """
+    from weaklink.checker.linearizability.initial_state import MODELS_WITH_INITIAL_VALUE
+
+    name, _, value = model.partition(":")
+    if value and name in MODELS_WITH_INITIAL_VALUE:
+        return f"{name} with initial value {value}"
+    return model
+
+
 def _print_summary(report: HistoryReport, lines: Sequence[str], counts: Sequence[str] = ()) -> None:
     """Print the pass or fail heading for a checked history, followed by `lines`.
 
@@ -668,7 +682,12 @@ def _print_summary(report: HistoryReport, lines: Sequence[str], counts: Sequence
     heading = summary.format_status_line(
         exit_code,
         "standard input" if report.file == "-" else report.file,
-        [report.model, pluralize(report.ops, "operation"), *counts, f"{report.check_ms:.0f} ms"],
+        [
+            _format_model(report.model),
+            pluralize(report.ops, "operation"),
+            *counts,
+            f"{report.check_ms:.0f} ms",
+        ],
     )
     echo(summary.format_block(heading, lines), color=summary.STATUS_COLORS[exit_code])
 
@@ -687,7 +706,7 @@ def _format_report(report: HistoryReport, checker_name: str) -> list[str]:
         *_format_unchecked_rules(report.data),
     ]
     return [
-        *summary.format_rows({checker_name or report.model: row}),
+        *summary.format_rows({checker_name or _format_model(report.model): row}),
         *(f"Note: {note}" for note in report.notes),
     ]
 
