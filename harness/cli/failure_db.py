@@ -264,6 +264,8 @@ def format_failure_groups(
 
     A failure is included if it has just occurred (`failures`), if its saved plans were rerun
     (`retried`), or if its status has just changed. The order and wording match the triage page.
+    The campaign has already printed the first run of each failure, so that run's paths and command
+    are not repeated.
     """
     paragraphs = []
     for group in triage.groups:
@@ -275,14 +277,17 @@ def format_failure_groups(
         if not (failed_runs or state_changed or group.signature in retried):
             continue
         fields = {"History": group.explanation, "Issue": group.link}
-        if failed_runs:
+        is_printed = failed_runs is not None and group.reproduce == failed_runs.runs[0].reproduce
+        if failed_runs and failed_runs.shrink_result:
+            fields["Shrunk"] = failed_runs.shrink_result.summary
+        if failed_runs and not is_printed:
             fields |= {
-                "Shrunk": failed_runs.shrink_result.summary if failed_runs.shrink_result else "",
                 "Failure": str(group.failure_report or ""),
                 "Directory": str(group.run_dir or ""),
                 "Reproduce": group.reproduce,
             }
-        heading = f"{group.state}: {group.summary}"
+        subject = "the failure above" if is_printed and len(failures) == 1 else group.summary
+        heading = f"{group.state}: {subject}"
         paragraphs.append(format_block(heading, format_fields(fields)) + "\n")
     return paragraphs
 

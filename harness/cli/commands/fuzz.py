@@ -39,7 +39,7 @@ from weaklink.harness.fuzz import (
     select_base_plans,
 )
 from weaklink.harness.fuzz.fault_schedules import get_excluded_faults
-from weaklink.harness.history.formatting import pluralize, sanitize_line
+from weaklink.harness.history.formatting import join_with_conjunction, pluralize, sanitize_line
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.plan.tunables import SettingValue
 from weaklink.harness.report import junit
@@ -482,7 +482,8 @@ class _Campaign:
             self._last_progress = time.monotonic()
             self._save_stats()
             counts = paragraph.format_exit_counts([run.exit_code for run in self._outcomes])
-            echo_progress(f"runs so far: {counts}", err=True)
+            if self._last_progress < self._deadline:  # Otherwise the totals follow.
+                echo_progress(f"runs so far: {counts}", err=True)
 
     def _record_shrink(self, signature: str, shrink_result: ShrinkResult) -> None:
         """Save a shrunk plan as the way to reproduce the failure with this signature."""
@@ -586,22 +587,26 @@ def _format_state_coverage(coverage: Mapping[CoveragePoint, int], run_count: int
 
     `coverage` maps each combination to the index of the first run that reached it. The result is
     empty if the nodes do not report their roles.
+
+    >>> _format_state_coverage({("1 follower, 1 leader", ""): 0, ("1 leader", ""): 0}, 1)[1]
+    '2 cluster states never tested under a fault: "1 follower, 1 leader" and "1 leader"'
     """
     states = {state for state, _ in coverage} - {NO_ROLES}
     if not states:
         return []
     late_count = sum(run_index >= 0.9 * run_count for run_index in coverage.values())
     unfaulted = sorted(states - {state for state, fault in coverage if fault})
-    suffix = (
-        f"; and {len(unfaulted) - MAX_ITEMS_SHOWN:,} more"
-        if len(unfaulted) > MAX_ITEMS_SHOWN
-        else ""
-    )
+    shown = [f'"{state}"' for state in unfaulted[:MAX_ITEMS_SHOWN]]
+    if len(unfaulted) > MAX_ITEMS_SHOWN:
+        shown.append(f"{len(unfaulted) - MAX_ITEMS_SHOWN:,} more")
     return [
         f"coverage: {len(coverage):,} states, {late_count:,} of them first reached in the last "
         "10% of runs (a state is the roles of all nodes and the active fault, if any)",
         *(
-            [f"never tested under a fault: {'; '.join(unfaulted[:MAX_ITEMS_SHOWN])}{suffix}"]
+            [
+                f"{pluralize(len(unfaulted), 'cluster state')} never tested under a fault: "
+                + join_with_conjunction(shown, "and")
+            ]
             if unfaulted
             else []
         ),

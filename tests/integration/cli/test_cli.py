@@ -527,7 +527,8 @@ def test_chaos_saves_failures_under_a_stable_signature(capsys: Output) -> None:
     assert code == 1
     (signature,) = json.loads(Path("results/failures.json").read_text())
     assert signature not in first + second + Path("results/index.html").read_text()
-    assert "\nnew: " in first and "\nongoing: " in second
+    assert "\nnew: the failure above\n" in first and "\nongoing: the failure above\n" in second
+    assert first.count("Reproduce:") == second.count("Reproduce:") == 1
     assert "\n  History:   Seen in 1 run in the latest session, and in 2 since " in second
     assert "Reproduce: weaklink run plans/split.yaml --driver sim --seed 1" in first
     assert len([*Path("results/split").glob("2*/history.jsonl")]) == 2
@@ -1008,3 +1009,8 @@ def test_dangling_link_in_the_results_directory_is_refused(name: str, capsys: Ou
     assert main(["run", "toy", "--results-dir", "out", "--json"]) == 254
     assert json.loads(capsys.readouterr().out)["error"]["code"] == "foreign-file"
     assert not Path("out/toy").exists()
+
+
+def test_maelstrom_group_help_has_an_example(capsys: Output) -> None:
+    assert main(["maelstrom", "--help"]) == 0
+    assert "Examples:\n  weaklink maelstrom test " in capsys.readouterr().out
