@@ -25,7 +25,7 @@ from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage, merge_coverage
-from weaklink.harness.store.legacy_format import former_path
+from weaklink.harness.store.legacy_format import current_generated_name, former_path
 from weaklink.harness.store.run_directory import (
     HISTORY_FILE,
     PLAN_FILE,
@@ -36,6 +36,7 @@ from weaklink.harness.store.run_result import CheckOutcome, RunResult, format_he
 
 TALLIES_DIRECTORY = "sessions"
 UNFINISHED = -1  # The exit code of a run that has no results.
+_FUZZ_COMMAND = re.compile(r"weaklink'? (?:fuzz|explore) ")
 
 SESSION_GAP = timedelta(hours=8)  # An idle period this long separates two sessions.
 MAX_SESSION_LENGTH = timedelta(hours=20)  # A single campaign may exceed this.
@@ -172,6 +173,14 @@ class RunTally(Struct, omit_defaults=True):
             else stats
         )
 
+    def rename_generated_plans(self) -> None:
+        """Count the runs of plans that an earlier release generated under their current names."""
+        if any(campaign.startswith("chaos") for campaign in self.campaigns):
+            return  # The user named these plans.
+        self.passed = _rename_configurations(self.passed)
+        for stats in self.failures.values():
+            stats.configurations = _rename_configurations(stats.configurations)
+
     def rename_signature(self, old: str, new: str) -> None:
         """Move the statistics of the failure signature `old` to the signature `new`."""
         if stats := self.failures.pop(old, None):
@@ -180,13 +189,23 @@ class RunTally(Struct, omit_defaults=True):
             self.retried.setdefault(new, []).extend(exits)
 
 
+def _rename_configurations(counts: dict[str, int]) -> dict[str, int]:
+    """Return run counts by configuration, with the current names of generated plans."""
+    renamed: Counter[str] = Counter()
+    for configuration, count in counts.items():
+        renamed[current_generated_name(configuration)] += count
+    return dict(renamed)
+
+
 def describe_configuration(run: RunResult | SavedRunSummary) -> str:
     """Return a string that identifies a run's plan, driver and command-line overrides.
 
     Runs with the same configuration differ only in their seeds and in the code under test.
     """
     mode = DriverMode.SIM if run.driver == DriverKind.PROCESS_SIM else run.driver
-    return f"{run.plan} --driver {mode}{''.join(_OVERRIDE_FLAGS.findall(run.reproduce))}"
+    is_generated = _FUZZ_COMMAND.search(run.reproduce)
+    plan = current_generated_name(run.plan) if is_generated else run.plan
+    return f"{plan} --driver {mode}{''.join(_OVERRIDE_FLAGS.findall(run.reproduce))}"
 
 
 def is_replay_command(command: str) -> bool:
@@ -228,6 +247,7 @@ def load_tallies(results_dir: Path) -> dict[Path, RunTally]:
         for path in sorted(directory.glob("*.json")):
             with suppress(UserError):
                 found[path] = safe_read_json(path, RunTally)
+                found[path].rename_generated_plans()
     return found
 
 

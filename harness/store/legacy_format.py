@@ -146,3 +146,12 @@ def _rename_fields(value: Any, location: list[str], fields: Mapping[str, str]) -
         renamed = {fields.get(name, name): item for name, item in value.items()}
         value.clear()
         value.update(renamed)
+
+
+def current_generated_name(name: str) -> str:
+    """Return the current name of a plan that `fuzz` generated, possibly in an earlier release.
+
+    >>> current_generated_name("explore-raft"), current_generated_name("fuzz-raft")
+    ('fuzz-raft', 'fuzz-raft')
+    """
+    return f"fuzz-{name.removeprefix('explore-')}" if name.startswith("explore-") else name

@@ -64,7 +64,7 @@ def test_fuzz_finds_a_bug_and_prints_the_command_to_reproduce_it(
     assert f"generated from 1 plan, seed {seed}\n" in output
     assert f"Reproduce: weaklink {' '.join(argv)} {seed}" in output
     assert main([*argv, seed]) == 1
-    histories = sorted(tmp_path.glob("results/explore-split/2*/history.jsonl"))
+    histories = sorted(tmp_path.glob("results/fuzz-split/2*/history.jsonl"))
     first, second = (path.read_bytes() for path in histories)
     assert first == second
 
