@@ -130,8 +130,12 @@ def test_triage_page_classifies_bugs_as_new_ongoing_or_resolved(
     ):
         assert path and f'"{quote(str(path.relative_to("results")))}"' in page
     sections = dict(re.findall(r'<section id="([\w-]+)"(.*?)</section>', page, re.DOTALL))
+    # The page shows no signatures, so each failure is identified by the link to its run.
+    links = {
+        bug: quote(str(group.run_dir.relative_to("results"))) for bug, group in group_by_bug.items()
+    }
     assert {
-        state: [bug for bug in BUGS if BUGS[bug] in section] for state, section in sections.items()
+        state: [bug for bug in BUGS if links[bug] in section] for state, section in sections.items()
     } == {
         "new": [LATE_BUG],
         "ongoing": ONGOING_BUGS,

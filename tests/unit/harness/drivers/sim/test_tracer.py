@@ -142,7 +142,7 @@ def test_invariant_violation_has_a_plot_and_a_readable_failure_report(
     plot = failed_run_dir / "anomalies/invariants.svg"
     assert report.find_first_plot(failed_run_dir) == plot
     assert browser.find_problems(failed_run_dir / "failure.html") == []
-    for path in (plot, failed_run_dir / "failure.md"):
+    for path in (plot, plot.with_suffix(".png"), failed_run_dir / "failure.md"):
         path.unlink()
     regenerate_report(str(failed_run_dir))
     assert plot.exists() and "RaftNode.grant_vote" in (failed_run_dir / "failure.md").read_text()
