@@ -61,7 +61,10 @@ def test_enough_evidence_is_valid() -> None:
 @pytest.mark.parametrize(
     ("parts", "shortfall"),
     [
-        (ok_ops(9, {"n1": 9, "n2": 1}), f"9 `write` operations succeeded, but {MIN_OK_OPS.format(10)}"),
+        (
+            ok_ops(9, {"n1": 9, "n2": 1}),
+            f"9 `write` operations succeeded, but {MIN_OK_OPS.format(10)}",
+        ),
         (ok_ops(10, {"n1": 10}), f"n2 served 0 reads, but {READS_PER_NODE.format(1)}"),
         (
             [*ok_ops(10, {"n1": 9, "n2": 1}), partition_events(50, 60, dropped=1)],
