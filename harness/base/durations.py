@@ -20,18 +20,6 @@ _SUPPORTED_YEARS = range(2002, 2200)
 _DURATION_PART = re.compile(r"(\d+(?:\.\d+)?)\s*(ns|us|ms|s|m|h)")
 
 
-def parse_period(text: str | int | float) -> Nanos:
-    """Parse the interval of a recurring timer, such as a heartbeat, into nanoseconds.
-
-    Raises:
-        ValueError: If `text` is not a duration, or is shorter than 1 ms, which would keep simulated
-            time from advancing.
-    """
-    if (nanos := parse_duration(text)) < MS:
-        raise ValueError(f"duration is too short: {text!r} (the minimum is 1ms)")
-    return nanos
-
-
 def parse_duration(text: str | int | float) -> Nanos:
     """Parse a duration into nanoseconds.
 
