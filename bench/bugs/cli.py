@@ -350,8 +350,8 @@ def _run_variant_job(directory: Path, code_hash: str, job: VariantJob) -> BugTab
     if not job.baseline_plans:
         return replace(job.row, summary=search.summarize_trials(trial_log.trials, job.max_trials))
     _run_trials(job.baseline_plans, trial_log, job.max_trials, 1)
-    bug_trials = [trial for trial in trial_log.trials if trial.hunt == 0]
-    baseline_trials = [trial for trial in trial_log.trials if trial.hunt == 1]
+    bug_trials = [trial for trial in trial_log.trials if trial.search_index == 0]
+    baseline_trials = [trial for trial in trial_log.trials if trial.search_index == 1]
     throughput_ratio = sum(t.ok for t in bug_trials) / max(1, sum(t.ok for t in baseline_trials))
     return replace(
         job.row,
@@ -364,7 +364,7 @@ def _run_trials(
     plans: Sequence[Plan], trial_log: TrialLog, count: int, search_index: int, *, fuzz: bool = False
 ) -> None:
     """Run trials until the search has `count` of them, continuing after failures."""
-    completed = sum(trial.hunt == search_index for trial in trial_log.trials)
+    completed = sum(trial.search_index == search_index for trial in trial_log.trials)
     for trial_index in range(completed, count):
         plan, seed = search.select_plan_and_seed(plans, trial_index, 0, fuzz=fuzz)
         trial_log.add(search.run_trial(plan, seed, search_index, trial_index))
@@ -430,7 +430,7 @@ def format_cells(row: BugTableRow) -> tuple[str, ...]:
         row.component,
         row.description,
         _format_outcome(row),
-        first_failure.accused_by if first_failure else "",
+        first_failure.failed_check if first_failure else "",
         first_failure.plan if first_failure else "",
         seeds,
         f"{summary.cpu_s:.1f} s",

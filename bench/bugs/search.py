@@ -34,26 +34,26 @@ class BugTrial(Struct, frozen=True, omit_defaults=True):
     """The result of one run in a search.
 
     Attributes:
-        hunt: The index of the search.
+        search_index: The index of the search.
         number: The index of the trial within its search, from 0.
         plan: The plan's name.
         seed: The run's seed.
         cpu_s: The run's CPU time, in seconds.
         ok: The number of ok client operations.
-        accused_by: The check that reported an unexpected violation, or "" if none did. An expected
-            anomaly that did not occur does not count.
-        cause: That check's message.
+        failed_check: The check that reported an unexpected violation, or "" if none did. An
+            expected anomaly that did not occur does not count.
+        message: That check's message.
         unknown: Whether any check returned an unknown verdict.
     """
 
-    hunt: int
+    search_index: int
     number: int
     plan: str
     seed: int
     cpu_s: float
     ok: int = 0
-    accused_by: str = ""
-    cause: str = ""
+    failed_check: str = ""
+    message: str = ""
     unknown: bool = False
 
 
@@ -109,7 +109,7 @@ class TrialLog:
         for line in lines:
             with suppress(msgspec.MsgspecError):  # An interrupt can tear the last line.
                 trial = msgspec.json.decode(line, type=BugTrial)
-                trials[trial.hunt, trial.number] = trial
+                trials[trial.search_index, trial.number] = trial
         self.trials = [*trials.values()]
 
     def add(self, trial: BugTrial) -> None:
@@ -141,7 +141,7 @@ def search_for_bug(
     search_index = 0
     while search_index < (1 if fuzz else _count_required_searches(trial_log.trials, max_trials)):
         completed = [
-            t for t in trial_log.trials if t.hunt == search_index and t.number < max_trials
+            t for t in trial_log.trials if t.search_index == search_index and t.number < max_trials
         ]
         if not _is_finished(completed, max_trials):
             if not should_continue():
@@ -164,15 +164,17 @@ def select_plan_and_seed(
 
 
 def _is_finished(completed: Sequence[BugTrial], max_trials: int) -> bool:
-    return len(completed) >= max_trials or any(trial.accused_by for trial in completed)
+    return len(completed) >= max_trials or any(trial.failed_check for trial in completed)
 
 
 def _count_required_searches(trials: Iterable[BugTrial], max_trials: int) -> int:
     """Return the number of searches to run, based on how quickly the first found the bug."""
-    first_search = [trial for trial in trials if trial.hunt == 0 and trial.number < max_trials]
+    first_search = [
+        trial for trial in trials if trial.search_index == 0 and trial.number < max_trials
+    ]
     if not _is_finished(first_search, max_trials):
         return 1
-    if not any(trial.accused_by for trial in first_search):
+    if not any(trial.failed_check for trial in first_search):
         return 1
     return SEARCHES_IF_QUICK if len(first_search) < QUICK_HIT_TRIALS else SEARCHES_IF_SLOW
 
@@ -182,17 +184,17 @@ def summarize_trials(trials: Sequence[BugTrial], max_trials: int) -> TrialSummar
     trials = [trial for trial in trials if trial.number < max_trials]
     by_search: dict[int, list[BugTrial]] = {}
     for trial in trials:
-        by_search.setdefault(trial.hunt, []).append(trial)
+        by_search.setdefault(trial.search_index, []).append(trial)
     finished = {
         i: completed
         for i, completed in sorted(by_search.items())
         if _is_finished(completed, max_trials)
     }
     hits = tuple(
-        len(completed) for completed in finished.values() if any(t.accused_by for t in completed)
+        len(completed) for completed in finished.values() if any(t.failed_check for t in completed)
     )
     counts = [
-        len(ts) if any(t.accused_by for t in ts) else float("inf") for ts in finished.values()
+        len(ts) if any(t.failed_check for t in ts) else float("inf") for ts in finished.values()
     ]
     median_trials = median(counts) if counts else None
     return TrialSummary(
@@ -202,9 +204,11 @@ def summarize_trials(trials: Sequence[BugTrial], max_trials: int) -> TrialSummar
         trials=len(trials),
         unknown=sum(trial.unknown for trial in trials),
         cpu_s=round(sum(trial.cpu_s for trial in trials), 2),
-        first_failure=next((trial for trial in trials if trial.accused_by), None),
-        failed_trials=sum(bool(trial.accused_by) for trial in trials),
-        failing_checkers=tuple(sorted({trial.accused_by for trial in trials if trial.accused_by})),
+        first_failure=next((trial for trial in trials if trial.failed_check), None),
+        failed_trials=sum(bool(trial.failed_check) for trial in trials),
+        failing_checkers=tuple(
+            sorted({trial.failed_check for trial in trials if trial.failed_check})
+        ),
     )
 
 
@@ -214,9 +218,9 @@ def run_trial(plan: Plan, seed: int, search_index: int, trial_index: int) -> Bug
     trial = BugTrial(search_index, trial_index, plan.name, seed, 0.0)
     result = run_plan(replace(plan, seed=seed, driver=DriverMode.SIM))
     trial = _add_verdicts(trial, result)
-    if trial.accused_by == "invariants" and plan.driver_options.get("invariants") is False:
+    if trial.failed_check == "invariants" and plan.driver_options.get("invariants") is False:
         # With invariants disabled, this can only be a crash. Use the live driver's name for it.
-        trial = replace(trial, accused_by="node-crashes")
+        trial = replace(trial, failed_check="node-crashes")
     return replace(trial, cpu_s=round(time.process_time() - start, 3))
 
 
@@ -239,7 +243,7 @@ def _add_verdicts(trial: BugTrial, result: RunResult) -> BugTrial:
     unknown = any(
         check.verdict not in (Verdict.VALID, Verdict.INVALID) for check in result.results.values()
     )
-    return replace(trial, accused_by=name, cause=cause, unknown=unknown, ok=ok_ops)
+    return replace(trial, failed_check=name, message=cause, unknown=unknown, ok=ok_ops)
 
 
 def inject_bug(plan: Plan, plan_field: str, bug: str, options: Mapping[str, object]) -> Plan:

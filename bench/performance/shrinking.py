@@ -66,7 +66,7 @@ def find_failing_plans(
             if name in only or (not only and cli._is_rare(variants[name].variant)):
                 saved_path = results / f"shrinking/{name}.yaml"
                 plan = build.load_plan(saved_path) if saved_path.exists() else None
-                if plan is None or not search.run_trial(plan, plan.seed, 0, 0).accused_by:
+                if plan is None or not search.run_trial(plan, plan.seed, 0, 0).failed_check:
                     plans = cli._to_fuzz_job(
                         job, variants, [*map(cli._load_sim_plan, plan_names)]
                     ).plans

@@ -198,10 +198,10 @@ def test_rare_bug_is_detected_black_box_while_correct_store_passes(
     for seed in dict.fromkeys((known_seed, *range(MAX_EXTRA_SEEDS))):
         with monkeypatch.context() as patch:
             patch.setattr(RaftStore, "invariants", lambda _: NullInvariantChecker())
-            if not run_trial(buggy, seed, 0, 0).accused_by:
+            if not run_trial(buggy, seed, 0, 0).failed_check:
                 continue
         trial = run_trial(correct, seed, 0, 0)
-        assert not trial.accused_by, f"false positive with seed {seed}: {trial.cause}"
+        assert not trial.failed_check, f"false positive with seed {seed}: {trial.message}"
         if not trial.unknown:
             return
     pytest.fail("no seed exposes the bug and also passes on the correct store")

@@ -116,7 +116,7 @@ def test_rare_bug_is_detected_black_box_while_correct_system_passes(
     with monkeypatch.context() as patch:
         for system in (Craq, BundledZooKeeper):
             patch.setattr(system, "invariants", lambda self: NullInvariantChecker())
-        seed = next((seed for seed in SEEDS if run_trial(buggy, seed, 0, 0).accused_by), None)
+        seed = next((seed for seed in SEEDS if run_trial(buggy, seed, 0, 0).failed_check), None)
     assert seed is not None, "no seed exposes the bug"
     correct = run_trial(load_plan(settings), seed, 0, 0)
-    assert (correct.cause, correct.unknown) == ("", False)
+    assert (correct.message, correct.unknown) == ("", False)

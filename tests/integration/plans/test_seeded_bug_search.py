@@ -37,7 +37,7 @@ def short_plan(name: str, **fields: object) -> Plan:
 def make_trials(*hit_positions: int) -> list[BugTrial]:
     """Build one search per argument, which finds the bug in that trial (counted from 1)."""
     return [
-        BugTrial(c, n, "p", n, 1.0, accused_by="linearizable" if n + 1 == last else "")
+        BugTrial(c, n, "p", n, 1.0, failed_check="linearizable" if n + 1 == last else "")
         for c, last in enumerate(hit_positions)
         for n in range(last)
     ]
@@ -45,14 +45,14 @@ def make_trials(*hit_positions: int) -> list[BugTrial]:
 
 def test_failing_trial_names_the_checker_that_detected_it() -> None:
     plan = short_plan("toy-split-brain", expect={}, time_limit=12 * SECOND)
-    hit = next(t for seed in range(20) if (t := search.run_trial(plan, seed, 0, 0)).accused_by)
-    assert hit.accused_by == "linearizable"
-    assert hit.cause and hit.ok > 0 and hit.cpu_s > 0
+    hit = next(t for seed in range(20) if (t := search.run_trial(plan, seed, 0, 0)).failed_check)
+    assert hit.failed_check == "linearizable"
+    assert hit.message and hit.ok > 0 and hit.cpu_s > 0
 
 
 def test_passing_trial_reports_no_violation() -> None:
     trial = search.run_trial(short_plan("craq-kill-tail", nemesis=()), 1, 0, 0)
-    assert (trial.accused_by, trial.unknown) == ("", False)
+    assert (trial.failed_check, trial.unknown) == ("", False)
 
 
 def test_node_crash_is_a_violation_unless_raised_by_seeded_bug_code(
@@ -61,9 +61,9 @@ def test_node_crash_is_a_violation_unless_raised_by_seeded_bug_code(
     plan = short_plan("toy-split-brain")
     system = replace(plan.system, name=f"{__name__}:Crashing", options={})
     trial = search.run_trial(replace(plan, system=system), 1, 0, 0)
-    assert trial.accused_by == "invariants"
-    assert "n1 exited unexpectedly with KeyError in " in trial.cause
-    assert "Broken.start, line " in trial.cause and ": 'a node broke'" in trial.cause
+    assert trial.failed_check == "invariants"
+    assert "n1 exited unexpectedly with KeyError in " in trial.message
+    assert "Broken.start, line " in trial.message and ": 'a node broke'" in trial.message
     exec("def start(self, *_): raise KeyError", namespace := {"__name__": "bench.bugs.toy"})
     monkeypatch.setattr(Broken, "start", namespace["start"])
     with pytest.raises(AssertionError, match="the seeded bug's own code crashed"):
