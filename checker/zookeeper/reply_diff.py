@@ -202,7 +202,7 @@ def _diff_stat(path: str, actual: Any, expected: Mapping[str, Any]) -> Iterator[
     elif actual != expected:
         for name, value in actual.items():
             if name in expected and not _stat_field_matches(name, value, expected[name]):
-                message = f"had {name} {_format_stat_field(name, value)} of {path}, when it was "
+                message = f"had {name} {_format_stat_field(name, value)} for {path} instead of "
                 kind = CHILDREN if name in CHILD_STAT_FIELDS else ""
                 yield ReplyDifference(
                     message + _format_stat_field(name, expected[name]),

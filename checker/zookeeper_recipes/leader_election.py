@@ -101,10 +101,9 @@ def _find_older_leaders(terms: TenureSequence) -> Iterator[Violation]:
     for new, old in find_regressions(with_zxid, lambda term: term.token):
         a, b, high, low = new.acquire, old.acquire, format_zxid(new.token), format_zxid(old.token)
         message = (
-            f"{format_process(b)} with token {low} was the first in line {format_at_zxid(b)}, and "
-            "so in line all "
-            f"along, though {format_process(a)} with the newer token {high} had led since zxid "
-            f"{format_zxid(a.position)}"
+            f"{format_process(b)} was elected {format_at_zxid(b)} with token {low}, although "
+            f"{format_process(a)} had been elected at zxid {format_zxid(a.position)} with the "
+            f"newer token {high}; the older candidate must lead first"
         )
         edges = (zxid_edge(a, b, "zxid"), make_edge(b, a, "token", f"{low} is below {high}"))
         yield Violation(OLDER_LEADER_ELECTED, message, b, (a,), edges)

@@ -88,7 +88,7 @@ def test_leader_whose_znode_is_older_than_an_earlier_leaders_is_invalid():
     older = [lead(0, 9, 0, 5, held_zxid=11), write(10, 12, 0, 1, 12)]
     result = check_leader(*older, lead(1, 2, 1, 7, held_zxid=8))
     assert result.data["violations"] == {OLDER_LEADER_ELECTED.name: 1}
-    assert "process 0 with token 1:5 was the first in line at zxid 1:11" in str(result.message)
+    assert "process 0 was elected at zxid 1:11 with token 1:5" in str(result.message)
 
 
 def test_two_leaders_at_same_zxid_are_invalid():
