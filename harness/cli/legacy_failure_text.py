@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import cast
 
-from weaklink.harness.base.crash_report import find_fatal_error
+from weaklink.harness.base.crash_log_parser import find_fatal_error
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorFields, ErrorInfo, UserError, truncate_middle
 from weaklink.harness.contracts.checker import Verdict

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from pathlib import PurePath
 
-from weaklink.harness.base.crash_report import find_fatal_error
+from weaklink.harness.base.crash_log_parser import find_fatal_error
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorFields, ErrorInfo, is_internal_name

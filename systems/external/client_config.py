@@ -15,15 +15,15 @@ from weaklink.systems.external.clients.http import HttpClientFactory, check_http
 from weaklink.systems.external.clients.jsonl_process import JsonlClientFactory
 from weaklink.systems.external.clients.outcome import ClassifyingClientFactory, ClientFactory
 from weaklink.systems.external.clients.redis import RedisClientFactory
+from weaklink.systems.external.clients.request_rendering import (
+    ClientOperation,
+    check_placeholders,
+    example_placeholders,
+)
 from weaklink.systems.external.clients.sql import (
     SqlClientFactory,
     SqlClientOptions,
     check_statements,
-)
-from weaklink.systems.external.clients.template import (
-    ClientOperation,
-    check_placeholders,
-    example_placeholders,
 )
 from weaklink.systems.external.clients.text_protocol import (
     TextClientFactory,

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 from weaklink.harness.contracts.external_system import NodeAddress, NodeAddresses
 from weaklink.harness.history.node_state import NodeId
-from weaklink.systems.external.clients.template import node_placeholders, render_text
+from weaklink.systems.external.clients.request_rendering import node_placeholders, render_text
 
 PlaceholderValues = Mapping[str, Any]
 REPEAT_PLACEHOLDER = re.compile(r"\{(each_peer|each_member)\}")

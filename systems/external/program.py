@@ -59,14 +59,14 @@ from weaklink.systems.external.bootstrap import BootstrapTasks, run_local_comman
 from weaklink.systems.external.client_config import find_keyless_operations, make_client_factory
 from weaklink.systems.external.clients.http import check_http_requests, render_request
 from weaklink.systems.external.clients.http_transport import NodeHttpConnection
-from weaklink.systems.external.clients.sql import SqlClientFactory
-from weaklink.systems.external.clients.template import (
+from weaklink.systems.external.clients.request_rendering import (
     check_placeholders,
     get_json_path,
     node_placeholders,
     pair_with_paths,
     render_text,
 )
+from weaklink.systems.external.clients.sql import SqlClientFactory
 from weaklink.systems.external.placeholders import NodePlaceholders, render_argv
 from weaklink.systems.external.program_options import HealthcheckOptions, ProgramOptions
 

@@ -27,8 +27,8 @@ from weaklink.harness.history.op import OK, Op, invoke
 from weaklink.systems.external.client_config import ClientOptions, make_client_factory
 from weaklink.systems.external.clients.http import render_request
 from weaklink.systems.external.clients.http_transport import NodeHttpConnection
+from weaklink.systems.external.clients.request_rendering import BASE64_SUFFIX, render_value
 from weaklink.systems.external.clients.sql import SqlClientFactory
-from weaklink.systems.external.clients.template import BASE64_SUFFIX, render_value
 
 KeyValuePairs = tuple[tuple[int, int], ...]  # keys and values
 

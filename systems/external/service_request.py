@@ -27,17 +27,17 @@ from weaklink.systems.external.clients.http import (
 from weaklink.systems.external.clients.http_transport import NodeHttpConnection
 from weaklink.systems.external.clients.outcome import DefiniteFailureError, IndeterminateError
 from weaklink.systems.external.clients.redis import RedisClientFactory
-from weaklink.systems.external.clients.sql import (
-    SqlClientFactory,
-    SqlClientOptions,
-    check_statements,
-)
-from weaklink.systems.external.clients.template import (
+from weaklink.systems.external.clients.request_rendering import (
     check_placeholders,
     get_json_path,
     op_placeholders,
     render_text,
     render_value,
+)
+from weaklink.systems.external.clients.sql import (
+    SqlClientFactory,
+    SqlClientOptions,
+    check_statements,
 )
 
 QUERY_TIMEOUT_S = 5.0  # The time limit of a property's HTTP query.

@@ -56,7 +56,7 @@ from weaklink.harness.history.op import OK, invoke
 from weaklink.harness.plan.renames import RENAMED_TARGETS
 from weaklink.systems import EXTERNAL_SYSTEMS
 from weaklink.systems.external.clients.outcome import ClassifyingClient, WrittenStrings
-from weaklink.systems.external.clients.template import READ_OPERATIONS, pair_with_paths
+from weaklink.systems.external.clients.request_rendering import READ_OPERATIONS, pair_with_paths
 from weaklink.systems.external.program import ProgramSystem
 from weaklink.systems.external.service_options import (
     AnyDatabaseService,

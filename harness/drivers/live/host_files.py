@@ -11,7 +11,7 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
-from weaklink.harness.base.crash_report import SEARCHED_BYTES, find_fatal_error
+from weaklink.harness.base.crash_log_parser import SEARCHED_BYTES, find_fatal_error
 from weaklink.harness.base.errors import truncate_middle
 
 TAIL_BYTES = 64 << 10  # How much of a log is read to find its last lines.

@@ -28,7 +28,7 @@ from weaklink.systems.external.clients.outcome import (
     IndeterminateError,
     raise_if_rejected,
 )
-from weaklink.systems.external.clients.template import (
+from weaklink.systems.external.clients.request_rendering import (
     READ_OPERATIONS,
     TAKE_OPERATIONS,
     check_placeholders,

@@ -17,7 +17,7 @@ import h11
 import httpx
 
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.systems.external.clients.template import render_text
+from weaklink.systems.external.clients.request_rendering import render_text
 
 READ_CHUNK_BYTES = 1 << 16
 DEFAULT_HEADERS = {  # The same as httpx sends.

@@ -22,7 +22,7 @@ from weaklink.harness.contracts.requests import CommandArgv
 from weaklink.harness.drivers.live.hosts.child_env import start_command
 from weaklink.harness.history.op import Op, ok
 from weaklink.systems.external.clients.outcome import DefiniteFailureError, IndeterminateError
-from weaklink.systems.external.clients.template import (
+from weaklink.systems.external.clients.request_rendering import (
     READ_OPERATIONS,
     node_placeholders,
     op_placeholders,

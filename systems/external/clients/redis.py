@@ -17,7 +17,7 @@ from weaklink.harness.contracts.external_system import (
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ok
 from weaklink.systems.external.clients.outcome import DefiniteFailureError, raise_if_rejected
-from weaklink.systems.external.clients.template import (
+from weaklink.systems.external.clients.request_rendering import (
     READ_OPERATIONS,
     TAKE_OPERATIONS,
     op_placeholders,

@@ -27,7 +27,7 @@ from weaklink.systems.external.clients.outcome import (
     DefiniteFailureError,
     raise_if_rejected,
 )
-from weaklink.systems.external.clients.template import (
+from weaklink.systems.external.clients.request_rendering import (
     PLACEHOLDER_PATTERN,
     READ_OPERATIONS,
     TAKE_OPERATIONS,

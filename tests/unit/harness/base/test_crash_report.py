@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from weaklink.harness.base.crash_report import find_fatal_error
+from weaklink.harness.base.crash_log_parser import find_fatal_error
 from weaklink.harness.drivers.live.host_files import inspect_log
 
 GO = "\ngoroutine 7 [running]:\nmain.(*T).g(0x1)\n\t/a/main.go:19 +0x1d\n" * 60
