@@ -291,7 +291,7 @@ class RevisionGapFiller:
         evidence = timeline.possible_writers.get(revision) or timeline.readers.get(revision) or []
         if observed:
             message += (
-                ", in which a watch observed "
+                ", in which clients observed "
                 f"{' and '.join(sorted(format_change(*item) for item in observed))}"
             )
         elif not evidence:  # Cite whatever shows that the store passed this revision.

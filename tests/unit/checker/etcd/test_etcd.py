@@ -119,7 +119,7 @@ SEEDED_VIOLATIONS: list[tuple[str, Callable[[list[Json], Json], object]]] = [
      lambda ops, _: ops[0].update(Call=16, Return=17)),
     ("revision: two writes got revision 2",
      lambda ops, _: ops.append(ops[1] | {"Input": put_request("x", "9")})),
-    ('revision: no request can have created revision 3, in which a watch observed put '
+    ('revision: no request can have created revision 3, in which clients observed put '
      '"a" = "2" and put "b" = "2"',
      lambda ops, _: ops.pop(2)),
     ("revision: revision 5 was read while the store was at 4",
