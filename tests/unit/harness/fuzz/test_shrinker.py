@@ -120,7 +120,7 @@ def find_failing_plan(bug: str, workload: str) -> Plan:
     }
     plan |= {"time_limit": "4s", "recovery_time": "1s", "rate": 80}
     plans = (load_plan(plan | {"seed": seed}) for seed in range(20))
-    return next(plan for plan in plans if run_trial(plan, plan.seed, 0, 0).accused_by)
+    return next(plan for plan in plans if run_trial(plan, plan.seed, 0, 0).failed_check)
 
 
 @pytest.mark.parametrize(
