@@ -21,7 +21,7 @@ import http.server, json, os, sys
 from urllib.parse import quote
 
 token = os.environ["KEY"]
-print("starting with", sys.argv, repr(token), quote(token), open("app.conf").read(), flush=True)
+print("starting with", sys.argv[3], repr(token), quote(token), open("app.conf").read(), flush=True)
 print("x" * 235, token, "y" * 500, flush=True)
 with open(sys.argv[2] + "/db", "wb") as file:
     file.write(b"\\0\\1" + token.encode() + b"\\2")
