@@ -249,7 +249,9 @@ def _measure_sharding(runner: ExperimentRunner) -> ClaimMeasurement:
         note="The experiment checks that each reply comes from the chain to which the manager "
         f"assigned the key. Its {len(move_runs) + len(txn_runs)} runs with faults include key "
         "migrations, partitions, kills, "
-        "pauses and lossy links. For throughput, an update takes an arbitrary 5 ms at "
+        "pauses and lossy links. "
+        "In the throughput measurement, an update takes"
+        " an arbitrary 5 ms at "
         "each node; the claim is only that throughput doubles with the number of chains.",
         data={"writes_per_s": rates, "moves": moves},
     )
@@ -290,7 +292,7 @@ CLAIMS = (
     PaperClaim(
         "chain-order",
         LECTURE,
-        "lecture claim 8; Chain Replication 2",
+        "claim 8 from MIT's 6.824 lectures, and section 2 of the Chain Replication paper",
         "Writes travel from the head to the tail, which commits and replies. The head sends each "
         "write once.",
         ("chain-order", "messages-chain", "messages-raft"),
@@ -299,7 +301,7 @@ CLAIMS = (
     PaperClaim(
         "chain-recovery",
         LECTURE,
-        "lecture claim 9; Chain Replication 3",
+        "claim 9 from MIT's 6.824 lectures, and section 3 of the Chain Replication paper",
         "Committed writes survive on every node. Uncommitted writes are on a prefix of the chain.",
         ("craq-kill-head", "craq-kill-middle", "craq-kill-tail", "craq-kill-slow"),
         _measure_recovery,
@@ -307,7 +309,7 @@ CLAIMS = (
     PaperClaim(
         "craq-reads",
         LECTURE,
-        "lecture claim 10; CRAQ 2.3",
+        "claim 10 from MIT's 6.824 lectures, and section 2.3 of the CRAQ paper",
         "Any CRAQ replica serves reads, and the reads are still linearizable.",
         ("craq-reads", "craq-partition", "craq-hot-keys", "craq-storm"),
         _measure_read_distribution,
@@ -315,7 +317,7 @@ CLAIMS = (
     PaperClaim(
         "configuration-manager",
         LECTURE,
-        "lecture claim 11; Chain Replication 3",
+        "claim 11 from MIT's 6.824 lectures, and section 3 of the Chain Replication paper",
         "Neither chain replication nor CRAQ tolerates partitions without an external service "
         "that decides membership.",
         ("toy-split-brain", "craq-old-tail", "chain-partition", "craq-deposed", "craq-managers"),
@@ -324,7 +326,7 @@ CLAIMS = (
     PaperClaim(
         "sharding",
         LECTURE,
-        "lecture claim 12; CRAQ 3",
+        "claim 12 from MIT's 6.824 lectures, and section 3 of the CRAQ paper",
         "The configuration manager shards keys across many chains.",
         ("shards", "shards-throughput", *MOVE_PLANS, *TRANSACTION_PLANS),
         _measure_sharding,

@@ -120,12 +120,13 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
         and spread < 1.1,
         note="The experiment uses the paper's times (section 5.1) and its 25 clients. The "
         "paper gives no numbers for this figure, so the results are compared with its "
-        "text. The dashed lines show the capacity of the busiest server. Weak chain is "
-        "CRAQ with `read_mode: eventual` and round-robin reads. Primary/backup is the bundled "
-        "`toy` system with all requests sent to the primary; it runs ten times as fast as the "
-        "paper's system (see the plan `cr-throughput-primary`). Weak primary/backup, which the "
-        "paper found equal "
-        "to weak chain, is not implemented.",
+        "text. The dashed lines show the capacity of the busiest server. "
+        "A *weak* system serves possibly stale reads from any node.\n\n"
+        "For the weak chain, we use CRAQ with `read_mode: eventual` and round-robin "
+        "reads. For primary/backup, we use the bundled `toy` system, and send all "
+        "requests to the primary. The `toy` system runs ten times as fast as the "
+        "paper's system (see the plan `cr-throughput-primary`). We did not implement "
+        "weak primary/backup, which performed like the weak chain in the paper.",
         plots=("cr-throughput.png",),
         data={f"{name} {n}": rates for (name, n), rates in measured.items()},
     )
@@ -231,16 +232,22 @@ def _measure_outage(runner: ExperimentRunner) -> ClaimMeasurement:
         note="Time is measured in message delays: every message takes the same time to arrive, "
         "and processing takes no time. Delays are counted "
         "from the manager's broadcast of the new chain, and are the same for "
-        f"{len(SEEDS)} seeds. If the tail fails, the outage lasts until clients with pending "
-        "updates receive the new tail's reply. If the head fails, it takes one measured delay to "
-        "notify the new head, and one for a "
-        "redirect to reach a client. The paper's master notifies all clients, but our "
-        "manager does not, so a client of the failed head tries another node only after "
-        "a quarter of its timeout. If a middle node fails, the paper counts the four messages of "
-        "its "
-        "figure 3 (master, successor, master, predecessor, successor). Our protocol "
+        f"{len(SEEDS)} seeds. "
+        "The manager is the service that reconfigures the chain; the paper calls it the"
+        " master.\n\n"
+        "If the tail fails, the outage lasts until clients with pending updates receive"
+        " the new tail's reply.\n\n"
+        "If the head fails, notifying the new head takes one message delay, and "
+        "redirecting a client takes another. Unlike the paper's master, our "
+        "configuration manager does not notify clients. A client of the failed head "
+        "therefore tries another node only after a quarter of its timeout.\n\n"
+        "If a middle node fails, the paper counts four messages (its figure 3): from "
+        "the master to the failed node's successor, back to the master, to the "
+        "predecessor, and to the successor. "
+        "Our protocol "
         f"needs {phases['middle']['caught_up']:g}, because the successor contacts its "
-        "predecessor directly; the fourth delay is the reply to the waiting client.",
+        "predecessor directly. The reply to the waiting client adds a fourth message "
+        "delay.",
         plots=("cr-outage.png",),
         data=phases,
     )
@@ -328,7 +335,7 @@ CLAIMS = (
     PaperClaim(
         "cr-latency",
         FIGURE,
-        "Chain Replication 5.1",
+        "section 5.1 of the Chain Replication paper",
         "The latency of an update and a query in an otherwise idle chain of three nodes.",
         ("cr-latency",),
         _measure_latency,
@@ -336,7 +343,7 @@ CLAIMS = (
     PaperClaim(
         "cr-outage",
         FIGURE,
-        "Chain Replication 3, 4",
+        "sections 3 and 4 of the Chain Replication paper",
         "How long clients wait after the master detects a server failure.",
         tuple(f"cr-outage-{role}" for role in PAPER_OUTAGE_DELAYS),
         _measure_outage,
@@ -344,8 +351,9 @@ CLAIMS = (
     PaperClaim(
         "cr-throughput",
         FIGURE,
-        "Chain Replication figure 4",
-        "Throughput by update ratio for chain, primary/backup and weak chain.",
+        "figure 4 of the Chain Replication paper",
+        "How throughput depends on the fraction of updates in chain replication, in "
+        "primary/backup, and in a weak chain, which allows stale reads.",
         tuple(plan for plan, _, _ in SYSTEMS.values()),
         _measure_throughput,
     ),

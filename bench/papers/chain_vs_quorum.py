@@ -299,7 +299,7 @@ CLAIMS = (
     PaperClaim(
         "messages",
         FIGURE,
-        "lecture claim 8; Raft vs chain",
+        "claim 8 from MIT's 6.824 lectures, which compares Raft with chain replication",
         "Messages per write at a Raft leader and at the nodes of a chain.",
         tuple(MESSAGE_PLANS.values()),
         _measure_messages,
@@ -307,7 +307,7 @@ CLAIMS = (
     PaperClaim(
         "slow-node",
         FIGURE,
-        "lecture claim 13; Raft vs chain",
+        "claim 13 from MIT's 6.824 lectures, which compares Raft with chain replication",
         "The effect of one node that is ten times slower on a chain and on a quorum system.",
         tuple(plan for plan, _ in SLOW_NODE_PLANS.values()),
         _measure_slow_node,
@@ -315,8 +315,9 @@ CLAIMS = (
     PaperClaim(
         "three-systems",
         FIGURE,
-        "lectures; CRAQ, Raft and ZooKeeper side by side",
-        "CRAQ, Raft's store and the ZooKeeper-like service with sync reads on one workload.",
+        "MIT's 6.824 lectures, which cover all three systems",
+        "This experiment runs one workload on three systems: CRAQ, a Raft key-value "
+        "store, and the ZooKeeper-like service with a sync before each read.",
         (*COMPARISON_PLANS.values(), *(plan for plan, _ in MESSAGE_COUNT_PLANS.values())),
         _compare_systems,
     ),

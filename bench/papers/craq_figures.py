@@ -70,11 +70,15 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
         how=SERVICE_TIMES,
         holds=all(abs(speedups[chain] / n - 1) <= TOLERANCE for chain, n in TARGET_SPEEDUPS.items())
         and max(writes.values()) <= 1.02 * writes["CRAQ-3"],
-        note="The input is a service time of 48.7 us per read, from the paper's CR-3. The "
-        "speedups follow from the protocol, and must be within 5 % of 2.9, 4.8 and 6.8. "
-        "The service time of a write is calibrated to CRAQ-3's 5,514 writes per second, "
-        "so the experiment shows only that write throughput does not grow with the "
-        "chain. In the paper it falls by 18 % from three nodes to seven, which our "
+        note="The input is a service time of 48.7 us per read, "
+        "derived from the paper's plain chain of three nodes. CRAQ's read speedups over"
+        " that chain follow from the protocol. With 3, 5 and 7 nodes, they must be "
+        "within 5 % of 2.9, 4.8 and 6.8.\n\n"
+        "The service time of a write is calibrated to the paper's 5,514 writes per "
+        "second for CRAQ with three nodes. The experiment therefore shows only that "
+        "write throughput does not grow with the chain. In the paper, write throughput "
+        "falls"
+        " by 18 % from three nodes to seven, which our "
         "service times do not model.",
         plots=("craq-figure-5.png",),
         data={"reads": reads, "writes": writes, "times": speedups},
@@ -159,15 +163,20 @@ def _measure_mixed_load(runner: ExperimentRunner) -> ClaimMeasurement:
         and _is_within_tolerance(dirty, PAPER_DIRTY_FRACTION)
         and all(a.reads >= b.reads for a, b in pairwise(measured)),
         note="The results must be within 10 % of the paper's. The service time of a read, "
-        "48.7 us, comes from the paper. Three inputs are calibrated to figure 8: a version query "
-        "takes the tail 0.19 times as long as a read, the reply takes the querying node 26 us, "
-        "and each node has 100 readers. Queueing delays determine the "
-        "write rate at which the object is almost always dirty, so the horizontal "
-        "position of the curve and its end (250 writes per second) depend on this "
-        "calibration. The other results follow from the protocol: the fractions of clean and "
-        "dirty reads match the paper's, as does the total, and throughput approaches twice that "
-        "of the "
-        "plain chain. The object size (500 bytes) is modeled only through the service "
+        "48.7 us, comes from the paper. "
+        "Three inputs are calibrated to the paper's figure 8. The tail processes a "
+        "version query in 0.19 times the time of a read, the querying node processes "
+        "the reply in 26 us, and each node has 100 readers.\n\n"
+        "An object is *dirty* while it has an uncommitted write, and *clean* otherwise."
+        " The write rate at which the object is almost always dirty depends on queueing"
+        " delays, and therefore on the calibrated service times. The calibration thus "
+        "determines the horizontal position of the plotted curve, which ends at 250 "
+        "writes per second.\n\n"
+        "The remaining results follow from the protocol, not from calibration. The "
+        "total read throughput and its fractions of clean and dirty reads match the "
+        "paper's. At high write rates, read throughput approaches twice that of the "
+        "plain chain."
+        " The object size (500 bytes) is modeled only through the service "
         "times.",
         plots=("craq-figure-6-8.png",),
         data={"craq": measured, "plain": plain},
@@ -268,11 +277,15 @@ def _measure_latency(runner: ExperimentRunner) -> ClaimMeasurement:
         holds=_has_expected_order(medians, calls),
         note="Only the order of the medians must match. The network latency of 0.22 ms is "
         "calibrated to a clean read, and the service times are those of figures 5 and "
-        "8. A dirty read takes twice as long because the protocol adds a round trip. "
-        "Our writes are faster than the paper's, and their latency grows less with the length of "
+        "8. A dirty read takes twice as long because the protocol "
+        "adds a round trip to the tail.\n\n"
+        "Our writes are faster"
+        " than the paper's, and their latency grows less with the length of "
         "the chain. Our tail "
-        "replies directly to the client, as in chain replication, so a write crosses "
-        "the network n + 1 times. The paper's 2.05 and 4.51 ms suggest that its replies "
+        "replies directly to the client, as in chain replication, "
+        "so a write to a chain of n nodes crosses the network n + 1 times. The paper's "
+        "write latencies, 2.05 and 4.51 ms, suggest"
+        " that its replies "
         "travel back up the chain.",
         plots=("craq-figure-9.png",),
         data={"medians_ms": medians},
@@ -389,14 +402,20 @@ def _measure_node_failure(runner: ExperimentRunner) -> ClaimMeasurement:
         holds=all(abs(loss * n - 1) <= TOLERANCE for n, loss in loss_during.items())
         and all(abs(loss) <= 0.02 for loss in loss_after.values())
         and all(500 <= stall <= 1200 for stall in write_stalls.values()),
-        note="A node is killed at 2 s, restarts at 4 s, and rejoins as the tail. Service "
-        "times are ten times those of figures 5 and 8, which does not affect the "
-        "ratios. Clients of the failed node try another after half a second. The "
-        "manager suspects a node after 0.5 s of silence, and removes it when its lease "
-        "has expired (0.6 s, plus 10 % and 50 ms). Writes therefore stall for about 0.7 "
+        note="A node is killed at 2 s, restarts at 4 s, and rejoins as the tail. "
+        "Service times are ten times those fitted to figures 5 and 8 of the CRAQ paper,"
+        " which does not affect the throughput ratios. Clients of the failed node try "
+        "another node after half a second.\n\n"
+        "The configuration manager suspects a node after 0.5 s of silence. It removes "
+        "the node after waiting for the node's 0.6 s lease to expire, with a safety "
+        "margin of 10 % plus 50 ms."
+        " Writes therefore stall for about 0.7 "
         "s, plus the clients' retry delay if the head failed. Meanwhile, reads use the "
-        "capacity that writes would have used. The loss must be within 5 % of 1/C, and "
-        "writes must resume after 0.5 to 1.2 s. The paper uses different timeouts.",
+        "capacity that writes "
+        "would have used.\n\n"
+        "For the claim to hold, a chain of C nodes must lose 1/C of its read "
+        "throughput, within 5 %. Writes must also"
+        " resume after 0.5 to 1.2 s. The paper uses different timeouts.",
         plots=("craq-figure-10-12.png",),
         data={
             "reads_lost": loss_during,
@@ -449,7 +468,7 @@ CLAIMS = (
     PaperClaim(
         name="craq-figure-5",
         kind=FIGURE,
-        source="CRAQ, figure 5",
+        source="figure 5 of the CRAQ paper",
         statement="Read throughput grows with chain length in CRAQ, but not in plain chain "
         "replication. Write throughput does not grow.",
         plans=(THROUGHPUT_PLAN,),
@@ -458,18 +477,20 @@ CLAIMS = (
     PaperClaim(
         name="craq-figure-6-8",
         kind=FIGURE,
-        source="CRAQ, figures 6 and 8",
-        statement="As the write rate to one object rises, read throughput falls from three "
-        "times that of a plain chain toward twice, because a version query costs "
-        "the tail less than a read.",
+        source="figures 6 and 8 of the CRAQ paper",
+        statement="Without writes, CRAQ serves three times as many reads as a plain chain. As the"
+        " write rate to one object rises, this ratio falls toward two. CRAQ stays ahead"
+        " because a version query costs the tail less than a read.",
         plans=(MIXED_PLAN,),
         measure=_measure_mixed_load,
     ),
     PaperClaim(
         name="craq-figure-9",
         kind=FIGURE,
-        source="CRAQ, figure 9",
-        statement="A clean read is faster than a dirty read, which is faster than a write. A "
+        source="figure 9 of the CRAQ paper",
+        statement="A clean read (of an object without uncommitted writes) is faster than a dirty "
+        "read (which must query the tail). Both are faster than a write."
+        " A "
         "write waits for the whole chain.",
         plans=(LATENCY_PLAN,),
         measure=_measure_latency,
@@ -477,7 +498,7 @@ CLAIMS = (
     PaperClaim(
         name="craq-figure-9-live",
         kind=FIGURE,
-        source="CRAQ, figure 9",
+        source="figure 9 of the CRAQ paper",
         statement="Clean reads, dirty reads and writes have the same latency order with real "
         "processes.",
         plans=(LIVE_PLAN,),
@@ -487,7 +508,7 @@ CLAIMS = (
     PaperClaim(
         name="craq-figure-10-12",
         kind=FIGURE,
-        source="CRAQ, figures 10 to 12",
+        source="figures 10 to 12 of the CRAQ paper",
         statement="A node failure costs that node's share of the reads until it rejoins. "
         "Writes stall until the failure is detected.",
         plans=(FAILURE_PLAN,),

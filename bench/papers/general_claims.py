@@ -49,8 +49,9 @@ def _measure_linearizability(runner: ExperimentRunner) -> ClaimMeasurement:
         holds=all_have_verdict(runs, "linearizable")
         and all_have_verdict(stale_runs, "linearizable", Verdict.INVALID),
         note="The claim is the definition of linearizability. The experiment shows that CRAQ and "
-        "Raft satisfy it, and that ZooKeeper's plain reads do not. The checker reported this as "
-        "ZooKeeper's first anomaly: "
+        "Raft satisfy it, and that ZooKeeper's plain reads do not. "
+        "In ZooKeeper, a read returned a value that had already been overwritten. The "
+        "checker's message was: "
         f"{stale_runs[0].checks['linearizable'].message}.",
     )
 
@@ -131,7 +132,7 @@ LINEARIZABILITY_CLAIMS = (
     PaperClaim(
         "linearizable",
         LECTURE,
-        "lecture claim 1",
+        "claim 1 from MIT's 6.824 lectures",
         "All operations have a total order that is consistent with real time.",
         ("craq-partition", "raft-partition", "zookeeper-stale-reads"),
         _measure_linearizability,
@@ -141,7 +142,7 @@ SLOW_REPLICA_CLAIMS = (
     PaperClaim(
         "slow-replica",
         LECTURE,
-        "lecture claim 13",
+        "claim 13 from MIT's 6.824 lectures",
         "One slow replica delays every chain write, but a quorum system does not wait for it.",
         tuple(SLOW_REPLICA_PLANS.values()),
         _measure_slow_replica,

@@ -54,12 +54,15 @@ def _measure_chain_recovery(runner: ExperimentRunner) -> ClaimMeasurement:
             run.verdict(name) == "valid"
             for name in ("linearizable", "node-crashes", "faults-applied")
         ),
-        note="A stall is the longest time without an ok response around each kill, including "
-        "any pauses of the machine. The manager suspects a node after 0.5 s, and "
+        note="For each kill, the stall is measured as the longest time without a successful "
+        "response. It includes any pauses of the test machine."
+        " The manager suspects a node after 0.5 s, and "
         "reconfigures the chain when the node's lease has expired (0.6 s plus a margin "
         "for clock drift). Other nodes keep serving reads, except for keys with a "
-        "pending update when the tail fails. While the writers wait, the offered load "
-        "of 300 operations per second consists of reads. The history is linearizable.",
+        "pending update when the tail fails. "
+        "The clients send 300 operations per second, all of which are reads while the "
+        "writers are blocked."
+        " The history is linearizable.",
         plots=("live-kill.png",),
         data=stalls,
     )
@@ -232,7 +235,7 @@ CLAIMS = (
     PaperClaim(
         "live-recovery",
         FIGURE,
-        "Chain Replication 5.3; CRAQ figures 10-12",
+        "section 5.3 of the Chain Replication paper, and figures 10 to 12 of the CRAQ paper",
         "The head, middle and tail are killed under load: reads continue, and writes stall and "
         "then resume.",
         ("live-kill",),
@@ -242,8 +245,9 @@ CLAIMS = (
     PaperClaim(
         "live-slow-replica",
         FIGURE,
-        "lecture claim 13; Raft vs chain",
-        "One slow replica in a chain and in a quorum system, with real processes.",
+        "claim 13 from MIT's 6.824 lectures, which compares Raft with chain replication",
+        "This experiment uses real processes to measure how one slow replica affects a "
+        "chain and a quorum system.",
         tuple(SLOW_REPLICA_PLANS.values()),
         _measure_slow_replica,
         live=True,
@@ -251,7 +255,7 @@ CLAIMS = (
     PaperClaim(
         "live-zookeeper",
         FIGURE,
-        "ZooKeeper figure 8",
+        "figure 8 of the ZooKeeper paper",
         "Throughput of real servers while a follower and the leader fail.",
         ("live-zookeeper",),
         _measure_zookeeper_failover,

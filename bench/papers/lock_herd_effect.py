@@ -104,7 +104,7 @@ CLAIMS = (
     PaperClaim(
         name="lock-counts",
         kind=FIGURE,
-        source="ZooKeeper 2.4 (the recipes); lectures",
+        source="the lock recipes in section 2.4 of the ZooKeeper paper, and MIT's 6.824 lectures",
         statement="With n contending clients, a simple lock needs O(n²) messages, and a "
         "sequential lock O(n).",
         plans=tuple(PLANS.values()),

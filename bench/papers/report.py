@@ -32,8 +32,11 @@ experiment, run `python -m bench.papers NAME`.
 The tables use the papers' notation. *t* and *C* both denote the length of a chain, *N* is the
 number of nodes, and *n* is the number of clients. *CR-3* is a three-node chain that uses plain
 chain replication, and *CRAQ-3* is a three-node chain that uses CRAQ.
-A *weak chain* serves possibly stale reads from any node. In the
-*source* column, a number after the name of a paper is a section.
+A *weak chain* serves possibly stale reads from any node.
+
+The *source* column cites a paper, or the lectures on ZooKeeper and CRAQ in MIT's distributed
+systems course, 6.824. We took thirteen claims from these lectures, and numbered them in the order
+of the first table below.
 
 The *method* column has these values:
 
@@ -49,6 +52,10 @@ DETAILS_INTRO = """\
 This page describes the setup and pass criteria of each experiment in
 [Reproducing papers and lectures](../papers.md), which has the results.
 
+Each experiment tests a claim from a paper, or from the lectures on ZooKeeper and CRAQ in MIT's
+distributed systems course, 6.824. We took thirteen claims from these lectures, and numbered them
+in the order of [this table](../papers.md#claims-from-the-lectures).
+
 ## Service times
 
 A service time is the simulated time that a node needs to process a message. Some service times are
@@ -58,20 +65,22 @@ If a service time was fitted to a number in a paper, reproducing that number pro
 evidence is in the other results: how they scale with the number of nodes, where curves cross, and
 which operations wait.
 
-- *Chain Replication* (cr-...) uses the paper's times: 5 ms per query, 50 ms per update, 20 ms per
-  object difference, and 1 ms per message.
-- *CRAQ*:
-    - 48.7 us per read, because one node serves 20,552 reads per second (figure 5, CR-3);
+- The experiments whose names start with `cr-` use the times from the Chain Replication paper. A
+  query takes 5 ms, and a message 1 ms. An update takes 50 ms at the head, and 20 ms at each other
+  server, which only applies the resulting change.
+- The CRAQ experiments use times that are derived from the figures of the CRAQ paper:
+    - 48.7 us per read, because one node serves 20,552 reads per second in the three-node
+      plain chain of figure 5;
     - 161.4 us per write or update and 20 us per acknowledgment, fitted to the head's 5,514 writes
       per second in figure 5, and assumed to be the same at other nodes;
     - 9.25 us per version query and 26 us per version reply, fitted to figure 8;
     - a message latency of 220 us for figure 9, fitted to its clean reads.
-- *ZooKeeper*: 30 us per read, and 18.9 + 7.8 N us per write at the leader, fitted to the five
-  points of table 1.
-- *slow-node, three-systems, sharding*: 0.5 to 5 ms per message. These times are arbitrary, so only
-  the comparisons are meaningful.
+- In the ZooKeeper experiments, a read takes 30 us. With N servers, a write takes the leader
+  18.9 + 7.8 N us. These times are fitted to the five points in table 1 of the ZooKeeper paper.
+- The experiments `slow-node`, `three-systems` and `sharding` use 0.5 to 5 ms per message. These
+  times are arbitrary, so only the comparisons are meaningful.
 
-Some experiments multiply all of these times by a constant factor.
+Some experiments multiply all of their service times by a constant factor.
 """
 
 

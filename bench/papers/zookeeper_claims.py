@@ -84,7 +84,9 @@ def _measure_client_order(runner: ExperimentRunner) -> ClaimMeasurement:
         how=SIMULATION,
         holds=in_order and moves > 0 and all(detecting_seeds.values()),
         note=f"The `zookeeper` checker verified {len(runs)} runs with kills, partitions and slow "
-        "links. Seeded bugs confirm that the checker detects violations: "
+        "links. "
+        "To confirm that the checker detects violations, we also enabled deliberately "
+        "added bugs: "
         + " and ".join(
             f"`{bug}` is detected with seed {seed}" for bug, seed in detecting_seeds.items()
         )
@@ -210,7 +212,7 @@ CLAIMS = (
     PaperClaim(
         "zookeeper-reads",
         LECTURE,
-        "lecture claim 2; ZooKeeper 4.4, 5.1",
+        "claim 2 from MIT's 6.824 lectures, and sections 4.4 and 5.1 of the ZooKeeper paper",
         "All writes go through the leader and are linearizable. Any replica serves reads from "
         "its local state.",
         ("messages-zookeeper", "zookeeper-stale-reads", "zookeeper-guarantee"),
@@ -219,7 +221,7 @@ CLAIMS = (
     PaperClaim(
         "client-order",
         LECTURE,
-        "lecture claim 3; ZooKeeper 2.3",
+        "claim 3 from MIT's 6.824 lectures, and section 2.3 of the ZooKeeper paper",
         "A client's operations execute in FIFO order, even when it changes servers.",
         ("zookeeper-pipeline", "zookeeper-moves"),
         _measure_client_order,
@@ -227,7 +229,7 @@ CLAIMS = (
     PaperClaim(
         "sync",
         LECTURE,
-        "lecture claim 4; ZooKeeper 2.3, 4.4",
+        "claim 4 from MIT's 6.824 lectures, and sections 2.3 and 4.4 of the ZooKeeper paper",
         "A read after a sync is fresh, at the cost of a round trip to the leader.",
         ("zookeeper-stale-reads", "zookeeper-sync-reads", "messages-zookeeper"),
         _measure_sync_reads,
@@ -235,7 +237,7 @@ CLAIMS = (
     PaperClaim(
         "ready-file",
         LECTURE,
-        "lecture claim 5; ZooKeeper 2.3",
+        "claim 5 from MIT's 6.824 lectures, and section 2.3 of the ZooKeeper paper",
         "With a ready znode, a client reads a complete configuration or none.",
         ("recipes/config", "recipes/config-without-watch"),
         _measure_ready_file,
@@ -243,7 +245,7 @@ CLAIMS = (
     PaperClaim(
         "mini-transaction",
         LECTURE,
-        "lecture claim 6",
+        "claim 6 from MIT's 6.824 lectures",
         "A counter that uses getData and setData(version) loses no increments.",
         ("recipes/counter", "recipes/counter-herd"),
         _measure_counter,
@@ -251,7 +253,7 @@ CLAIMS = (
     PaperClaim(
         "herd",
         LECTURE,
-        "lecture claim 7; ZooKeeper 2.4",
+        "claim 7 from MIT's 6.824 lectures, and section 2.4 of the ZooKeeper paper",
         "A simple lock causes a herd effect, and a sequential lock avoids it. Neither makes "
         "updates atomic.",
         (

@@ -95,19 +95,25 @@ def _measure_throughput(runner: ExperimentRunner) -> ClaimMeasurement:
         and all(crossover is not None for crossover in crossovers)
         and fitted_crossover is not None
         and abs(fitted_crossover - PAPER_CROSSOVER) <= CROSSOVER_TOLERANCE,
-        note="Three conditions must hold. First, each larger ensemble has higher read and lower "
+        note="Each curve shows the throughput of one ensemble size against the percentage of"
+        " reads. Three conditions must hold. First,"
+        " each larger ensemble has higher read and lower "
         "write throughput, so consecutive curves cross once. Second, the endpoints of each curve "
         "(no reads and only reads) are within 20 % of table 1. Third, the curves for 3 and 5 "
         "servers cross within 10 percentage "
-        "points of 60 %; we assume that the paper means this first crossing. The "
-        "service times are fitted to the endpoints (30 us per read, and 18.9 + 7.8 N us "
-        "per write at the leader), so matching those is not evidence. Crossings are "
-        "sensitive to the endpoints: the linear fit gives 42 us per write for 3 "
-        "servers, where the paper's 21,000 per second imply 48 us, and this moves the "
-        "first crossing much later. The ensembles of 3 and 5 servers are therefore also run with "
-        "service "
-        "times fitted to their own endpoints, and the protocol determines the curves in "
-        "between. Larger ensembles cross later with either fit.",
+        "points of 60 % reads. We assume that the paper's 60 % refers to these two "
+        "curves.\n\n"
+        "The service times are fitted to the paper's throughput with no reads and with "
+        "only reads, so matching those endpoints is not evidence. The fit gives 30 us "
+        "per read, and 18.9 + 7.8 N us per write at the leader of N servers.\n\n"
+        "The point at which two throughput curves cross is sensitive to the service "
+        "times. For 3 servers, our linear fit gives 42 us per write, but the paper's "
+        "21,000 writes per second imply 48 us. This difference moves the crossing to a "
+        "much higher percentage of reads.\n\n"
+        "We therefore also run the ensembles of 3 and 5 servers with service times that"
+        " are fitted to each size separately. Only the endpoints of a throughput curve "
+        "are fitted, and the protocol determines the points in between. With either "
+        "fit, the curves of larger ensembles cross at higher percentages of reads.",
         plots=("zookeeper-figure-5.png",),
         data={
             "line": {str(n): {str(s): v for s, v in c.items()} for n, c in curves.items()},
@@ -207,12 +213,14 @@ def _measure_failover(runner: ExperimentRunner) -> ClaimMeasurement:
         f"{_total_ops_per_second(run, AFTER_ELECTION) / baseline:.0%}",
         how=SERVICE_TIMES,
         holds=abs(loss - expected_loss) <= LOSS_TOLERANCE and stall_ms < MAX_ELECTION_MS,
-        note="The inputs are a random election timeout of 80 to 160 ms, and service times "
-        "four times those of figure 5, which does not affect the ratios. Clients move "
-        "to another server and stay there, so the loss from the second failure adds to "
-        "the first. The dip after each restart occurs while the leader sends one second "
-        "of log to the restarted server. The paper uses 30 % writes. That would make "
-        "our leader the bottleneck instead of the reads, so this experiment uses 10 %.",
+        note="The election timeout is random, from 80 to 160 ms. Service times are four "
+        "times those of the experiment `zookeeper-figure-5`, which does not affect the "
+        "throughput ratios. The workload has 10 % writes instead of the paper's 30 %, "
+        "at which our leader would be the bottleneck.\n\n"
+        "The clients of a failed server move to another server and stay there, so the "
+        "throughput lost in the second failure adds to that lost in the first. "
+        "Throughput also dips after each restart, while the leader sends the restarted "
+        "server the one second of log that it missed.",
         plots=("zookeeper-figure-8.png",),
         data={"lost": loss, "share": expected_loss, "silence_ms": stall_ms},
     )
@@ -250,16 +258,17 @@ CLAIMS = (
     PaperClaim(
         name="zookeeper-figure-5",
         kind=FIGURE,
-        source="ZooKeeper, table 1 and figure 5",
-        statement="More servers increase read throughput and reduce write throughput, so "
-        "small ensembles are faster with few reads, and large ones with many.",
+        source="table 1 and figure 5 of the ZooKeeper paper",
+        statement="More servers increase read throughput and reduce write throughput. Small "
+        "ensembles are therefore faster for write-heavy workloads, and large ones for "
+        "read-heavy workloads.",
         plans=(THROUGHPUT_PLAN,),
         measure=_measure_throughput,
     ),
     PaperClaim(
         name="zookeeper-figure-8",
         kind=FIGURE,
-        source="ZooKeeper, figure 8",
+        source="figure 8 of the ZooKeeper paper",
         statement="A follower failure costs its share of the reads, and a leader failure "
         "causes a short pause.",
         plans=(FAILURE_PLAN,),
