@@ -92,6 +92,7 @@ class TrialLog:
     """
 
     def __init__(self, path: Path, code_hash: str) -> None:
+        """Load the trials in `path`, or create the file if it is missing or out of date."""
         self._path = path
         self.trials: list[BugTrial] = []
         if path.exists():

@@ -11,8 +11,8 @@ bugs. `--buggy` fuzzes the buggy version from seed 0 until the bug appears. `--f
 fixed version, continuing from the last recorded seed. Without either option, only the tables are
 written.
 
-After changing a plan, delete its lines from the TSV file. Failed runs are saved in results/mended/;
-inspect them to confirm that they show the intended bug.
+After changing a plan, delete its lines from the TSV file. Failed runs are saved in
+results/fixed-upstream/; inspect them to confirm that they show the intended bug.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ ROOT = Path(__file__).resolve().parents[2]
 RUN_LOG_PATH = Path(__file__).with_suffix(".tsv")
 PAGE_PATH = ROOT / "docs" / "findings" / "fixed-upstream.md"
 TABLE_HEADER = "| library | bug | found | fixed in | passing runs of the fixed version |\n"
-BUGGY, FIXED = "wrong", "mended"
+BUGGY, FIXED = "buggy", "fixed"
 PR_SET_CHILD_SUBREAPER = 36  # From <linux/prctl.h>.
 
 
@@ -57,15 +57,15 @@ class UpstreamBug(Struct, frozen=True, forbid_unknown_fields=True):
     what: str
     source: str
     python: str
-    wrong: list[str]
-    mended: list[str]
+    buggy: list[str]
+    fixed: list[str]
     plan: str
     shows: str = ""
     prepare: str = ""
 
     @property
     def name(self) -> str:
-        return f"{self.library}-{parse_version(self.wrong)}"
+        return f"{self.library}-{parse_version(self.buggy)}"
 
 
 class FuzzBatch(Struct, frozen=True):
@@ -96,7 +96,7 @@ def main() -> int:
     )
     parser.add_argument("--minutes", type=float, default=10, help="CPU time limit per version")
     parser.add_argument(
-        "--results-dir", dest="results", type=Path, default=ROOT / "results" / "mended"
+        "--results-dir", dest="results", type=Path, default=ROOT / "results" / "fixed-upstream"
     )
     args = parser.parse_args()
     bugs = [bug for section in load_bugs().values() for bug in section]
@@ -159,7 +159,8 @@ def ensure_virtualenv(bug: UpstreamBug, release: str) -> Path:
     requirements = getattr(bug, release)
     digest = hashlib.sha256(repr((bug.python, requirements, bug.prepare)).encode()).hexdigest()[:8]
     directory = (
-        Path(cache_directory("mended")) / f"{bug.library}-{parse_version(requirements)}-{digest}"
+        Path(cache_directory("fixed-upstream"))
+        / f"{bug.library}-{parse_version(requirements)}-{digest}"
     )
     if not (directory / "ready").exists():
         pyenv_pythons = Path.home().glob(f".pyenv/versions/{bug.python}.*/bin/python")
@@ -277,8 +278,8 @@ def _format_row(bug: UpstreamBug, batches: Sequence[FuzzBatch]) -> str:
     if unknown := sum(batch.unknown for batch in fixed_batches):
         passes_cell += f", {unknown} unknown"
     library = f"[{bug.library}](../../{bug.plan})" if (ROOT / bug.plan).exists() else bug.library
-    bug_cells = f"{library} {parse_version(bug.wrong)} | [{bug.what}]({bug.source})"
-    return f"| {bug_cells} | {found_cell} | {parse_version(bug.mended)} | {passes_cell} |\n"
+    bug_cells = f"{library} {parse_version(bug.buggy)} | [{bug.what}]({bug.source})"
+    return f"| {bug_cells} | {found_cell} | {parse_version(bug.fixed)} | {passes_cell} |\n"
 
 
 if __name__ == "__main__":

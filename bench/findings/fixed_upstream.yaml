@@ -2,7 +2,7 @@
 # docs/findings/fixed-upstream.md.
 #
 #   what, source    a description of the bug, and a link to its report
-#   wrong, mended   pip requirements for the buggy and the fixed version; list the library first
+#   buggy, fixed    pip requirements for the buggy and the fixed version; list the library first
 #   shows           a regular expression for the failure signature. Add it only after inspecting
 #                   a failed run and confirming that it shows this bug
 #   prepare         a shell command to run in the virtual environment's directory, after pip
@@ -12,32 +12,32 @@ known beforehand:
     what: two jobs with the same lock run concurrently
     source: https://github.com/procrastinate-org/procrastinate/issues/103
     python: "3.9"
-    wrong: [procrastinate==0.2.1, psycopg2-binary==2.9.9, setuptools<70]
-    mended: [procrastinate==0.3.0, psycopg2-binary==2.9.9, setuptools<70]
+    buggy: [procrastinate==0.2.1, psycopg2-binary==2.9.9, setuptools<70]
+    fixed: [procrastinate==0.3.0, psycopg2-binary==2.9.9, setuptools<70]
     plan: plans/libraries/fixed/procrastinate.yaml
     shows: never run at once
   - library: procrastinate
     what: jobs with the same lock run out of order
     source: https://github.com/procrastinate-org/procrastinate/issues/212
     python: "3.9"
-    wrong: [procrastinate==0.10.0, psycopg2-binary==2.9.9, setuptools<70]
-    mended: [procrastinate==0.11.0, psycopg2-binary==2.9.9, setuptools<70]
+    buggy: [procrastinate==0.10.0, psycopg2-binary==2.9.9, setuptools<70]
+    fixed: [procrastinate==0.11.0, psycopg2-binary==2.9.9, setuptools<70]
     plan: plans/libraries/fixed/procrastinate.yaml
     shows: run in order
   - library: saq
     what: a worker hangs after losing its connection to PostgreSQL
     source: https://github.com/tobymao/saq/pull/163
     python: "3.11"
-    wrong: [saq==0.16.3, "psycopg[binary]==3.2.3", psycopg-pool==3.2.3]
-    mended: [saq==0.16.4, "psycopg[binary]==3.2.3", psycopg-pool==3.2.3]
+    buggy: [saq==0.16.3, "psycopg[binary]==3.2.3", psycopg-pool==3.2.3]
+    fixed: [saq==0.16.4, "psycopg[binary]==3.2.3", psycopg-pool==3.2.3]
     plan: plans/libraries/fixed/saq.yaml
     shows: no job is left waiting
   - library: rq
     what: a client that is killed between two commands leaves a job that never runs
     source: https://github.com/rq/rq/pull/761
     python: "3.9"
-    wrong: [rq==0.7.0, redis==2.10.6, click<8]
-    mended: [rq==0.8.0, redis==2.10.6, click<8]
+    buggy: [rq==0.7.0, redis==2.10.6, click<8]
+    fixed: [rq==0.8.0, redis==2.10.6, click<8]
     plan: plans/libraries/fixed/rq.yaml
     shows: no job is still queued
     # Since Python 3.7, `async` can no longer be the name of an argument.
@@ -46,8 +46,8 @@ known beforehand:
     what: Celery workers stop taking jobs after Redis restarts
     source: https://github.com/celery/kombu/pull/2007
     python: "3.11"
-    wrong: [kombu==5.3.7, celery==5.4.0, redis==5.0.4]
-    mended: [kombu==5.4.0, celery==5.4.0, redis==5.0.4]
+    buggy: [kombu==5.3.7, celery==5.4.0, redis==5.0.4]
+    fixed: [kombu==5.4.0, celery==5.4.0, redis==5.0.4]
     plan: plans/libraries/fixed/kombu.yaml
     shows: no job is left waiting
 
@@ -57,81 +57,81 @@ listed first:
     what: workers hang after losing their connection to Redis
     source: https://github.com/Bogdanp/dramatiq/issues/207
     python: "3.9"
-    wrong: [dramatiq==1.5.0, redis==3.5.3]
-    mended: [dramatiq==1.6.0, redis==3.5.3]
+    buggy: [dramatiq==1.5.0, redis==3.5.3]
+    fixed: [dramatiq==1.6.0, redis==3.5.3]
     plan: plans/libraries/fixed/dramatiq.yaml
     shows: each job that was accepted is done
   - library: arq
     what: with several workers, a cron job runs twice
     source: https://github.com/python-arq/arq/issues/196
     python: "3.9"
-    wrong: [arq==0.19.1, aioredis==1.3.1, async-timeout==3.0.1, pydantic==1.10.13]
-    mended: [arq==0.20, aioredis==1.3.1, async-timeout==3.0.1, pydantic==1.10.13]
+    buggy: [arq==0.19.1, aioredis==1.3.1, async-timeout==3.0.1, pydantic==1.10.13]
+    fixed: [arq==0.20, aioredis==1.3.1, async-timeout==3.0.1, pydantic==1.10.13]
     plan: plans/libraries/fixed/arq.yaml
     shows: no run of the cron job is done twice
   - library: celery-redbeat
     what: a scheduler that failed to get its lock runs anyway, and tasks are sent twice
     source: https://github.com/sibson/redbeat/issues/208
     python: "3.9"
-    wrong: [celery-redbeat==2.0.0, celery==5.2.7, redis==4.5.5]
-    mended: [celery-redbeat==2.1.0, celery==5.2.7, redis==4.5.5]
+    buggy: [celery-redbeat==2.0.0, celery==5.2.7, redis==4.5.5]
+    fixed: [celery-redbeat==2.1.0, celery==5.2.7, redis==4.5.5]
     plan: plans/libraries/fixed/celery-redbeat.yaml
     shows: no reminder is sent twice
   - library: spinach
     what: the jobs of a worker that was killed are lost
     source: https://github.com/NicolasLM/spinach/compare/v0.0.11...v0.0.12
     python: "3.9"
-    wrong: [spinach==0.0.11, redis==3.5.3]
-    mended: [spinach==0.0.12, redis==3.5.3]
+    buggy: [spinach==0.0.11, redis==3.5.3]
+    fixed: [spinach==0.0.12, redis==3.5.3]
     plan: plans/libraries/fixed/spinach.yaml
     shows: each job that was accepted is done
   - library: taskiq-redis
     what: if a worker is killed while it holds a lock, unfinished jobs are never reclaimed
     source: https://github.com/taskiq-python/taskiq-redis/pull/107
     python: "3.11"
-    wrong: [taskiq-redis==1.2.1, taskiq==0.12.1, redis==7.1.0]
-    mended: [taskiq-redis==1.2.2, taskiq==0.12.1, redis==7.1.0]
+    buggy: [taskiq-redis==1.2.1, taskiq==0.12.1, redis==7.1.0]
+    fixed: [taskiq-redis==1.2.2, taskiq==0.12.1, redis==7.1.0]
     plan: plans/libraries/fixed/taskiq-redis.yaml
     shows: each job that was accepted is done
   - library: pgqueuer
     what: a long job is started again while it still runs
     source: https://github.com/janbjorge/pgqueuer/issues/430
     python: "3.11"
-    wrong: [pgqueuer==0.23.2, asyncpg==0.30.0]
-    mended: [pgqueuer==0.24.0, asyncpg==0.30.0]
+    buggy: [pgqueuer==0.23.2, asyncpg==0.30.0]
+    fixed: [pgqueuer==0.24.0, asyncpg==0.30.0]
     plan: plans/libraries/fixed/pgqueuer.yaml
     shows: no job runs twice at the same time
   - library: django-q
     what: with several clusters, a scheduled task runs twice
     source: https://github.com/Koed00/django-q/issues/231
     python: "3.9"
-    wrong: [django-q==1.0.2, django==2.2.28, arrow==0.15.8, psycopg2-binary==2.8.6]
-    mended: [django-q==1.1.0, django==2.2.28, arrow==0.15.8, psycopg2-binary==2.8.6]
+    buggy: [django-q==1.0.2, django==2.2.28, arrow==0.15.8, psycopg2-binary==2.8.6]
+    fixed: [django-q==1.1.0, django==2.2.28, arrow==0.15.8, psycopg2-binary==2.8.6]
     plan: plans/libraries/fixed/django-q.yaml
     shows: no schedule becomes two tasks
   - library: procrastinate
     what: after a database error, a worker stops starting periodic jobs
     source: https://github.com/procrastinate-org/procrastinate/pull/1463
     python: "3.11"
-    wrong: [procrastinate==3.5.3, "psycopg[binary]==3.2.10", psycopg-pool==3.2.6]
-    mended: [procrastinate==3.6.0, "psycopg[binary]==3.2.10", psycopg-pool==3.2.6]
+    buggy: [procrastinate==3.5.3, "psycopg[binary]==3.2.10", psycopg-pool==3.2.6]
+    fixed: [procrastinate==3.6.0, "psycopg[binary]==3.2.10", psycopg-pool==3.2.6]
     plan: plans/libraries/fixed/procrastinate-3.yaml
     shows: periodic jobs go on
   - library: chancy
     what: a job that is waiting for a retry is deleted
     source: https://github.com/TkTech/chancy/blob/main/CHANGELOG.md#0260
     python: "3.11"
-    wrong: [chancy==0.25.1, "psycopg[binary]==3.3.6"]
-    mended: [chancy==0.26.0, "psycopg[binary]==3.3.6"]
+    buggy: [chancy==0.25.1, "psycopg[binary]==3.3.6"]
+    fixed: [chancy==0.26.0, "psycopg[binary]==3.3.6"]
     plan: plans/libraries/fixed/chancy.yaml
     shows: each job that was accepted is done
   - library: dbos
     what: a workflow that loses its connection to PostgreSQL never finishes
     source: https://github.com/dbos-inc/dbos-transact-py/compare/1.1.0...1.2.0
     python: "3.11"
-    wrong: [dbos==1.1.0, "psycopg[binary]==3.2.10", sqlalchemy==2.0.41,
+    buggy: [dbos==1.1.0, "psycopg[binary]==3.2.10", sqlalchemy==2.0.41,
       opentelemetry-sdk==1.33.1]
-    mended: [dbos==1.2.0, "psycopg[binary]==3.2.10", sqlalchemy==2.0.41,
+    fixed: [dbos==1.2.0, "psycopg[binary]==3.2.10", sqlalchemy==2.0.41,
       opentelemetry-sdk==1.33.1]
     plan: plans/libraries/fixed/dbos.yaml
     shows: each workflow that was started succeeds

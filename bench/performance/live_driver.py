@@ -37,6 +37,7 @@ class ClosedLoopLoad:
     """An interpreter whose threads invoke operations back to back, and record each one."""
 
     def __init__(self, path: Path, *, echo: bool, read_ratio: float, seconds: float, threads: int):
+        """Open the history file at `path` for appending."""
         self.file = path.open("ab", buffering=0)
         self.functions = ("echo", "put") if echo else ("read", "write")
         self.read_ratio = read_ratio

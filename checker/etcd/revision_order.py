@@ -44,6 +44,7 @@ class RevisionTimeline:
     """
 
     def __init__(self, report: EtcdReport, tick: Callable[[], None]) -> None:
+        """Read and index every operation of the report, calling `tick` for each."""
         count = len(report.operations)
         self._report = report
         # This many requests cannot reach this revision. Higher revisions are clamped to it.

@@ -59,6 +59,7 @@ class PrefilledModel(ModelWrapper):
     """
 
     def __init__(self, model: Model, value: Any) -> None:
+        """Compute the initial state by applying the operations that store `value`."""
         name, value = model.name, freeze(value)
         if name in COLLECTION_INIT_OPS and type(value) is not tuple:
             raise ValueError("expected a list, such as [1, 2]")

@@ -241,6 +241,7 @@ class ModelWrapper(Model):
     def __init__(
         self, model: Any, members: Iterable[str] = ("initial", "step", "kind", "resulting_state")
     ) -> None:
+        """Copy each of the `members` that `model` customizes and this class does not."""
         self.model = model
         for name in members:
             default, member = vars(Model)[name], getattr(model, name, None)

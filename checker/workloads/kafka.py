@@ -277,6 +277,7 @@ class KafkaLogIndex:
     """
 
     def __init__(self, txns: Sequence[KafkaTxn]) -> None:
+        """Reconstruct each key's log, and index the writer and first reader of each message."""
         self.txns = txns
         self.writers = {message: txn for txn in txns for message in _list_messages(txn.sent)}
         # The first ok transaction that polled each message.

@@ -94,6 +94,7 @@ class CommittedLog:
         conflicts: Sequence[EntryConflict] = (),
         missing_reason: str | None = None,
     ) -> None:
+        """Index the entries by log index and by request, and collect the created sessions."""
         self.entries, self.conflicts, self.missing_reason = entries, conflicts, missing_reason
         self.session_zxids: dict[str, int] = {}
         self.timeouts_ms: dict[str, int] = {}

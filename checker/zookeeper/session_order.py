@@ -89,6 +89,7 @@ class SessionChains:
     """
 
     def __init__(self, requests: Sequence[ZooKeeperCall], *, real_time: bool) -> None:
+        """Group the requests into chains, add their dependencies, and index the writes."""
         self.registers_only = all(req.f in REGISTER_OPS for req in requests)
         self.initial: StoreSnapshot = () if self.registers_only else INITIAL_ZNODES
         # Wrap a register's key in a tuple, because the location None means any location.

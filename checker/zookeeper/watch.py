@@ -125,6 +125,7 @@ class ZooKeeperWatchChecker:
     """
 
     def __init__(self, index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
+        """Scan the history for each session's watch registrations and delivered events."""
         self.index, self.tree = index, tree
         self.events: dict[str, list[DeliveredWatchEvent]] = defaultdict(list)
         self.moves: dict[str, list[int]] = defaultdict(list)  # Indexes in `history.ops`.

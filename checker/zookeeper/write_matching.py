@@ -94,6 +94,7 @@ class ZooKeeperHistoryIndex:
     """
 
     def __init__(self, history: History) -> None:
+        """Parse the requests, merge the nodes' logs, and find the zxid of each write."""
         self.history, self.requests, self.log = (
             history,
             parse_requests(history),

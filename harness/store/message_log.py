@@ -49,6 +49,7 @@ class MessageLogWriter:
     """Writes a run's message log. The caller must call `close`."""
 
     def __init__(self, run_dir: Path) -> None:
+        """Create the compressed log file in `run_dir`, replacing any existing one."""
         file = gzip.open(run_dir / MESSAGES_FILE, "wb", compresslevel=1)
         self._file = BufferedWriter(cast(Any, file), BUFFER_BYTES)
 

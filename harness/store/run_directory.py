@@ -95,6 +95,7 @@ class RunDirectory:
     """
 
     def __init__(self, path: Path) -> None:
+        """Open or create the history file in `path` for appending."""
         self.path = path
         self.write_errors: dict[str, str] = {}
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC

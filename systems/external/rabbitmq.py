@@ -90,6 +90,7 @@ class RabbitMQSystem(ExternalSystem):
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: RabbitMQOptions = RabbitMQOptions()
     ) -> None:
+        """Choose the cluster's credentials, and silence the client libraries' loggers."""
         super().__init__(nodes)
         self.options = options
         self.client_settings = replace(self.client_settings, timeout=options.timeout)

@@ -104,6 +104,7 @@ class ServicesSystem(ExternalSystem):
     """
 
     def __init__(self, nodes: int, options: ServicesOptions) -> None:
+        """Validate the services, build their adapters, and compute their start order."""
         self._timeout = options.timeout
         services: dict[str, ServiceOptions] = {
             name: convert_value(AnyDatabaseService, {spec: None}) if isinstance(spec, str) else spec

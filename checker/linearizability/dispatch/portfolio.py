@@ -113,7 +113,7 @@ def _search_generic(
     """
     spent_us = OP_COST_US * len(ops)
     max_entries = spent_us // TABLE_ENTRY_COST_US if 2 * len(ops.classes) <= len(ops) else 0
-    if _should_compile_search(spent_us) and (
+    if _should_use_compiled_search(spent_us) and (
         search := _start_compiled_search(model, ops, meter, progress, max_entries)
     ):
         return (yield from search)
@@ -126,7 +126,7 @@ def _search_generic(
         # A search that has stalled for n turns tends to stall for n more.
         stalled_turns = 0
         while (
-            not _should_compile_search(TURN_COST_US * stalled_turns)
+            not _should_use_compiled_search(TURN_COST_US * stalled_turns)
             or spent_us < TABLE_ENTRY_COST_US * MAX_TABLE_ENTRIES
         ):
             proved = progress.proved_rank
@@ -140,10 +140,15 @@ def _search_generic(
     return (yield from search)
 
 
-def _should_compile_search(work_us: int) -> bool:
-    """Return whether `work_us` more microseconds of Python search justify using compiled code.
+def _should_use_compiled_search(work_us: int) -> bool:
+    """Return whether to switch from the Python search to the Numba-compiled search.
 
-    The decision is made for `layout_kernel`, which every compiled search runs first.
+    Loading or compiling the Numba code takes time, which only a long search recovers. The function
+    `layout_kernel` stands in for all of that code, because every compiled search runs it first.
+
+    Args:
+        work_us: The estimated time that the Python search still needs, in microseconds. It is added
+            to a running total, so repeated calls can change the answer.
     """
     if not may_compile(work_us):
         return False

@@ -33,10 +33,11 @@ class SearchSteps(Protocol):
         """Return the position of the key's `k`-th return among all its calls and returns."""
         ...
 
-    def open_history_indices(self, k: int) -> list[int]:
-        """Return the IDs of the operations that are in progress at the key's `k`-th return.
+    def in_progress_op_ids(self, k: int) -> list[int]:
+        """Return the `op_id` of each operation that is in progress at step `k`.
 
-        Indeterminate operations come first, then the others in order of return.
+        Step `k` is the moment at which the key's `k`-th completed operation returns, counting from
+        0. Operations with an unknown outcome come first, then the others in order of return.
         """
         ...
 
@@ -78,7 +79,7 @@ class SearchProgress:
         if self._peak_step is None:
             return []
         scan, k = self._peak_step
-        return scan.open_history_indices(k)[:MAX_HOTSPOT_OPS]
+        return scan.in_progress_op_ids(k)[:MAX_HOTSPOT_OPS]
 
 
 def run_to_completion(generator: Generator[Any, None, T]) -> T:
@@ -153,6 +154,11 @@ class EventScan:
     """
 
     def __init__(self, model: Model, ops: Sequence[Operation], *, prune: bool = True) -> None:
+        """Build the state table, and order the completed operations by return.
+
+        Indeterminate reads are dropped. With `prune`, so are indeterminate updates whose effect no
+        operation can observe.
+        """
         op_classes, class_of = classify_ops(ops)
         self.table = StateTable(model, op_classes)
         table, count = self.table, len(op_classes)
@@ -184,10 +190,11 @@ class EventScan:
         """Return the position of the key's `k`-th return among all its calls and returns."""
         return self.ops[self.returns[k]].ret
 
-    def open_history_indices(self, k: int) -> list[int]:
-        """Return the IDs of the operations that are in progress at the key's `k`-th return.
+    def in_progress_op_ids(self, k: int) -> list[int]:
+        """Return the `op_id` of each operation that is in progress at step `k`.
 
-        Indeterminate operations come first, then the others in order of return.
+        Step `k` is the moment at which the key's `k`-th completed operation returns, counting from
+        0. Operations with an unknown outcome come first, then the others in order of return.
         """
         return [self.ops[i].op_id for i in self.open_ops(k)]
 

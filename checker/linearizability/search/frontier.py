@@ -202,6 +202,7 @@ class _StepMoves:
     """The operations that can be linearized at one step, and what each satisfies or enables."""
 
     def __init__(self, scan: EventScan, view: StepView) -> None:
+        """Precompute the blind writes that are worth trying at this step."""
         table = scan.table
         self._next_state = table.next
         self._view = view

@@ -98,6 +98,11 @@ class LazyInsertScan(EventScan):
     """A scan over the takes and reads with known results, and the moves available at each step."""
 
     def __init__(self, model: Model, ops: Sequence[Operation]) -> None:
+        """Separate the puts from the scan, and count those called before each step.
+
+        Only takes and reads with known results become steps. Puts and indeterminate takes are kept
+        in separate lists, so that the search can apply them when a step needs them.
+        """
         self._model_type = type(model)
         put = PUT_OPERATIONS[self._model_type]
         super().__init__(model, [op for op in ops if op.f != put and op.result is not UNKNOWN])

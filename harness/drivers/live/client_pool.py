@@ -40,7 +40,7 @@ from weaklink.harness.contracts.state_machine import (
     SetTimer,
 )
 from weaklink.harness.drivers.live.adapter_calls import check_return_type
-from weaklink.harness.drivers.live.clocks import MonotonicClock, NamedTimers
+from weaklink.harness.drivers.live.clocks_and_timers import MonotonicClock, NamedTimers
 from weaklink.harness.drivers.live.network.connections import (
     FrameCodec,
     ReconnectingStream,

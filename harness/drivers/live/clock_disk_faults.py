@@ -26,7 +26,7 @@ from weaklink.harness.contracts.nemesis import (
     SlowDisk,
     StrobeClock,
 )
-from weaklink.harness.drivers.live import clocks
+from weaklink.harness.drivers.live import clocks_and_timers
 from weaklink.harness.drivers.live.control_channel import ClockReading
 from weaklink.harness.drivers.live.disks import wal
 
@@ -40,7 +40,11 @@ RESET_TOLERANCE = 20 * MS  # The largest offset that a clock may have after a re
 async def reset_faults(call: HostCall, wal_path: Path) -> None:
     """Clear any clock and disk faults that an earlier run left in a node's directory."""
     await call(
-        clocks.write_clock_fault, str(wal_path.with_name(clocks.CLOCK_CONTROL_FILE)), 0, 0, 0
+        clocks_and_timers.write_clock_fault,
+        str(wal_path.with_name(clocks_and_timers.CLOCK_CONTROL_FILE)),
+        0,
+        0,
+        0,
     )
     await call(wal.set_sync_delay, str(wal_path), 0)
     await call(wal.set_disk_full, str(wal_path), False)
@@ -55,10 +59,10 @@ async def apply_clock_fault(
     is down or paused, whose clock can only be reset, without a measurement.
     """
     before = await read_clock() if read_clock else None
-    path = str(wal_path.with_name(clocks.CLOCK_CONTROL_FILE))
+    path = str(wal_path.with_name(clocks_and_timers.CLOCK_CONTROL_FILE))
     offset = action.delta if isinstance(action, BumpClock) else 0
     delta, period = (action.delta, action.period) if isinstance(action, StrobeClock) else (0, 0)
-    await call(clocks.write_clock_fault, path, offset, delta, period)
+    await call(clocks_and_timers.write_clock_fault, path, offset, delta, period)
     if read_clock is None or before is None:
         return ActionResult(True)
     if isinstance(action, StrobeClock):
@@ -76,7 +80,7 @@ async def apply_clock_fault(
             not reason, reason, _make_offset_evidence("off_ms", _compute_offset(before))
         )
     if abs(shift) < MS:
-        await call(clocks.write_clock_fault, path, 0, 0, 0)
+        await call(clocks_and_timers.write_clock_fault, path, 0, 0, 0)
         return ActionResult(False, "the node's clock did not change")
     return ActionResult(True, "", _make_offset_evidence("moved_ms", shift))
 

@@ -27,7 +27,7 @@ from weaklink.harness.contracts.stdio_node import StdioSystem
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.child_runtime import await_shielded
 from weaklink.harness.drivers.live.client_pool import LiveClientPool
-from weaklink.harness.drivers.live.clocks import ControllerClock
+from weaklink.harness.drivers.live.clocks_and_timers import ControllerClock
 from weaklink.harness.drivers.live.cluster import LiveCluster
 from weaklink.harness.drivers.live.external_cluster import ExternalCluster
 from weaklink.harness.drivers.live.options import LiveOptions

@@ -35,7 +35,7 @@ from weaklink.harness.contracts.nemesis import (
 )
 from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.child_runtime import ensure_run_directory, temporary_event_loop
-from weaklink.harness.drivers.live.clocks import STALL_THRESHOLD, NamedTimers
+from weaklink.harness.drivers.live.clocks_and_timers import STALL_THRESHOLD, NamedTimers
 from weaklink.harness.drivers.live.cluster_and_clients import LiveEnvironment
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts

@@ -22,7 +22,7 @@ from pathlib import Path
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import ActionResult, ClockAction, Nemesis, has_clock_faults
-from weaklink.harness.drivers.live import clock_disk_faults, clocks
+from weaklink.harness.drivers.live import clock_disk_faults, clocks_and_timers
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.control_channel import ClockReading
 from weaklink.harness.drivers.live.control_file import map_slots, read_slots
@@ -32,7 +32,7 @@ from weaklink.harness.drivers.live.native_build import ensure_built
 
 MAX_CLOCK_POLLS = 100  # How many times to check whether a program has read its clock.
 CLOCK_POLL_INTERVAL_S = 0.02
-# The slots that follow those in clocks.py, and the total number of slots.
+# The slots that follow those in clocks_and_timers.py, and the total number of slots.
 READ_COUNT_SLOT, LAST_OFFSET_SLOT, SLOT_COUNT = (3, 4, 5)
 CLOCK_FILE_ENV_VAR = "WEAKLINK_CLOCK"
 
@@ -76,7 +76,11 @@ class ExternalClocks:
             )
         except TimeoutError:
             await call(
-                clocks.write_clock_fault, str(wal.with_name(clocks.CLOCK_CONTROL_FILE)), 0, 0, 0
+                clocks_and_timers.write_clock_fault,
+                str(wal.with_name(clocks_and_timers.CLOCK_CONTROL_FILE)),
+                0,
+                0,
+                0,
             )
             return ActionResult(False, f"{member.name} does not read its clock")
 
@@ -108,7 +112,7 @@ def prepare_faketime(node_dir: str, program: str) -> dict[str, str]:
             program=program,
         )
     library = ensure_built("faketime.c", shared=True)
-    path = Path(node_dir) / clocks.CLOCK_CONTROL_FILE
+    path = Path(node_dir) / clocks_and_timers.CLOCK_CONTROL_FILE
     path.parent.mkdir(parents=True, exist_ok=True)
     map_slots(path, SLOT_COUNT).release()
     return {"LD_PRELOAD": str(library), CLOCK_FILE_ENV_VAR: str(path)}
@@ -131,7 +135,7 @@ def add_reuseport_preload(environment: Mapping[str, str]) -> dict[str, str]:
 
 def read_clock_stats(node_dir: str) -> list[int]:
     """Return `[number of clock reads, last offset seen in ns]` for a node's program."""
-    counters = read_slots(str(Path(node_dir) / clocks.CLOCK_CONTROL_FILE), SLOT_COUNT)
+    counters = read_slots(str(Path(node_dir) / clocks_and_timers.CLOCK_CONTROL_FILE), SLOT_COUNT)
     return [counters[READ_COUNT_SLOT], counters[LAST_OFFSET_SLOT]]
 
 

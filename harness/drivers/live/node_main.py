@@ -35,8 +35,8 @@ from weaklink.harness.contracts.state_machine import (
     SetTimer,
 )
 from weaklink.harness.contracts.system import StateMachineSystem
-from weaklink.harness.drivers.live import child_runtime, clocks, control_channel
-from weaklink.harness.drivers.live.clocks import NamedTimers, SkewedNodeClock
+from weaklink.harness.drivers.live import child_runtime, clocks_and_timers, control_channel
+from weaklink.harness.drivers.live.clocks_and_timers import NamedTimers, SkewedNodeClock
 from weaklink.harness.drivers.live.disks import wal
 from weaklink.harness.drivers.live.disks.wal import WalFaultInjector, WalWriter
 from weaklink.harness.drivers.live.network.connections import (
@@ -116,7 +116,7 @@ class NodeRuntime:
         )
         self._triggers = triggers if triggers.has_verb(*STATE_MACHINE_VERBS) else None
         wal_path = Path(request.wal_path)
-        self._clock.attach_control_file(wal_path.with_name(clocks.CLOCK_CONTROL_FILE))
+        self._clock.attach_control_file(wal_path.with_name(clocks_and_timers.CLOCK_CONTROL_FILE))
         faults = WalFaultInjector(wal_path.with_name(wal.DISK_CONTROL_FILE))
         self._wal = WalWriter(wal_path, system.record, self._loop, self._on_durable, faults)
         listener = AuthenticatingListener(

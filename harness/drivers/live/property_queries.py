@@ -14,7 +14,7 @@ from weaklink.harness.contracts.external_system import (
     format_client_error,
 )
 from weaklink.harness.contracts.properties import AcknowledgedOps, PropertyKind, QueryProperty
-from weaklink.harness.drivers.live.clocks import MonotonicClock
+from weaklink.harness.drivers.live.clocks_and_timers import MonotonicClock
 from weaklink.harness.history.op import INFO, OK, PROPERTY_F, Op, observation
 
 QUERY_TIMEOUT_S = 10.0

@@ -188,6 +188,7 @@ class _ControllerSession:
         run_spec: tuple[Plan | DriverConfig, Path, DriverConfigHook | None],
         triggers: Sequence[str],
     ) -> None:
+        """Install this session's request handlers and triggers in the simulator."""
         self._simulator, self._interpreter, self._on_status = simulator, interpreter, on_status
         self._run_spec = run_spec
         # The node and time of `--debug`. Cleared when the debugger has opened.

@@ -88,6 +88,7 @@ class ForkServer:
     """
 
     def __init__(self, key: ForkServerKey) -> None:
+        """Start the fork server, and block until it has loaded its modules or failed."""
         self.unreaped_forks = 0
         self.modules: set[str] | None = None
         self.has_compiled = False

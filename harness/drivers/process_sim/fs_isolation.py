@@ -35,6 +35,7 @@ class FsOverlay:
     """
 
     def __init__(self, workspace: Path, run_dir: Path) -> None:
+        """Start the helper process that mounts the overlays, and wait for its report."""
         self._layers_dir, self._overlaid = workspace / "apart", _directories_to_overlay()
         self._layers_dir.mkdir()
         required = Path.cwd(), Path(tempfile.gettempdir()).resolve()

@@ -31,7 +31,7 @@ from weaklink.harness.base.durations import MS, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import NAMESPACES_HINT
-from weaklink.harness.drivers.live import clocks, faketime
+from weaklink.harness.drivers.live import clocks_and_timers, faketime
 from weaklink.harness.drivers.live.control_file import map_slots
 from weaklink.harness.drivers.live.hosts.capability_probe import unshare_error
 from weaklink.harness.drivers.live.hosts.libc import pidfd_open, pidfd_send_signal
@@ -89,6 +89,7 @@ class _ServerConnection:
     """A real Unix socket connection to the server, on behalf of one simulated client."""
 
     def __init__(self, server_path: str, client_path: str) -> None:
+        """Connect to `server_path` from a socket that is temporarily bound to `client_path`."""
         self.socket = socket.socket(socket.AF_UNIX)
         self.socket.bind(client_path)
         self.socket.connect(server_path)
@@ -178,7 +179,7 @@ class NativeServer(GuestProcess):
         with open(f"{self._shim_dir}/page", "w+b") as file:
             file.truncate(PAGE_HEADER.size + SLOT_COUNT * PAGE_SLOT.size)
             self._page = mmap.mmap(file.fileno(), 0)
-        clock = Path(self.host.node_dir) / clocks.CLOCK_CONTROL_FILE
+        clock = Path(self.host.node_dir) / clocks_and_timers.CLOCK_CONTROL_FILE
         has_clock = self.host.node_dir and clock.exists()
         self._clock_control = map_slots(clock, faketime.SLOT_COUNT) if has_clock else None
         self._command, self._cwd, self._log_path = command, cwd, log_path

@@ -35,6 +35,7 @@ class QuiescenceDetector:
     """
 
     def __init__(self) -> None:
+        """Select the /proc file that has scheduling counts on this kernel."""
         self.pids: dict[int, int] = {}
         self._processes: dict[int, _ServerProcess] = {}
         self._idle_counts: dict[int, list[bytes]] = {}  # Switch counts at the last quiescence.

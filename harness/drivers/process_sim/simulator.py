@@ -78,6 +78,7 @@ class ProcessSimulator:
         depth: int = 0,
         choices: Mapping[str, int] | None = None,
     ) -> None:
+        """Create the hosts and network, build the libc shim if needed, and start a reaper."""
         ensure_open_file_limit(MIN_OPEN_FILES)
         self.seed = seed
         self.now: Nanos = 0

@@ -52,6 +52,7 @@ class SimCluster:
         streams: RandomStreams,
         journal: SimNodeLogs,
     ) -> None:
+        """Create the nodes and their clocks, and register them with the simulator."""
         assert isinstance(config.system, StateMachineSystem)
         self._system = config.system
         self._sim = sim

@@ -428,6 +428,7 @@ class _ColumnReader:
     """Parses batches of lines into preallocated columns."""
 
     def __init__(self, data: bytes, line_offsets: Any) -> None:
+        """Allocate columns with one row for each line of `data`."""
         size = len(line_offsets) - 1
         self._data = data
         self._line_offsets = line_offsets

@@ -64,6 +64,7 @@ class _CausalTracePlot:
     def __init__(
         self, title: str, sentence: str, steps: Sequence[TraceStep], faults: Sequence[FaultInterval]
     ) -> None:
+        """Lay out the steps and faults, and draw the whole plot into `figure`."""
         names = {step.node for step in steps} | {step.source for step in steps if step.source}
         lane_width = min(MAX_LANE_WIDTH, MAX_LANES_WIDTH / len(names))
         sorted_names = sorted(names, key=lambda name: (name[:1] == "c", len(name), name))

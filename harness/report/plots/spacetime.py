@@ -240,6 +240,7 @@ class _SpacetimePlot:
         violating_call: Call | None,
         faults: Sequence[FaultInterval],
     ) -> None:
+        """Lay out the events, and draw the whole diagram into `figure`."""
         self.violating_call, messages = violating_call, selection.messages
         spans = [(call.invoke.time, call.end_time) for call in counterexample]
         spans += [(record.sent, record.end_time) for record in messages]

@@ -19,7 +19,7 @@ from weaklink.harness.contracts.nemesis import (
     SlowDisk,
     StartNode,
 )
-from weaklink.harness.drivers.live.clocks import SkewedNodeClock, write_clock_fault
+from weaklink.harness.drivers.live.clocks_and_timers import SkewedNodeClock, write_clock_fault
 from weaklink.harness.drivers.live.disks.wal import (
     DISK_CONTROL_FILE,
     DISK_FULL_EXIT_CODE,

@@ -14,7 +14,7 @@ import pytest
 
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.live.clocks import write_clock_fault
+from weaklink.harness.drivers.live.clocks_and_timers import write_clock_fault
 from weaklink.harness.drivers.live.faketime import (
     preload_unsupported_reason,
     prepare_faketime,

@@ -12,7 +12,7 @@ import pytest
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.properties import PropertyKind, QueryProperty
 from weaklink.harness.contracts.requests import ServiceRequest
-from weaklink.harness.drivers.live import clocks
+from weaklink.harness.drivers.live import clocks_and_timers
 from weaklink.harness.drivers.live.property_queries import PropertyPoller
 from weaklink.harness.history.op import Op
 
@@ -33,7 +33,7 @@ def test_eventually_polling_backs_off_and_always_is_checked_last(
 ) -> None:
     selector, history, query_times = VirtualTimeSelector(), list[Op](), []
     time = SimpleNamespace(monotonic_ns=lambda: round(selector.now * SECOND))
-    monkeypatch.setattr(clocks, "time", time)
+    monkeypatch.setattr(clocks_and_timers, "time", time)
 
     async def run_query(*_: Any) -> int:
         query_times.append(selector.now)
@@ -46,7 +46,7 @@ def test_eventually_polling_backs_off_and_always_is_checked_last(
         QueryProperty("late", PropertyKind.EVENTUALLY, query, within=100 * SECOND),
         QueryProperty("ever", PropertyKind.ALWAYS, query),
     ]
-    clock, loop = clocks.ControllerClock(), asyncio.SelectorEventLoop(selector)
+    clock, loop = clocks_and_timers.ControllerClock(), asyncio.SelectorEventLoop(selector)
     clock.start(0)
     monkeypatch.setattr(loop, "time", lambda: selector.now)
     poller = PropertyPoller(

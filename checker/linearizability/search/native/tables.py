@@ -83,10 +83,11 @@ class TabulatedSteps:
         """Return an array with the position of each return among the key's calls and returns."""
         return as_array(self.ops.columns[1])[self._kept[self.tables.returns]]
 
-    def open_history_indices(self, k: int) -> list[int]:
-        """Return the IDs of the operations that are in progress at the key's `k`-th return.
+    def in_progress_op_ids(self, k: int) -> list[int]:
+        """Return the `op_id` of each operation that is in progress at step `k`.
 
-        Indeterminate operations come first, then the others in order of return.
+        Step `k` is the moment at which the key's `k`-th completed operation returns, counting from
+        0. Operations with an unknown outcome come first, then the others in order of return.
         """
         ops = open_ops_at(self.tables, k, self.tables.called[k])
         ops = ops[np.argsort(self.tables.must[ops] != MAY, kind="stable")]

@@ -123,6 +123,7 @@ class SyncTracker:
     """Snapshots each file that a program syncs, in response to notifications on `notify_fd`."""
 
     def __init__(self, node_dir: Path, notify_fd: int) -> None:
+        """Snapshot all files on first use, and discard the snapshots of deleted files."""
         self._data_dir, self._synced_dir, self._notify_fd = (
             node_dir / DATA_DIR,
             node_dir / SYNCED_DIR,

@@ -57,6 +57,7 @@ class WalFile:
     """The log file. Writes block until they are durable."""
 
     def __init__(self, path: Path, faults: WalFaultInjector | None = None) -> None:
+        """Open or create the log, remove leftover staged files, and sync its directory."""
         self._path = path
         self._faults = faults or WalFaultInjector()
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o644)

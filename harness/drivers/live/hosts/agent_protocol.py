@@ -314,6 +314,7 @@ class SshChannelTransport:
         on_data: Callable[[bytes], None],
         on_close: Callable[[str], None],
     ) -> None:
+        """Start one thread each for the channel's stdin, stdout and stderr."""
         self._channel = channel
         self._magic = magic
         self._on_data = on_data

@@ -405,6 +405,11 @@ class ReaperProcess:
     """
 
     def __init__(self, *, removes_shared_memory: bool = False) -> None:
+        """Start the reaper process, and a thread that restarts it if it dies.
+
+        With `removes_shared_memory`, the reaper also removes leaked shared memory segments, except
+        those that already exist now.
+        """
         self.mark = uuid.uuid4().hex
         self._flags = ["--shared-memory"] if removes_shared_memory else []
         self._reaper_environment = child_environment(variables=_python_variables())
@@ -504,6 +509,10 @@ class RunReaper(ReaperProcess):
     """
 
     def __init__(self) -> None:
+        """Create the scratch directory, set the run's variables, and start the reaper.
+
+        The variables apply to all child processes that this thread starts afterwards.
+        """
         self._scratch = ScratchDirectory()
         token = os.environ.get(RUN_TOKEN_VARIABLE) or uuid.uuid4().hex
         variables = {**private_home_variables(str(self._scratch.path)), RUN_TOKEN_VARIABLE: token}

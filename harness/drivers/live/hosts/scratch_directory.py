@@ -26,6 +26,7 @@ class ScratchDirectory:
     """A new temporary directory. Call `close`, or use it as a context manager."""
 
     def __init__(self, prefix: str = "weaklink-", parent: str | None = None) -> None:
+        """Create the directory, and start a process that removes it if this process dies."""
         self.path = Path(tempfile.mkdtemp(prefix=prefix, dir=parent)).absolute()
         try:
             self._cleaner = subprocess.Popen(

@@ -232,6 +232,7 @@ class ReconnectingStream:
     def __init__(
         self, secret: bytes, address: SocketAddress, codec: FrameCodec, on_message: MessageCallback
     ) -> None:
+        """Start connecting in a background task of the running event loop."""
         self._secret = secret
         self._address = address
         self._protocol_factory: Callable[[], FramedConnection] = lambda: FramedConnection(

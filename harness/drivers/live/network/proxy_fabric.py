@@ -146,6 +146,7 @@ class ProxyFabric(NetworkFabric):
         secret: bytes,
         failed: asyncio.Future[None],
     ) -> None:
+        """Assign each link to a proxy, without starting the proxies."""
         self._names = tuple(names)
         self._hosts = hosts
         self._base_port = base_port

@@ -23,7 +23,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.nemesis import CLIENTS, HealLinks
 from weaklink.harness.drivers.live import child_runtime, control_channel
-from weaklink.harness.drivers.live.clocks import MonotonicClock
+from weaklink.harness.drivers.live.clocks_and_timers import MonotonicClock
 from weaklink.harness.drivers.live.network.connections import (
     MAX_BUFFER_BYTES,
     RECONNECT_DELAY_S,

@@ -48,6 +48,7 @@ class TcpRelay:
         address: str,
         on_accept: Callable[[TcpRelay, socket.socket], None],
     ) -> None:
+        """Bind a socket to a free port of `address`, without accepting connections yet."""
         self.node, self.sources = node, sources
         self._on_accept = on_accept
         self._is_listening = False

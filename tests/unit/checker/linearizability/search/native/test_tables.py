@@ -83,7 +83,7 @@ def assert_same_layout(steps: TabulatedSteps, scan: EventScan) -> None:
     assert layout.order[layout.returns].tolist() == list(range(steps.step_count))
     for k in range(steps.step_count):
         assert steps.return_rank(k) == scan.return_rank(k) == steps.return_ranks()[k]
-        assert steps.open_history_indices(k) == scan.open_history_indices(k)
+        assert steps.in_progress_op_ids(k) == scan.in_progress_op_ids(k)
         assert layout.called[k] == sum(op.call < scan.return_rank(k) for op in scan.ops)
 
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from weaklink.harness.base.durations import MS, SECOND
-from weaklink.harness.drivers.live import clocks
+from weaklink.harness.drivers.live import clocks_and_timers
 
 
 class FakeSystemClocks:
@@ -20,14 +20,14 @@ class FakeSystemClocks:
             clock_gettime_ns=lambda clock_id: self.now + self.suspended_ns,
             CLOCK_BOOTTIME=7,
         )
-        monkeypatch.setattr(clocks, "time", fake)
+        monkeypatch.setattr(clocks_and_timers, "time", fake)
 
 
 def test_run_clock_excludes_controller_stalls(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     system_clocks = FakeSystemClocks(monkeypatch)
-    clock = clocks.ControllerClock()
+    clock = clocks_and_timers.ControllerClock()
     system_clocks.now = 60 * SECOND  # Time spent starting the nodes is not a stall.
     clock.start(system_clocks.now)
     system_clocks.now += 250 * MS
@@ -41,7 +41,7 @@ def test_run_clock_excludes_controller_stalls(
 def test_run_clock_detects_system_suspend(monkeypatch: pytest.MonkeyPatch) -> None:
     system_clocks = FakeSystemClocks(monkeypatch)
     system_clocks.suspended_ns = 3600 * SECOND  # Suspended before the run.
-    clock = clocks.ControllerClock()
+    clock = clocks_and_timers.ControllerClock()
     clock.start(0)
     system_clocks.suspended_ns += 8 * SECOND
     assert (clock.now(), clock.missed_time()) == (0, 8 * SECOND)
