@@ -46,7 +46,9 @@ from weaklink.harness.history.op import Op, fail, info
 TIMEOUT_TIMER = "limit"  # The only timer that `GatewayClient` sets.
 # How Go's runtime reports a bug. A plain "panic" is also how programs give up on a full disk.
 GO_FATAL_LOG_PATTERNS = (r"^panic: runtime error", r"^fatal error: (concurrent map|sync: )")
-GO_CLOCK_UNSUPPORTED_REASON = "it is written in Go, and reads the clock without the C library"
+GO_CLOCK_UNSUPPORTED_REASON = (
+    "the program is written in Go, and reads the clock without the C library"
+)
 
 
 class HostRequirement(Struct, frozen=True):

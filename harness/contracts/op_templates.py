@@ -124,7 +124,7 @@ def parse_operations(options: OperationsOptions) -> dict[str, OperationTemplate]
         for error in _check_expression(("operations", name), expression, templates)
     )
     if all(template.dependencies for template in templates.values()):
-        message = "every operation uses a value of another one, so none can run first"
+        message = "every operation depends on a value from another operation, so none can run first"
         raise OptionError(("operations",), message, OptionCode.CONFLICT)
     return templates
 

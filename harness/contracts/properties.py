@@ -261,7 +261,7 @@ class QueryProperty(Struct, frozen=True):
         related_values = [value for fields, _ in violations for value in fields.values()]
         summary = (
             f"{len(violations):,} of {len(results):,} acknowledged "
-            f"{_pluralize_name(self.for_each)} went wrong"
+            f"{_pluralize_name(self.for_each)} violated the property"
         )
         return replace(
             first,
@@ -571,7 +571,10 @@ def _check_references(
             yield OptionError(path, message, OptionCode.CONFLICT)
     path = (kind, "expect")
     if isinstance(expect, ExpectEach) and parsed.for_each:
-        message = f"the query is sent for each {parsed.for_each}, so it must expect a single value"
+        message = (
+            f"the query is sent once per {parsed.for_each} operation, so `expect` must be a "
+            "single value"
+        )
         yield OptionError(path, message, OptionCode.CONFLICT)
     reference = FIELD_REFERENCE.fullmatch(expect) if isinstance(expect, str) else None
     if reference and reference[2] != COUNT_FIELD and not parsed.for_each:

@@ -252,7 +252,7 @@ def _link_fault_skip_reason(
     if action.tag in active_tags:
         return f"a link fault with the tag {action.tag!r} is already active"
     if not action.links:
-        return "the fault has no links"
+        return "the fault affects no network links"
     unknown = {end for link in action.links for end in link} - all_nodes - {CLIENTS}
     return f"there is no node {min(unknown)}" if unknown else ""
 

@@ -320,7 +320,7 @@ class CycleTimes(CompositeGenerator, frozen=True):
             end += duration
             if elapsed < end:
                 return i, end
-        raise AssertionError("the elapsed time falls in no turn of the cycle")
+        raise AssertionError("the elapsed time is outside every phase of the generator's cycle")
 
 
 def cycle_times(*turns: Nanos | GeneratorLike) -> Generator:

@@ -32,7 +32,7 @@ class DataLoss(Mutation):
     """
 
     description = "a node restarts without its data"
-    inapplicable_reason = "no node is killed, or too few at the same time"
+    inapplicable_reason = "no node is killed, or too few nodes are killed at the same time"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
         super().__init__(plan, read_ops)

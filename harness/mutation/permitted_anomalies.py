@@ -55,11 +55,11 @@ def _is_weak_isolation(options: WorkloadOptionValues) -> bool:
 PERFORMANCE_CHECKS = frozenset({"progress", "herd", "messages", "retries"})
 
 ORDER_ONLY_REASON = "only the order in which writes appear is checked, not when or how often"
-OWNERSHIP_ONLY_REASON = "only who may write is checked, not what is written"
+OWNERSHIP_ONLY_REASON = "the check verifies which client may write, not the values written"
 
 PERMITTED_MUTATIONS = (
     PermittedMutation("bank", "dropped", "a dropped transfer does not change the total"),
-    PermittedMutation("bank", "old", "an older state has the same total"),
+    PermittedMutation("bank", "old", "a stale read of the accounts shows the same total balance"),
     PermittedMutation("bank", "twice", "a repeated transfer does not change the total"),
     PermittedMutation("causal-reverse", "old", ORDER_ONLY_REASON),
     PermittedMutation("causal-reverse", "twice", ORDER_ONLY_REASON),
@@ -95,7 +95,7 @@ PERMITTED_MUTATIONS = (
         "unordered-queue", "dropped", "the check only requires that dequeued values were enqueued"
     ),
     PermittedMutation(
-        "zookeeper", "twice", "an indeterminate request may have created the second znode"
+        "zookeeper", "twice", "an indeterminate request may have created the duplicate znode"
     ),
 )
 

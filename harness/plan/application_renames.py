@@ -110,7 +110,7 @@ def _name_property(entry: PlanNode) -> str | None:
             return None
         ((sentence, body),) = entry.value.items()
         entry.value = {"name": PlanNode(sentence, body.location, path=body.path), **body.value}
-    return "a sentence as the key of a property is deprecated; use `name: ...`"
+    return "using a property's description as its key is deprecated; use `name: ...`"
 
 
 def _is_keyed_by_sentence(entry: PlanNode) -> bool:

@@ -235,7 +235,10 @@ def _convert_tree(tree: PlanNode, path: Path | None) -> tuple[Plan | None, list[
     data.setdefault("name", path.stem if path else _name_from_components(data))
     values, errors = convert_fields(PlanDocument, data)
     if (name := tree.child("name")) and name.source_text:
-        message = "a variable may be a secret, and the name is in every file; use `--set name=...`"
+        message = (
+            "the plan's name cannot use an environment variable, which may hold a secret, "
+            "because the name is saved with the results; use `--set name=...`"
+        )
         errors.insert(0, OptionError(("name",), message))
     if "system" not in values or "workload" not in values:
         return None, errors
@@ -275,7 +278,9 @@ def _resolve_counts(values: dict[str, Any]) -> Iterator[OptionError]:
         count = count_service_nodes(services)
         is_single_program = isinstance(services, Mapping) and DEFAULT_SERVICE in services
         if values.get("nodes", count) != count and not is_single_program:
-            message = f"the services have {count} nodes in total; set the number in each service"
+            message = (
+                f"the services have {count} nodes in total; set `nodes` in each service instead"
+            )
             yield OptionError(("nodes",), message, OptionCode.CONFLICT)
         values["nodes"] = count
 

@@ -114,7 +114,7 @@ def _component_type(key: str, implied: Mapping[str, str]) -> ScalarType:
 def _parse_name(name: str) -> str:
     """Return a plan's name, after checking that it is usable as a directory under results/."""
     if not re.fullmatch(_NAME_PATTERN, name):
-        raise ValueError(f"{name!r} cannot name a directory: use letters, digits, - _ and .")
+        raise ValueError(f"{name!r} is not a valid directory name: use letters, digits, - _ and .")
     if name in RESERVED_NAMES:
         raise ValueError(f"{name!r} is reserved: results/ has an entry with that name")
     if len(name) > MAX_NAME_LENGTH:

@@ -343,8 +343,8 @@ def _set_at_path(
             if not part.isdecimal() or int(part) >= len(node.value):
                 parent_path = ".".join(parts[:i])
                 return (
-                    f"no entry {part!r} in {parent_path}, which has {len(node.value)} (numbered "
-                    "from 0)"
+                    f"no entry {part!r} in {parent_path}, which has {len(node.value)} entries "
+                    "(numbered from 0)"
                 )
             if is_last:
                 node.value[int(part)] = new
@@ -509,7 +509,7 @@ class _TreeBuilder:
             key = key_node.value
             child_field = f"{field}.{key}" if field else key
             if key in children:
-                message = f"given twice, first at {children[key].location}"
+                message = f"this key is given twice, first at {children[key].location}"
                 self.report_issue(key_location, child_field, message, OptionCode.DUPLICATE_KEY)
                 continue
             children[key] = self.build(value_node, child_field, key_location)

@@ -85,7 +85,9 @@ def _format_heading(anomaly: Anomaly, count: int) -> str:
     if anomaly.verified:
         start_text = describe_start_states(anomaly.start_states)
         qualifier = "" if anomaly.notes else " (checked in isolation)"  # Notes explain the check.
-        return f"{subject}{folded_text} that no order allows{start_text}{qualifier}:"
+        return (
+            f"{subject}{folded_text} that cannot be put in any valid order{start_text}{qualifier}:"
+        )
     return f"{subject}{folded_text} involved in the anomaly:"
 
 
@@ -178,7 +180,7 @@ def describe_edges(anomaly: Anomaly, row_numbers: Mapping[int, int]) -> list[str
 
 
 def _describe_cas_chain(fold: FoldedChain) -> str:
-    return f"a chain of {len(fold.ops)} compare-and-sets leads from one to the other"
+    return f"a chain of {len(fold.ops)} compare-and-sets leads from one operation to the other"
 
 
 def _to_ascii(text: str) -> str:

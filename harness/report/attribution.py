@@ -213,7 +213,10 @@ def _explain_system_failure(check_name: str, outcome: CheckOutcome, anomaly: Ano
     if outcome.is_property:
         return "The system's responses violate the property, unless the plan's query is wrong."
     if anomaly is not None:
-        return "The responses that clients received contradict each other. No fault excuses that."
+        return (
+            "The responses that clients received contradict each other. That is a violation "
+            "regardless of the injected faults."
+        )
     if check_name in NODE_REPORT_CHECKS:
         return "The nodes themselves reported the failure."
     return f'The check "{check_name}" examines the behavior of the system itself.'
@@ -252,7 +255,10 @@ def find_ruled_out_causes(
     if anomaly is not None and history.is_timed and history.is_time_ordered:
         yield "Clock skew did not distort the history: one fault-free clock timed all operations."
     if anomaly is not None and anomaly.verified:
-        yield "The checker's result was confirmed: these operations also fail in isolation."
+        yield (
+            "The checker's result was confirmed: the counterexample is still invalid when "
+            "checked without the rest of the history."
+        )
     if verdicts.get("node-crashes") == Verdict.VALID:
         yield "No node exited unexpectedly."
     is_harness_healthy = not any(

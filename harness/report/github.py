@@ -155,7 +155,7 @@ def draft_issue(group: FailureGroup, links: GitHubLinks) -> IssueDraft:
             # Drop the report's title.
             details = failure_report.render_standalone_markdown(group.run_dir).partition("\n\n")[2]
     reporter = f"[A nightly run of Weaklink]({links.run_url})" if links.run_url else "Weaklink"
-    artifact_note = " Its artifact has the files that are named below." if links.run_url else ""
+    artifact_note = " The files named below are in that run's artifact." if links.run_url else ""
     previous_issue = _format_issue_link(group, " It was [reported before]({}).")
     explanation = escape_markdown(group.explanation)
     intro = f"{reporter} found this.{artifact_note} {explanation}{previous_issue}"

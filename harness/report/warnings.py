@@ -42,7 +42,7 @@ def describe_seeded_bugs(
         lines.append(f"seeded bug: {name} ({variant.description})")
         if outcomes and not _is_detected(variant, outcomes):
             search_command = f"python -m bench.bugs {plan.system.name} {name}"
-            liveness_note = "; it only affects liveness" if variant.kind == LIVENESS else ""
+            liveness_note = "; the bug affects only liveness" if variant.kind == LIVENESS else ""
             lines.append(
                 f"not detected with seed {plan.seed}{liveness_note}; "
                 f"search for it with: {search_command}"

@@ -207,7 +207,7 @@ def build_recheck_checkers(plan: Plan, history: History) -> dict[str, Checker]:
     from weaklink.harness.runner.checkers import build_checkers
 
     if plugins := [name for name in (plan.workload.name, *plan.checkers) if is_import_path(name)]:
-        message = f"{plugins[0]!r} is user code, which only a run imports"
+        message = f"{plugins[0]!r} is user code, which is imported only when the plan is run"
         _raise_errors(plan, [OptionError((), message, OptionCode.UNSUPPORTED)])
     system, workload = without_bug(plan.system), without_bug(plan.workload)
     plan = replace(plan, driver_options={}, system=system, workload=workload)

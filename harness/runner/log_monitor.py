@@ -100,7 +100,10 @@ class LogMonitor:
         for node, line_count in self._log_tracker.save().items():
             events += find_forbidden_lines(self._run_dir, node, self._rules[node], line_count)
             if node in self._log_tracker.truncated_nodes and self._rules[node].forbid:
-                problem = f"{node} truncated its log, so a forbidden line may be lost"
+                problem = (
+                    f"{node} truncated its log, so a line that matches a forbidden pattern may "
+                    "have been missed"
+                )
                 hint = "in a script, write >&2 instead of > /dev/stderr"
                 events.append(observation(LOGGED_F, None, node=node, error=f"{problem}: {hint}"))
         reported: set[tuple[str, str, bool | None]] = set()

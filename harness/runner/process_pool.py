@@ -86,9 +86,9 @@ def imap_unordered(
 def worker_lost_error(exit_status: int | None, *, timed_out: bool) -> InfrastructureError:
     """Return the error for a worker process that exited, or that was killed at its deadline."""
     if timed_out:
-        message = "its worker process did not finish in time, and was killed"
+        message = "the worker process did not finish in time, and was killed"
         return InfrastructureError(message, code=ErrorCode.WORKER_TIMEOUT)
-    message = f"its worker process exited unexpectedly (status {exit_status})"
+    message = f"the worker process exited unexpectedly (status {exit_status})"
     return InfrastructureError(message, code=ErrorCode.WORKER_CRASHED, exit_status=exit_status)
 
 

@@ -483,7 +483,7 @@ def _collect_notes(
         subject = "outside connection was" if refused == 1 else "outside connections were"
         yield RunNote(NoteCode.CONNECTIONS_REFUSED, f"{refused} {subject} refused")
     if stalled_s := metrics.get("stood_still_s"):
-        reason = "it was suspended, or the machine was asleep or overloaded"
+        reason = "the process was suspended, or the machine was asleep or overloaded"
         message = (
             f"the controller stalled for {stalled_s} s ({reason}): all durations exclude this time"
         )
@@ -595,6 +595,7 @@ def _save_results(run_dir: RunDirectory, outcome: RunResult) -> RunResult:
     return _with_notes(
         outcome,
         RunNote(
-            NoteCode.RESULTS_NOT_SAVED, f"{reason}: the run directory lacks all or part of {names}"
+            NoteCode.RESULTS_NOT_SAVED,
+            f"{reason}: these files in the run directory are missing or incomplete: {names}",
         ),
     )

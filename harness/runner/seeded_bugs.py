@@ -51,7 +51,7 @@ def without_bug(component: ComponentSpec) -> ComponentSpec:
 def select_bug(name: object, bugs: Mapping[str, SeededVariant]) -> SeededVariant:
     """Return the bug with this name, or raise OptionError."""
     if not isinstance(name, str) or name not in bugs:
-        message = f"unknown {name!r}: {suggest_spelling(str(name), set(bugs))}"
+        message = f"unknown bug {name!r}: {suggest_spelling(str(name), set(bugs))}"
         raise OptionError(("bug",), message, OptionCode.UNKNOWN_NAME)
     return bugs[name]
 

@@ -94,7 +94,7 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
                 f"the workload has {workload.keys} keys, but {{key}} is missing in "
                 f"{', '.join(missing_key)}"
             )
-            message = f"{problem}: add it there, or set `keys: 1`"
+            message = f"{problem}: add the placeholder to those requests, or set `keys: 1`"
             yield OptionError(("workload",), message, OptionCode.CONFLICT)
     # The workload's checkers rely on the options that it forwards, so the system must agree.
     system_options, forwarded = (plan.system.options, workload.system_options)
@@ -132,7 +132,7 @@ def check_workload(plan: Plan, workload: Workload, system: System | None) -> Ite
         yield OptionError(("pinned_clients",), message, OptionCode.UNSUPPORTED)
     elif len(plan.pinned_clients) >= plan.concurrency:
         problem = f"{len(plan.pinned_clients)} of the {plan.concurrency} clients are pinned"
-        message = f"{problem}: no ordinary client is left"
+        message = f"{problem}: at least one client must stay unpinned"
         yield OptionError(("pinned_clients",), message, OptionCode.CONFLICT)
     if plan.stop_on and any(fault.name == "restore" for fault in plan.nemesis):
         message = (
@@ -155,11 +155,11 @@ def _check_ops(plan: Plan, workload: Workload, system: System | None) -> Iterato
     ops = {index: op for index, op in enumerate(plan.ops or ()) if op.f}
     if ops and not workload.supports_op_list:
         problem = f"the workload {plan.workload.name!r} generates its own operations"
-        message = f"{problem}: give only their times, such as {{at: 1s}}"
+        message = f"{problem}: list only their start times, such as {{at: 1s}}"
         yield OptionError(("ops",), message, OptionCode.UNSUPPORTED)
         return
     if ops and len(ops) < len(plan.ops or ()):
-        message = "either all entries or none must have an `f`"
+        message = "either every entry must name its operation with `f`, or none may"
         yield OptionError(("ops",), message, OptionCode.CONFLICT)
     op_names, nodes = (
         workload.workload_operations or workload.required_operations,
@@ -169,7 +169,7 @@ def _check_ops(plan: Plan, workload: Workload, system: System | None) -> Iterato
     for index, op in ops.items():
         if op.f not in op_names:
             hint = suggest_spelling(op.f, op_names)
-            message = f"the workload {plan.workload.name!r} has no {op.f!r}: {hint}"
+            message = f"the workload {plan.workload.name!r} has no operation {op.f!r}: {hint}"
             yield OptionError(("ops", index, "f"), message, OptionCode.UNKNOWN_NAME)
         if is_built_in:
             yield from _check_arguments(("ops", index), op)
@@ -247,7 +247,9 @@ def check_fault(
     if not isinstance(system, ExternalSystem) and not nemesis.required_actions.isdisjoint(
         EXTERNAL_SYSTEM_ACTIONS
     ):
-        message = f"{fault.name} is for programs and databases, and {system.name!r} is neither"
+        message = (
+            f"{fault.name} applies only to programs and databases, and {system.name!r} is neither"
+        )
         yield OptionError(path, message, OptionCode.UNSUPPORTED)
     for error in check_triggers(fault.options, system):
         yield OptionError((*path, *error.path), error.message, error.code)
@@ -302,7 +304,9 @@ def _check_targets(
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
         roles = owner.roles if owner and service else system.roles
         if selector in ROLE_TARGETS and selector not in roles:
-            message = f"{name} has no {selector}; its roles: {', '.join(sorted(roles)) or 'none'}"
+            message = (
+                f"{name} has no {selector} role; its roles: {', '.join(sorted(roles)) or 'none'}"
+            )
             yield OptionError(target_path, message, OptionCode.UNKNOWN_NAME)
         others = [node for node in all_nodes if node not in nodes]
         if selector == QUORUM_SAFE and len(nodes) < 3:
@@ -347,7 +351,7 @@ def check_driver(plan: Plan, system: System | None) -> Iterator[OptionError]:
         message = "the simulator has no hosts: use `driver: live` (--driver live)"
         yield OptionError(("hosts",), message, OptionCode.UNSUPPORTED)
     if plan.service_times and not driver.supports_service_times:
-        message = "only the simulator of state machines supports service times"
+        message = "service times are supported only for simulated state machine systems"
         yield OptionError(("service_times",), message, OptionCode.UNSUPPORTED)
     elif system:
         yield from service_time.check_service_times(plan.service_times, system)

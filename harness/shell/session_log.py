@@ -102,7 +102,7 @@ class ShellSessionLog:
             )
         if reads and self._latest_position is not None and self._latest_position > position:
             latest = self._command_set.format_position(self._latest_position)
-            return f"; {node} is behind: {latest} is acknowledged", False
+            return f"; {node} is behind: clients have already seen {latest}", False
         return "", False
 
     def _record_writes(self, writes: tuple[str, ...], position: Any) -> None:

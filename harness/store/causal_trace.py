@@ -315,7 +315,9 @@ def _find_restarts(steps: Sequence[RecordedStep], nodes: set[NodeId]) -> Iterato
         if steps[start].changes:  # Only a restart changes an earlier state.
             yield start, "a restart"
             writes = (i for i in range(start - 1, -1, -1) if _writes_to_disk(steps[i], node))
-            yield from ((i, "its last write before the restart") for i in islice(writes, 1))
+            yield from (
+                (i, "the node's last disk write before the restart") for i in islice(writes, 1)
+            )
 
 
 def _writes_to_disk(step: RecordedStep, node: NodeId) -> bool:

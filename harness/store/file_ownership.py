@@ -176,6 +176,6 @@ def _manifest_entry(directory: Path, path: Path) -> bytes:
 def _foreign_file_error(path: Path) -> ForeignFileError:
     """Create the error for a file that Weaklink refuses to replace, as it did not create it."""
     return ForeignFileError(
-        f"{path}: Weaklink did not create this and will not replace it. "
-        "Move it, or choose another place for the output"
+        f"{path}: Weaklink did not create this file or directory, and will not replace it. Move "
+        "it, or choose another place for the output"
     )

@@ -445,7 +445,9 @@ def ensure_inside(directory: Path, *paths: Path) -> None:
     for path in paths:
         real = os.path.realpath(path)
         if os.path.commonpath([root, real]) != root:
-            message = f"a link leads out of {directory}, to {real}; refusing to write there"
+            message = (
+                f"a symbolic link points outside {directory}, to {real}; refusing to write there"
+            )
             raise UserError(f"{path}: {message}", code=ErrorCode.RESULTS_UNREADABLE)
         if os.path.exists(real) and not (os.path.isfile(real) or os.path.isdir(real)):
             raise UserError(

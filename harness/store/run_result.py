@@ -203,7 +203,7 @@ def describe_outcome(name: str, outcome: CheckOutcome) -> str:
     """
     check = describe_check(name, is_property=outcome.is_property)
     if outcome.verdict == Verdict.VALID:
-        return f"{check} was expected to fail, but nothing wrong was found"
+        return f"{check} was expected to fail, but no violation was found"
     if outcome.verdict == Verdict.UNKNOWN:
         return f"no verdict from {check}: {first_clause(outcome.message or 'it gave no reason')}"
     summary = first_clause(outcome.message or f"{check} failed")

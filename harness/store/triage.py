@@ -329,19 +329,21 @@ def _explain_state(
             )
         if is_fixed:
             sentences.append(
-                "The plan that showed it before passes now, so this may be another bug."
+                "The plan that originally showed this failure now passes, so this may be a "
+                "different bug."
             )
         elif tracker.state == ONGOING and (
             plans := _format_newly_failing_plans(sightings, tallies)
         ):
             sentences.append(
-                f"It is new in {plans}, which used to pass, so this may be another bug."
+                f"This failure is new in {plans}, which used to pass, so this may be "
+                "a different bug."
             )
         return sentences
     sentences = [f"Seen in {pluralize(runs, 'run')}, last on {format_day_and_time(stats.last)}."]
     if tracker.state == NOT_RUN:
         was_run = any(config in session.passed for config in tracker.failed)
-        plans = "the plans that showed it"
+        plans = "the plans that showed this failure"
         return [
             *sentences,
             f"No run of {plans} passed." if was_run else f"None of {plans} was run.",
@@ -349,19 +351,22 @@ def _explain_state(
     failed, passed = tracker.failed.total(), tracker.passed_since.total()
     if passed:
         before = pluralize(failed + tracker.passed.total(), "run")
-        sentences.append(f"It used to occur in {failed:,} of {before} of its plans.")
-        sentences.append(f"Since then {passed:,} passed.")
+        sentences.append(
+            f"This failure used to occur in {failed:,} of {before} of the affected plans."
+        )
+        sentences.append(f"Since then, {pluralize(passed, 'run')} passed.")
     if is_fixed:
-        sentences.append("The plan that showed it passes now.")
+        sentences.append("The plan that showed this failure passes now.")
     elif retried:
         sentences.append(
-            f"The plan that showed it had {pluralize(len(retried), 'run')} without it,"
+            "The plan that showed this failure did not reproduce it in "
+            f"{pluralize(len(retried), 'run')},"
         )
         sentences.append(
             f"but {sum(map(bool, retried)):,} failed in another way or got no verdict."
         )
     if tracker.state == NOT_SEEN and tracker.expected_occurrences() < MIN_EXPECTED_OCCURRENCES:
-        sentences.append("Too few runs have passed to consider it resolved.")
+        sentences.append("Too few runs have passed to consider this failure resolved.")
     return sentences
 
 

@@ -718,7 +718,9 @@ def _format_staleness(report: HistoryReport) -> list[str]:
         return []
     stale = f"{data['stale_reads']:,} of {data['reads']:,} reads were stale"
     maximum = f"by {data['versions_behind']} versions and {data['ms_behind']:,} ms at most"
-    return [f"{stale}, {maximum} (keys with a known order: {data['keys_with_known_order']})"]
+    return [
+        f"{stale}, {maximum} (keys whose write order is known: {data['keys_with_known_order']})"
+    ]
 
 
 def _format_unchecked_rules(data: Mapping[str, Any]) -> list[str]:

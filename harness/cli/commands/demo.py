@@ -90,8 +90,8 @@ def _list_demos(plans: Mapping[str, Plan]) -> None:
         for hint in hints:
             echo(f"{'':{width + 7}}needs: {hint}")
     echo(
-        f"`{executable_name()} demo NAME` installs a demo's dependencies and runs it (yes: ready "
-        "to run)"
+        f"`{executable_name()} demo NAME` installs a demo's dependencies and runs it (demos "
+        "marked `yes` are ready to run)"
     )
 
 

@@ -368,7 +368,7 @@ class _Campaign:
                         _, runs = groups.setdefault(signature, (f"{name}: {check.message}", []))
                         runs.append(settings)
         return [
-            f"unknown in {pluralize(len(runs), 'run')}: {reason}"
+            f"unknown verdict in {pluralize(len(runs), 'run')}: {reason}"
             + (f" (random settings: {common})" if common else "")
             for reason, runs in sorted(groups.values(), key=lambda group: -len(group[1]))[
                 :MAX_ITEMS_SHOWN

@@ -177,7 +177,7 @@ def init_plan(command: Sequence[str], results_dir: Path) -> int:
     if exit_code == EXIT_FAILED:
         echo(f"{name} runs, but violates the plan's guarantee even without faults.")
         echo(
-            f"If it offers a weaker guarantee, change the workload in {plan_path} (see "
+            f"If the program offers a weaker guarantee, change the workload in {plan_path} (see "
             "docs/reference/workloads.md)"
         )
     elif exit_code != EXIT_OK:
@@ -191,7 +191,7 @@ def init_plan(command: Sequence[str], results_dir: Path) -> int:
             str(plan_path), plan_loader.PlanOverrides(results_dir=results_dir)
         )
         echo(f"(with more runs: {executable_name()} mutate {plan_path})")
-        echo(f"Now with faults: {executable_name()} run {plan_path} --test-count 5")
+        echo(f"Next, run the plan with faults: {executable_name()} run {plan_path} --test-count 5")
         echo(
             "(five runs, because some bugs need a rare interleaving). To experiment "
             f"interactively: {executable_name()} shell {plan_path}"
@@ -284,11 +284,12 @@ def _detect_configuration(command: Sequence[str], node_count: int) -> ProgramPro
         else:
             if profile.protocol and not profile.unreplicated_nodes:
                 if "bootstrap_node" in options:
-                    echo("it works if n1 starts first")
+                    echo("the cluster works if n1 starts first")
                 elif attempt:
                     placeholders = _format_peer_placeholders(options["command"])
                     echo(
-                        f"it works with {placeholders}, each formatted as {options['peer_format']}"
+                        f"the cluster works with {placeholders}, each formatted as "
+                        f"{options['peer_format']}"
                     )
                 return profile
             best = best if best and (best.protocol or not profile.protocol) else profile
@@ -424,7 +425,7 @@ def _startup_hints(command: Sequence[str], node_count: int) -> Iterator[str]:
     if node_count > 1 and (
         relevant := find_matching_lines(help_text, "peers?", "cluster", "join", "members?")
     ):
-        yield from ("its help text says this about peers:", *relevant)
+        yield from ("the program's help text says this about peers:", *relevant)
     yield (
         "check that this works in a shell, with the placeholders filled in: "
         f"{_format_command(command)}"
@@ -520,8 +521,8 @@ def _write_plan_file(
     if loses_data:
         echo(f"(only paused, because {name} loses acknowledged writes when it is killed.")
         echo(
-            "If they should be durable, it needs an option or has a bug; to test this, uncomment "
-            "the kill fault in the plan)"
+            "If writes should be durable, the program needs a durability option or has a bug; to "
+            "test this, uncomment the kill fault in the plan)"
         )
 
 

@@ -313,7 +313,10 @@ class _MutationTester:
                 outcome.run.exit_code == EXIT_FAILED for outcome in outcomes if outcome.effect
             )
             if 2 * detected > len(plans):
-                text = f"{suggestion.description}: then {detected} of {len(outcomes)} are detected"
+                text = (
+                    f"{suggestion.description}: with that change, the anomaly is detected in "
+                    f"{detected} of {len(outcomes)} runs"
+                )
                 return text, *(f"  {line}" for line in suggestion.yaml_lines)
         return ()
 

@@ -267,7 +267,10 @@ def _compare_histories(run_dir: Path, outcome: RunResult) -> tuple[int, str]:
     """
     recorded_path = run_dir / HISTORY_FILE
     if outcome.directory is None or not recorded_path.is_file():
-        return EXIT_OK, f"not compared, because a {HISTORY_FILE} is missing"
+        return (
+            EXIT_OK,
+            f"not compared with the recording, because one of the runs has no {HISTORY_FILE}",
+        )
     recorded, replayed = (
         safe_read_bytes(recorded_path),
         safe_read_bytes(outcome.directory / HISTORY_FILE),

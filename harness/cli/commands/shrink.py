@@ -132,7 +132,10 @@ def run_shrink(name: str, *, max_time: str, results_dir: Path) -> int:
     echo_progress(f"{run_dir}: shrinking the plan for up to {format_duration(time_limit)}")
     result = shrink_saved_run(run_dir, time_limit, results_dir)
     if result is None:
-        echo(f"nothing smaller was found in {format_duration(time_limit)}: the plan is unchanged")
+        echo(
+            f"no smaller failing plan was found in {format_duration(time_limit)}: the plan is "
+            "unchanged"
+        )
         return int(load_results(run_dir).get("exit_code", EXIT_FAILED))
     if is_quiet() and result.outcome.exit_code == EXIT_OK:  # The summary would be omitted.
         echo(result.summary)
@@ -203,7 +206,7 @@ def shrink_saved_run(run_dir: Path, time_limit: Nanos, results_dir: Path) -> Shr
     summary_text = f"from {original_size} to {_format_size(fault_count, outcome.ops)}"
     summary_text += f", in {pluralize(trials.run_count, 'run')}"
     if (fault_count, outcome.ops) == (original.fault_count, original.op_count) and choices is None:
-        summary_text = f"nothing smaller was found in {pluralize(trials.run_count, 'run')}"
+        summary_text = f"no smaller failing plan was found in {pluralize(trials.run_count, 'run')}"
     if not is_minimal:
         summary_text += ", before time ran out"
     if choices is not None:
@@ -213,13 +216,13 @@ def shrink_saved_run(run_dir: Path, time_limit: Nanos, results_dir: Path) -> Shr
             else 0
         )
         summary_text += (
-            f"; {len(choices) or 'none'} of {original_choices:,} random delays and switches remain"
+            f"; {len(choices) or 'none'} of {original_choices:,} random scheduling choices remain"
         )
     if not shrunk_plan.driver.deterministic:  # A live run may not fail every time.
         summary_text += f"; fails in {reproductions} of {CONFIRMATION_RUNS} runs"
     elif not reproductions and outcome.exit_code != EXIT_ERROR:
         reason = "state leaks between runs, or the code depends on the iteration order of a set"
-        summary_text += f"; in a new process it DOES NOT fail: {reason}"
+        summary_text += f"; in a new process the shrunk plan DOES NOT fail: {reason}"
     if reproductions and outcome.directory:
         explicit_plan = replace(plan, nemesis=extract_applied_faults(plan, stored.history))
         note = ShrinkSummary(

@@ -177,7 +177,7 @@ def find_version_mismatches(
             ".".join((text or "none").split(".")[:2]) for text in (version, worker_versions[name])
         )
         if local != remote and (name in VERSION_SENSITIVE_PACKAGES or remote == "none"):
-            mismatches.append(f"{name} {local} (it has {remote})")
+            mismatches.append(f"{name} {local} (the worker has {remote})")
     return mismatches
 
 

@@ -65,7 +65,7 @@ class ReadinessProbe:
                 log = await member.host.call(host_files.read_file, member.log_path)
                 if ready_text.encode() not in log:
                     raise InfrastructureError(
-                        f"its log does not contain {ready_text!r}",
+                        f"the node's log does not contain {ready_text!r}",
                         code=ErrorCode.NODE_NOT_READY,
                         node=member.name,
                     )
@@ -187,7 +187,7 @@ async def _failure_reason(check: Awaitable[bool]) -> str:
     """Await a health check, and return why it failed or timed out, or "" if it passed."""
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
-            return "" if await check else "its health check failed"
+            return "" if await check else "the health check failed"
     except InfrastructureError as error:
         return str(error)
     except Exception as error:

@@ -82,7 +82,10 @@ class ExternalClocks:
                 0,
                 0,
             )
-            return ActionResult(False, f"{member.name} does not read its clock")
+            return ActionResult(
+                False,
+                f"{member.name} did not read its clock in time, so the clock fault was undone",
+            )
 
 
 async def _wait_for_clock_read(member: ClusterMember) -> ClockReading:
@@ -151,9 +154,9 @@ def preload_unsupported_reason(program: str) -> str:
     if data[:2] == b"#!":
         return preload_unsupported_reason(data[2:].split(None, 1)[0].decode(errors="replace"))
     if _GO_BUILDINFO_MAGIC in data:
-        return "it is written in Go, and reads the time without libc"
+        return "the program is written in Go, and reads the time without libc"
     if not _is_dynamically_linked(data):
-        return "it is statically linked, so it ignores LD_PRELOAD"
+        return "the program is statically linked, so it ignores LD_PRELOAD"
     return ""
 
 

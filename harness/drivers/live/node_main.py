@@ -149,7 +149,7 @@ class NodeRuntime:
                 )
             )
             return
-        self._log(f"start with {len(records)} records")
+        self._log(f"starting with {len(records)} records from the write-ahead log")
         if self._wal.torn_bytes:
             self._log(f"dropped a torn record of {self._wal.torn_bytes} bytes")
         self._apply_effects(self._state_machine.start(records, self._clock.now()))
@@ -282,7 +282,7 @@ class NodeTransport:
 
     async def listen(self, address: str, ports: tuple[int, int]) -> tuple[int, int]:
         """Listen for peers and clients and return the ports, or raise InfrastructureError."""
-        purpose = f"node {self._node_id} needs it"
+        purpose = f"node {self._node_id} needs this port"
         peer_port = await self._listener.listen(
             self._create_connection, (address, ports[0]), purpose
         )

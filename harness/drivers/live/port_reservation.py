@@ -41,7 +41,7 @@ class PortReservation:
             if reason := _try_bind(sock, address.address, port):
                 self.close()
                 code = ErrorCode.PORT_IN_USE if reason == IN_USE else ErrorCode.PORT_UNAVAILABLE
-                message = f"port {port} is {reason}: node {address.name} needs it"
+                message = f"port {port} is {reason}: node {address.name} needs this port"
                 raise InfrastructureError(message, code=code, node=address.name, port=port)
 
     def enable_sharing(self) -> None:
@@ -125,7 +125,7 @@ def describe_wrong_port(session_id: int, port: int) -> str:
     if not listening_ports or port in listening_ports:
         return ""
     actual = " and ".join(map(str, sorted(listening_ports)))
-    return f"it listens on port {actual} instead of its assigned port {port}"
+    return f"the node listens on port {actual} instead of its assigned port {port}"
 
 
 def iter_session_sockets(session_ids: Collection[int]) -> Iterator[tuple[int, str]]:

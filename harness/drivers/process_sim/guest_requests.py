@@ -16,8 +16,8 @@ from weaklink.harness.drivers.process_sim.network import LOOPBACK_LATENCY
 from weaklink.harness.drivers.process_sim.scheduler import SeededScheduler
 
 ONLY_PYTHON_MESSAGE = (
-    "only Python programs can be simulated: 3.9 or newer, without the options -I, -E and -S. "
-    "Run others live (--driver live)"
+    "only Python programs can be simulated: 3.9 or newer, without the options -I, -E and -S. Run "
+    "other programs live (--driver live)"
 )
 SIGKILL = 9
 LOCAL_LATENCY = LOOPBACK_LATENCY[0]  # Between two processes of one host.

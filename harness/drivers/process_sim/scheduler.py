@@ -155,9 +155,9 @@ class SeededScheduler:
         actors, steps = self._round_maxima
         odds = actors * steps ** (self._depth - 1)
         message = (
-            f"interleavings were searched to depth {self._depth}: in each of "
-            f"{self._searched_rounds} rounds, the probability of exposing a race of that depth "
-            f"was at least 1 in {odds:,}"
+            f"interleavings were searched for races with up to {self._depth} ordering "
+            f"constraints: in each of {self._searched_rounds} rounds, the probability of exposing "
+            f"a given race of this kind was at least 1 in {odds:,}"
         )
         return [RunNote(NoteCode.SCHEDULE_SEARCH, message)]
 

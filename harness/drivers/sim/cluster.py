@@ -278,7 +278,8 @@ class SimDisk:
         damaged, last = self.damaged_index, len(self.records) - 1
         if damaged is not None and damaged < last:
             raise InfrastructureError(
-                f"record {damaged + 1} is damaged, and {last - damaged} follow it",
+                f"record {damaged + 1} is damaged, and is not the last record in the log "
+                f"({last - damaged} more after it)",
                 code=ErrorCode.WAL_DAMAGED,
             )
         if damaged is not None:

@@ -199,7 +199,7 @@ class SimCluster:
         elif isinstance(action, CorruptRecord):
             count = len(disk.records) - (not action.last)
             if count < 1:
-                return ActionResult(False, f"{node.name} has too few records")
+                return ActionResult(False, f"{node.name} has too few log records to corrupt one")
             disk.damaged_index = count - 1 if action.last else int(action.position * count)
             evidence = {"damaged": 1}
         elif action.fault == DISK_FULL:
@@ -222,7 +222,7 @@ class SimCluster:
 
     def run_admin_action(self, action: ExternalSystemAction) -> ActionResult:
         """Reject an administrative action. Only external programs support these."""
-        raise AssertionError(f"{action!r} is for external programs")
+        raise AssertionError(f"{action!r} applies only to external programs")
 
     def _on_state_report(self, source: SimEndpoint, report: ReportState) -> None:
         """Handle a node's report of its role, state or membership, and write it to its log."""

@@ -681,7 +681,9 @@ def infer_missing_fields(rows: list[EventRow]) -> tuple[list[EventRow], tuple[st
         if has_invocations and not is_sequential:
             _assign_processes(clients)
         is_one_process = has_invocations and is_sequential
-        assignment = f"assuming {'a single process' if is_one_process else 'one per operation'}"
+        assignment = (
+            f"assuming {'a single process' if is_one_process else 'one process per operation'}"
+        )
         assumptions = (f"no operation has a process: {assignment}",)
     if has_invocations or not clients:
         return rows, assumptions

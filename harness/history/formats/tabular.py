@@ -175,8 +175,10 @@ class _TableReader:
             for field, c in self.field_columns.items()
             if field not in mapping.settings
         ]
-        remarks = [f"read as --columns {','.join(guessed)}"] if guessed else []
-        remarks += [f"not used: {', '.join(self.unused_columns)}"] if self.unused_columns else []
+        remarks = [f"guessed the column mapping: --columns {','.join(guessed)}"] if guessed else []
+        remarks += (
+            [f"unused columns: {', '.join(self.unused_columns)}"] if self.unused_columns else []
+        )
         self.notes += ["; ".join(remarks)] if remarks else []
         if not {"type", "error"} & {*self.field_columns}:
             self.notes.append("no `type` column: treating every operation with an end time as ok")
@@ -236,9 +238,9 @@ class _TableReader:
             if other != i and times[i][0] == times[i][1]:
                 raise self._record_error(
                     records[i],
-                    "cannot tell whether this operation precedes or follows line "
-                    f"{records[other].line}. Sort the rows by time, or ignore the process with "
-                    "--columns process=",
+                    "cannot tell whether this operation precedes or follows the one on line "
+                    f"{records[other].line}. Sort the rows by time, or ignore the process column "
+                    "with --columns process=",
                 )
         return order
 
@@ -508,7 +510,8 @@ class _TableReader:
             both = f"{self.field_columns['value']} or {self.field_columns['output']}"
             raise self._record_error(
                 record,
-                f"the result of this read could be {both}. Specify the column with {_OUTPUT_HINT}",
+                f"the result of this read could be in column {both}. Specify the column with "
+                f"{_OUTPUT_HINT}",
             )
         return value
 
@@ -613,8 +616,8 @@ class _TableReader:
             if max(filter(None, row), default=0) >= 2**62:
                 raise self._record_error(
                     record,
-                    "this time is centuries after the first one. If the unit is wrong, set it "
-                    "with --columns unit=ns",
+                    "this time is centuries after the first time in the file. If the unit is "
+                    "wrong, set it with --columns unit=ns",
                 )
         return times
 

@@ -143,17 +143,18 @@ def describe_omitted_ops(selection: PageSelection, total_ops: int) -> str:
     histogram_note = "The strip below the lanes shows the whole run."
     if shown >= selection.key_op_count:
         return (
-            f"Showing all {shown:,} operations of this key, of {total_ops:,} in total. "
+            f"Showing all {shown:,} operations of this key (the run has {total_ops:,} in total). "
             f"{histogram_note}"
         )
     sentence = f"Showing {shown:,} of {selection.key_op_count:,} operations"
     if selection.key_op_count < total_ops:
         sentence = (
-            f"Showing {shown:,} of the {selection.key_op_count:,} operations of this key, of "
-            f"{total_ops:,} in total"
+            f"Showing {shown:,} of the {selection.key_op_count:,} operations of this key (the run "
+            f"has {total_ops:,} in total)"
         )
     sentence += (
-        ": the counterexample, the partial linearizations, and those nearest to the first error"
+        ": the counterexample, the partial linearizations, and the operations nearest to the "
+        "first error"
     )
     if selection.window_op_count > shown:
         sentence += f"; {selection.window_op_count:,} operations overlap the counterexample"

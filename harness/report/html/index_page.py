@@ -40,11 +40,12 @@ INITIAL_ROW_COUNT = 200  # Rows of runs.html that the browser lays out on load.
 _CSS_CLASS_BY_EXIT_CODE = {EXIT_OK: "good", EXIT_FAILED: "bad", EXIT_ERROR: "bad"}
 _STATE_DESCRIPTIONS = {
     NEW: "First seen in the latest session.",
-    REGRESSED: "These were resolved, but occurred again in the latest session.",
+    REGRESSED: "These failures were resolved, but occurred again in the latest session.",
     ONGOING: "Seen in earlier sessions and in the latest one.",
-    NOT_SEEN: "Not seen in the latest session, but too few runs have passed to be sure.",
-    NOT_RUN: "The latest session has no passing run of the plans that showed these.",
-    RESOLVED: "Enough runs have passed that these would have occurred again.",
+    NOT_SEEN: "Not seen in the latest session, but too few runs have passed to "
+    "consider these failures resolved.",
+    NOT_RUN: "The latest session has no passing run of the plans that showed these failures.",
+    RESOLVED: "These failures have been absent for enough passing runs to be considered resolved.",
 }
 
 

@@ -369,8 +369,10 @@ def _format_counterexample_note(anomaly: Anomaly, shown_count: int) -> str:
         >= len({*anomaly.counterexample, anomaly.violating_op}) + anomaly.omitted_op_count
     ):
         start_text = describe_start_states(anomaly.start_states)
-        qualifier = "" if anomaly.notes else ", even without the others"  # Notes explain the check.
-        notes.append(f"no order explains the operations in bold{qualifier}{start_text}")
+        qualifier = (
+            "" if anomaly.notes else ", even without the other operations"
+        )  # Notes explain the check.
+        notes.append(f"no valid order exists for the operations in bold{qualifier}{start_text}")
     if anomaly.optional_ops:
         dashed_meaning = EARLY_EFFECT_NOTE if anomaly.start_states else "the result does not matter"
         notes.append(f"dashed: {dashed_meaning}")

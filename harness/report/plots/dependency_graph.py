@@ -23,10 +23,10 @@ MAX_NODES = 8
 EDGE_STYLES: dict[str, tuple[str, str, str]] = {  # kind: (color, name, meaning)
     "rt": (MUTED_COLOR, "real time", "had returned before the other was called"),
     "process": ("#1F7A33", "process order", "was done earlier by the same process"),
-    "wr": ("#0B63CE", "read from", "wrote the value that the other read"),
+    "wr": ("#0B63CE", "read from", "wrote the value that the other operation read"),
     "ww": ("#111111", "version order", "wrote an earlier version than the other operation"),
     "zxid": ("#111111", "zxid order", "has the lower zxid"),
-    "rw": (RED, "overwritten", "read a value that the other replaced"),
+    "rw": (RED, "overwritten", "read a value that the other operation replaced"),
     # The equivalents for queues, sets, lists, counters and locks.
     "taken": ("#0B63CE", "taken", "added the item that the other operation removed"),
     "seen": ("#0B63CE", "seen", "had an effect that the other operation saw"),

@@ -98,15 +98,15 @@ def select_messages(
         elif record.sent <= end:
             recent.append(record)
     if not peer_messages:
-        peer_messages, topic = list(recent), "the last ones between nodes" if recent else ""
+        peer_messages, topic = list(recent), "the last messages between nodes" if recent else ""
     selected = sorted(
         _limit_messages(client_messages, peer_messages, counterexample),
         key=lambda record: record.sent,
     )
     ops_text = (
-        "those of the conflicting operations"
+        "the messages of the conflicting operations"
         if len(counterexample) > 1
-        else "those of the operation"
+        else "the messages of the operation"
     )
     caption = ", and ".join(filter(None, [ops_text, topic]))
     return MessageSelection(tuple(selected), f"{len(selected)} of {total:,} messages: {caption}")
@@ -196,7 +196,7 @@ def _find_subjects(counterexample: Sequence[Call], key: Any) -> tuple[str, set[A
     ]
     subjects = set(_iter_scalars(keys or values if key is None else key))
     names = ", ".join(sorted(map(format_unquoted, subjects)))
-    return f"those between nodes about {'key ' if keys else ''}{names}", subjects
+    return f"the messages between nodes about {'key ' if keys else ''}{names}", subjects
 
 
 def _iter_scalars(value: Any) -> Iterator[Any]:

@@ -77,7 +77,7 @@ def test_fixed_failure_is_reported_as_resolved(capsys: Output) -> None:
         path.write_text(PLAN.replace("toy", "{name: toy, timeout: 300ms}"))
     assert main(["chaos", "split.yaml", "--max-time", "4s"]) == 0
     out = capsys.readouterr().out
-    assert "\nresolved: " in out and "The plan that showed it passes now." in out
+    assert "\nresolved: " in out and "The plan that showed this failure passes now." in out
 
 
 def test_passing_runs_are_counted_but_leave_no_directory(capsys: Output) -> None:
@@ -150,7 +150,7 @@ def test_fuzz_exits_2_when_its_only_run_is_unknown(capsys: Output) -> None:
     Path("slow.yaml").write_text(PLAN + "driver_options: {latency: 2s}\n")
     command = ["fuzz", "slow.yaml", "--max-time", "0s", "--seed", "0", "--junit-xml", "c.xml"]
     assert main(command) == 2
-    assert "unknown in 1 run: stats: no operation succeeded" in capsys.readouterr().out
+    assert "unknown verdict in 1 run: stats: no operation succeeded" in capsys.readouterr().out
     assert xml.parse("c.xml").getroot().get("errors") == "1"
 
 

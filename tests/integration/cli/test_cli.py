@@ -733,7 +733,10 @@ def test_check_prints_and_plots_counterexample(capsys: Output) -> None:
     Path("stale.jsonl").write_text(STALE_HISTORY)
     assert main(["check", "stale.jsonl", "--model", "register", "--plot-dir", "pics"]) == 1
     out = capsys.readouterr().out
-    assert "that no order allows (checked in isolation):" in out and "cannot be linearized" in out
+    assert (
+        "that cannot be put in any valid order (checked in isolation):" in out
+        and "cannot be linearized" in out
+    )
     assert Path("pics/stale/anomalies/1.svg").read_text().startswith("<?xml")
     assert main(["check", "stale.jsonl", "--model", "register", "--json"]) == 1
     (anomaly,) = json.loads(capsys.readouterr().out)["anomalies"]

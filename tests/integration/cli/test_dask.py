@@ -262,7 +262,11 @@ def test_unreachable_scheduler_is_reported_as_error(capsys: pytest.CaptureFixtur
 def test_worker_version_mismatches_are_listed() -> None:
     local = {"python": "3.11.7.final.0", "numpy": "2.1.0", "rich": "14.0", "httpx": "0.28.1"}
     remote = {"python": "3.12.1.final.0", "numpy": "1.26.4", "rich": None, "httpx": "0.27.0"}
-    mismatches = ["python 3.11 (it has 3.12)", "numpy 2.1 (it has 1.26)", "rich 14.0 (it has none)"]
+    mismatches = [
+        "python 3.11 (the worker has 3.12)",
+        "numpy 2.1 (the worker has 1.26)",
+        "rich 14.0 (the worker has none)",
+    ]
     assert cluster.find_version_mismatches(local, remote) == mismatches
     assert cluster.find_version_mismatches(local, local) == []
 

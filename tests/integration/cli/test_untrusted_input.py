@@ -144,7 +144,8 @@ def test_report_does_not_follow_symlink_out_of_run_directory(
     (saved_run / name).symlink_to(project_dir / "mine")
     assert main(["report", str(saved_run)]) == 254
     assert (
-        f"{name}: a link leads out of results/own/{saved_run.name}, to " in capsys.readouterr().err
+        f"{name}: a symbolic link points outside results/own/{saved_run.name}, to "
+        in capsys.readouterr().err
     )
 
 
@@ -275,7 +276,7 @@ def test_index_runs_and_plots_are_not_written_through_symlinks(
     ops = [{"process": 0, "type": type_, "f": f, "value": value} for type_, f, value in lines]
     Path("h.jsonl").write_text("\n".join(map(json.dumps, ops)))
     assert main(["check", "h.jsonl", "--model", "register", "--plot-dir", "theirs"]) == 254
-    assert capsys.readouterr().err.count("a link leads out of theirs, to ") == 2
+    assert capsys.readouterr().err.count("a symbolic link points outside theirs, to ") == 2
     assert [path.name for path in (project_dir / "plans").iterdir()] == ["own.yaml"]
 
 
@@ -350,7 +351,10 @@ def test_plan_name_cannot_contain_a_variable(capsys: Output) -> None:
     Path("p.yaml").write_text(PLAN + "name: x-${TOKEN}\n")
     assert main(["validate", "p.yaml"]) == 254
     output = capsys.readouterr().err
-    assert "name: a variable may be a secret" in output and "s3cret" not in output
+    assert (
+        "name: the plan's name cannot use an environment variable" in output
+        and "s3cret" not in output
+    )
 
 
 def test_matplotlib_settings_cannot_enable_latex() -> None:

@@ -116,7 +116,7 @@ def test_port_in_use_error_names_the_requester(ports: list[int], tmp_path: Path)
             run_scenario(
                 LiveDriver(), empty_scenario, directory=tmp_path, options={"base_port": ports[0]}
             )
-    requester = "the proxy needs it for the link clients -> n1"
+    requester = "the proxy needs this port for the link clients -> n1"
     assert str(error.value) == f"port {ports[0]} is in use: {requester}"
 
 
@@ -251,7 +251,7 @@ def test_restart_drops_torn_record_and_rejects_corrupt_record(tmp_path: Path) ->
         data[9] ^= 1
         damaged.write_bytes(data)
         start_n1, start_n2 = yield InjectActions((StartNode("n1"), StartNode("n2")))
-        expected = f"node n2 cannot start: {damaged}: the record at byte 0 is damaged, and others "
+        expected = f"node n2 cannot start: {damaged}: the record at byte 0 is damaged, and is not "
         assert start_n1.applied and not start_n2.applied and start_n2.reason.startswith(expected)
         assert "n2" not in (yield GetView()).up
         yield RunOp("put", "after", node="n1")

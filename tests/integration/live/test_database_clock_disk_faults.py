@@ -53,7 +53,9 @@ def test_redis_observes_the_injected_clock_offset(tmp_path: Path, run_token: str
 
 
 def test_clock_fault_on_go_program_is_rejected_by_validation() -> None:
-    with pytest.raises(PlanError, match="clock of 'etcd' cannot be moved: it is written in Go"):
+    with pytest.raises(
+        PlanError, match="clock of 'etcd' cannot be moved: the program is written in Go"
+    ):
         load_plan(
             DATABASE_PLANS / "redis-synced.yaml", ["system=etcd", "nodes=3", BUMP_CLOCK_SETTING]
         )

@@ -219,7 +219,7 @@ def test_port_in_use_is_reported(
         sock.listen()
         plan = replace_fields(tiny_plan, driver_options={"base_port": ports[0]})
         with pytest.raises(
-            InfrastructureError, match=rf"port {ports[0]} is in use: node n1 needs it"
+            InfrastructureError, match=rf"port {ports[0]} is in use: node n1 needs this port"
         ):
             run(plan, tmp_path)
     assert not find_processes(run_token)

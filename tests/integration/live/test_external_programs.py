@@ -114,7 +114,8 @@ def test_unmatched_log_healthcheck_is_reported(
     plan = load_plan(PLAN)
     options = {**plan.system.options, "healthcheck": {"log": "elected"}, "startup_timeout": "1s"}
     with pytest.raises(
-        InfrastructureError, match=r"not ready within 1 s \(its log does not contain 'elected'\)"
+        InfrastructureError,
+        match=r"not ready within 1 s \(the node's log does not contain 'elected'\)",
     ):
         run_until_conclusive(
             replace(plan, system=ComponentSpec(plan.system.name, options)), tmp_path
@@ -173,7 +174,7 @@ def test_init_creates_plan_from_command_alone(
     assert main([*start, "--listen={address}:{client}", "--peers={peers}"]) == 0
     output = capsys.readouterr().out
     assert "write: {put: '/kv/{key}', json: {value: '{value}'}}" in output
-    assert "Now with faults: weaklink run plans/kvd.yaml --test-count 5" in output
+    assert "Next, run the plan with faults: weaklink run plans/kvd.yaml --test-count 5" in output
     plan = load_plan(tmp_path / "plans/kvd.yaml")  # Its system is in a separate file.
     assert plan.nodes == 3 and plan.system.options["client"]["http"]["read"]["not_found_on"] == 404
     assert plan.driver == "sim" and "an old value is read                 detected" in output
@@ -194,7 +195,7 @@ def test_wrong_port_and_missing_script_are_diagnosed(
     }
     plan = {"system": system, "nodes": 1, "driver": "live", "workload": "register"}
     with pytest.raises(
-        InfrastructureError, match=r"it listens on port \d+ instead of its assigned port \d+"
+        InfrastructureError, match=r"the node listens on port \d+ instead of its assigned port \d+"
     ):
         weaklink.run(plan)
     system["command"] = [sys.executable, "dead.py", "{client}"]

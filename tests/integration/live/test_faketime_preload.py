@@ -125,7 +125,7 @@ def test_programs_that_ignore_ld_preload_are_rejected(tmp_path: Path) -> None:
     assert "Go" in preload_unsupported_reason(str(go))
     assert preload_unsupported_reason("no-such-program-here") == "the program was not found"
     with pytest.raises(
-        InfrastructureError, match=r"cannot change the clock of .*: it is written in Go"
+        InfrastructureError, match=r"cannot change the clock of .*: the program is written in Go"
     ):
         prepare_faketime(str(tmp_path / "n1"), str(go))
 

@@ -112,7 +112,7 @@ def test_missing_sftp_error_explains_the_fix(sshd: SshTestServers) -> None:
         sshd.start_server(3)
     assert message == (
         "the SSH server does not provide SFTP, which is needed to upload files: "
-        "add `Subsystem sftp internal-sftp` to its sshd_config"
+        "add `Subsystem sftp internal-sftp` to the host's sshd_config"
     )
 
 
@@ -177,7 +177,7 @@ def test_changed_host_key_is_always_rejected(sshd: SshTestServers, accept: bool)
     known_hosts = sshd.home / ".ssh/known_hosts"
     known_hosts.write_text(f"{sshd.addresses[0]} {sshd.public_host_key(2)}\n")
     message = login_error(sshd.hosts[0], SshOptions(accept_unknown_hosts=accept))
-    assert message.startswith("its host key has changed: it was ssh-ed25519 SHA256:")
+    assert message.startswith("the host key has changed: it was ssh-ed25519 SHA256:")
     assert message.endswith(f"ssh-keygen -R '{sshd.addresses[0]}' -f {known_hosts}")
 
 

@@ -187,7 +187,7 @@ def test_port_in_use_on_remote_host_is_reported(
                 )
         finally:
             squatter.kill()
-    assert str(error.value) == f"port {taken} of {address} is in use: node n1 needs it"
+    assert str(error.value) == f"port {taken} of {address} is in use: node n1 needs this port"
 
 
 @pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGINT])

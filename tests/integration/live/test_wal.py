@@ -75,7 +75,8 @@ def test_corruption_before_last_record_is_rejected_at_any_offset(
     with pytest.raises(WalCorruptionError) as caught:
         WalFile(path).load()
     assert (
-        str(caught.value) == f"{path}: the record at byte {start} is damaged, and others follow it"
+        str(caught.value)
+        == f"{path}: the record at byte {start} is damaged, and is not the last record in the log"
     )
     assert path.read_bytes() == damaged
 

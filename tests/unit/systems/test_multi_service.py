@@ -201,7 +201,10 @@ def test_ambiguous_request_must_name_its_service() -> None:
     [
         ({"fault": "kill", "targets": "worker"}, "unknown target 'worker'"),
         ({"fault": "kill", "targets": "worker.one"}, "there is no service 'worker'"),
-        ({"fault": "kill", "targets": "db.tail"}, "'db' has no tail; its roles: follower, leader"),
+        (
+            {"fault": "kill", "targets": "db.tail"},
+            "'db' has no tail role; its roles: follower, leader",
+        ),
         ({"fault": "kill", "targets": "api3"}, "there is no node 'api3'"),
         ({"fault": "partition", "links": [["api", "dbb1"]]}, "there is no node 'dbb1'"),
     ],

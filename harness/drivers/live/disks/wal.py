@@ -334,7 +334,7 @@ def parse_records(data: bytes) -> list[bytes]:
         if body is None:
             if end < len(data) or _has_record_after(data, start):
                 raise WalCorruptionError(
-                    f"the record at byte {start} is damaged, and others follow it",
+                    f"the record at byte {start} is damaged, and is not the last record in the log",
                     code=ErrorCode.WAL_DAMAGED,
                 )
             break
@@ -494,7 +494,7 @@ def corrupt_record(wal_path: str, position: float, last: bool) -> dict[str, int]
     count = len(record_ends) - (not last)
     if count < 1:
         raise InfrastructureError(
-            "its log has too few records to corrupt one", code=ErrorCode.TOO_FEW_RECORDS
+            "the node's log has too few records to corrupt one", code=ErrorCode.TOO_FEW_RECORDS
         )
     index = count - 1 if last else int(position * count)
     start = record_ends[index - 1] if index else 0

@@ -232,7 +232,8 @@ def _probe_non_root() -> ProbeResult:
     return (
         not error,
         error
-        and f"it refuses to run as root, and root privileges cannot be dropped here ({error})",
+        and "the program refuses to run as root, and root privileges cannot be dropped here "
+        f"({error})",
     )
 
 

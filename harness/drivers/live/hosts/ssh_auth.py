@@ -210,7 +210,7 @@ def _verify_host_key(
             f"if this is expected, remove the old key: ssh-keygen -R '{host.known_hosts_name}' -f "
             f"{file}"
         )
-        problem = f"its host key has changed: it was {expected}, and is {actual}"
+        problem = f"the host key has changed: it was {expected}, and is now {actual}"
         raise InfrastructureError(
             f"{host.name}: {problem}; {hint}", code=ErrorCode.SSH_HOST_KEY_REJECTED, host=host.name
         )
@@ -243,7 +243,7 @@ def _authenticate(host: SshHostConfig, transport: paramiko.Transport) -> None:
             )
         except paramiko.BadAuthenticationType as error:
             methods = ", ".join(error.allowed_types)
-            hint = "set PubkeyAuthentication yes in its sshd_config"
+            hint = "set PubkeyAuthentication yes in the host's sshd_config"
             raise InfrastructureError(
                 f"{host.name}: the server does not accept keys, only {methods}: {hint}",
                 code=ErrorCode.SSH_LOGIN_FAILED,

@@ -341,7 +341,7 @@ def _upload_archives(
         assert client is not None
         client.get_channel().settimeout(UPLOAD_TIMEOUT_S)
     except (paramiko.SSHException, EOFError, OSError):
-        hint = "add `Subsystem sftp internal-sftp` to its sshd_config"
+        hint = "add `Subsystem sftp internal-sftp` to the host's sshd_config"
         raise InfrastructureError(
             f"{host}: the SSH server does not provide SFTP, which is needed to upload files: "
             f"{hint}",

@@ -200,7 +200,7 @@ class ProxyServer:
         """Listen on `address` for connections from `source` to `target`, and return the port."""
         read_link = self._links[source, target]
         write_link = self._links[target, source] if source == CLIENTS else None
-        purpose = f"the proxy needs it for the link {source} -> {target}"
+        purpose = f"the proxy needs this port for the link {source} -> {target}"
         return await self._listener.listen(
             lambda: ProxyConnection(read_link, write_link), address, purpose
         )

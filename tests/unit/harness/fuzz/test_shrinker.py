@@ -193,14 +193,18 @@ def test_busy_client_does_not_block_other_clients() -> None:
         ("register", "{at: 1s, f: read}", "ops.0.client: "),
         ("register", "{at: soon}", "ops.0.at: "),
         ("register", "{at: 1s, clint: 0}", "ops.0.clint: unknown key"),
-        ("register", "{at: 1s, client: 0, f: cas}", "'register' has no 'cas'"),
+        ("register", "{at: 1s, client: 0, f: cas}", "'register' has no operation 'cas'"),
         ("register", "{at: 1s, client: 10, f: read}", "ops.0.client: "),
         ("register", "{at: 1s, client: 0, f: read, node: n9}", "there is no node 'n9'"),
-        ("register", "{at: 1s}, {at: 2s, client: 0, f: read}", "all entries or none"),
+        (
+            "register",
+            "{at: 1s}, {at: 2s, client: 0, f: read}",
+            "every entry must name its operation",
+        ),
         ("register", "{at: 1s, client: 0, f: read, key: [1]}", "ops.0.key: "),
         ("cas-register", "{at: 1s, client: 0, f: cas, value: 3}", "expected .old, new."),
         ("append", "{at: 1s, client: 0, f: txn, value: [1]}", "value: expected micro-operations"),
-        ("bank", "{at: 1s, client: 0, f: read}", "give only their times"),
+        ("bank", "{at: 1s, client: 0, f: read}", "list only their start times"),
     ],
 )
 def test_invalid_listed_operations_are_rejected(workload: str, op: str, message: str) -> None:

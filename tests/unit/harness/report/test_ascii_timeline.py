@@ -69,12 +69,14 @@ def test_cas_chain_is_folded_and_irrelevant_response_is_marked(builder: Any) -> 
     )
     text = format_timeline(anomaly, index_calls(history))
     assert text[0] == (
-        "3 operations and 2 compare-and-sets between them that no order allows, from any starting "
+        "3 operations and 2 compare-and-sets between them that cannot be put in any "
+        "valid order, from any starting "
         "state (checked in isolation):"
     )
     assert text[1].endswith("may already have taken effect")
     explanation = (
-        " 1 before 2 (version order): a chain of 2 compare-and-sets leads from one to the other"
+        " 1 before 2 (version order): a chain of 2 compare-and-sets leads "
+        "from one operation to the other"
     )
     assert explanation in text
     data = anomaly_to_dict(anomaly, index_calls(history))
@@ -99,7 +101,10 @@ def test_large_counterexample_shows_last_ops_and_total_count(builder: Any) -> No
         omitted_op_count=70,
     )
     text = format_timeline(anomaly, index_calls(history))
-    assert text[0] == "the last 20 of 100 operations that no order allows (checked in isolation):"
+    assert (
+        text[0] == "the last 20 of 100 operations that cannot be put in any valid order "
+        "(checked in isolation):"
+    )
     assert (
         text[-1] == "real time: the bars show which operations returned before others were invoked"
     )
@@ -107,7 +112,7 @@ def test_large_counterexample_shows_last_ops_and_total_count(builder: Any) -> No
     single_op_anomaly = replace(
         b.build_anomaly(history, writes[:1], writes[0], [], "said"), verified=True
     )
-    header = "one operation that no order allows (checked in isolation):"
+    header = "one operation that cannot be put in any valid order (checked in isolation):"
     assert format_timeline(single_op_anomaly, index_calls(history))[0] == header
 
 

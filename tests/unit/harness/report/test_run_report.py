@@ -203,7 +203,7 @@ def test_anomaly_plot_shows_summary_ops_fault_and_reasons(report_dir: Path) -> N
         "write 9 ?",
         "cas 7→8 ✗ busy",
         "cannot be linearized",
-        "overwritten: read a value that the other replaced",
+        "overwritten: read a value that the other operation replaced",
     ):
         assert expected in " ".join(text.split())
 

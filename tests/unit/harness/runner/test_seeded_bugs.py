@@ -45,9 +45,9 @@ def test_system_bug_is_injected_by_name() -> None:
 
 @pytest.mark.usefixtures("registered_bug")
 def test_unknown_bug_is_rejected_with_a_suggestion() -> None:
-    with pytest.raises(UserError, match="bug: unknown 'slowr': did you mean 'slower'"):
+    with pytest.raises(UserError, match="bug: unknown bug 'slowr': did you mean 'slower'"):
         components.build_system(SystemSpec("zookeeper", 3, {"bug": "slowr"}))
-    with pytest.raises(PlanError, match=r"workload.*bug: unknown 'slowr'"):
+    with pytest.raises(PlanError, match=r"workload.*bug: unknown bug 'slowr'"):
         load_plan(find_bundled_plan("lock-simple"), ["workload.bug=slowr"])
 
 

@@ -253,7 +253,9 @@ def test_read_at_or_above_the_write_is_not_stale() -> None:
 def test_read_before_a_write_of_another_key_is_only_behind() -> None:
     tester = SessionLogTester()
     tester.write("x", 9)
-    assert tester.read("y", 7) == "v\n  n3, index 7; n3 is behind: index 9 is acknowledged"
+    assert (
+        tester.read("y", 7) == "v\n  n3, index 7; n3 is behind: clients have already seen index 9"
+    )
 
 
 def test_unacknowledged_write_makes_no_read_stale() -> None:

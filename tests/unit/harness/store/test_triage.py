@@ -131,17 +131,18 @@ def test_description_gives_first_occurrence_frequency_and_reason(tmp_path: Path)
     assert find_group(tmp_path).explanation == "Seen in 1 run, first on 4 Jan, 23:30."
     write_campaign(tmp_path, 24, {"a": NEVER_FAILS}, retried={LOST: [0] * 5})
     assert find_group(tmp_path).explanation == (
-        "Seen in 1 run, last on 4 Jan, 23:30. It used to occur in 1 of 100 runs of its plans. "
-        "Since then 100 passed. The plan that showed it passes now. "
-        "Too few runs have passed to consider it resolved."
+        "Seen in 1 run, last on 4 Jan, 23:30. This failure used to occur in 1 of 100 "
+        "runs of the affected plans. "
+        "Since then, 100 runs passed. The plan that showed this failure passes now. "
+        "Too few runs have passed to consider this failure resolved."
     )
     write_campaign(tmp_path, 48, {"a": FAILS_RARELY, "b": FAILS_OFTEN})
     assert find_group(tmp_path).explanation == (
         "Seen in 11 runs in the latest session, and in 12 since 4 Jan, 23:30. "
-        "It is new in b, which used to pass, so this may be another bug."
+        "This failure is new in b, which used to pass, so this may be a different bug."
     )
     write_campaign(tmp_path, 72, {"a": FAILS_RARELY}, retried={LOST: [0] * 5})
-    assert find_group(tmp_path).explanation.endswith("passes now, so this may be another bug.")
+    assert find_group(tmp_path).explanation.endswith("now passes, so this may be a different bug.")
 
 
 def test_plan_with_other_settings_does_not_count_as_a_retest(tmp_path: Path) -> None:

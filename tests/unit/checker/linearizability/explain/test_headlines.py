@@ -196,7 +196,7 @@ def test_lost_element_message_uses_the_times_of_its_add() -> None:
         (
             "lost-writes",
             CheckOutcome(Verdict.VALID, Verdict.INVALID),
-            'The check "lost-writes" was expected to fail, but nothing wrong was found',
+            'The check "lost-writes" was expected to fail, but no violation was found',
         ),
         (
             "all is paid",

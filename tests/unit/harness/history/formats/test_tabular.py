@@ -43,7 +43,12 @@ def summarize_calls(history: History) -> list[tuple[Any, ...]]:
     ("file", "code", "message"),
     [
         ("ops.csv", 1, 'read of key "a" by process 2 returned 4 at 4 ms'),
-        ("ops.csv", 1, "read as --columns process=client,f=op,key=key,value=value,type=result,"),
+        (
+            "ops.csv",
+            1,
+            "guessed the column mapping: --columns "
+            "process=client,f=op,key=key,value=value,type=result,",
+        ),
         ("spans.json", 1, "returned 4 at 4 us, which was never written"),
         ("jepsen-logging-json.log", 1, "returned nothing, after write 7"),
         ("last-line.jsonl", 254, ":2: Object missing required field `type` (found `typ` instead)"),
@@ -107,7 +112,7 @@ def test_timestamps_keep_full_precision(
 
 def test_unused_column_is_noted() -> None:
     first, second, *_ = load_text("op,value,start,end,http\nwrite,1,1,2,504\n").assumptions
-    assert first.endswith("not used: http") and second.endswith("with an end time as ok")
+    assert first.endswith("unused columns: http") and second.endswith("with an end time as ok")
 
 
 def test_column_mapping_is_the_same_inline_and_from_a_file() -> None:
@@ -220,7 +225,7 @@ def test_values_can_be_read_as_strings() -> None:
         (
             "op,value,result,start,end\nread,1,200,1,2",
             "",
-            "h:2: the result of this read could be value or",
+            "h:2: the result of this read could be in column value or",
         ),
         (CSV_HEADER, "", "h:1: the file contains no operations"),
         (
@@ -241,7 +246,7 @@ def test_values_can_be_read_as_strings() -> None:
         (
             CSV_HEADER + "".join(f"1,read,1,{t},{t},ok\n" for t in "2132"),
             "",
-            "precedes or follows line 2.",
+            "precedes or follows the one on line 2.",
         ),
         (
             CSV_HEADER + "1,read,1,1,1,ok\n2,write,1,1,1,ok",
