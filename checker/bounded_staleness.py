@@ -280,7 +280,7 @@ class _KeyStalenessCheck:
             for lag in _find_lagging_reads(self.observations)
             if lag.read == conflict.ops[1]
         )
-        lag_text = f"{pluralize(count, 'version')} behind, where {limit_text}"
+        lag_text = f"{pluralize(count, 'version')} behind, but {limit_text}"
         explanation = replace(explanation, sentence=f"{explanation.sentence}: {lag_text}")
         return self._build_rule_anomaly(
             ConsistencyRule(

@@ -183,7 +183,8 @@ class CorruptionNemesis:
         )
         if nodes and not replicas:
             self._kill_nemesis.skip_reason = (
-                f"{' '.join(nodes)} is not a replica, so it could not rejoin"
+                f"{' '.join(nodes)} is not a replica, so it could not rejoin the cluster after "
+                "its disk was corrupted"
             )
         elif replicas and tolerated_failures <= 0:
             self._kill_nemesis.skip_reason = (

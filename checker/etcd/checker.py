@@ -283,7 +283,8 @@ class _RevisionReplay:
                 slot = 2 * revision if revision else 2 * self._last_revision + 1
                 if timeline.return_time[op_id] < earliest[slot]:
                     message = (
-                        "a write was persisted, but it cannot have created any of the revisions"
+                        "a write was persisted, but no revision of the store is consistent with "
+                        "when it was sent and persisted"
                     )
                     yield EtcdDiscrepancy("durable", self._last_revision, message, (op_id,))
 

@@ -74,7 +74,10 @@ class EtcdResponseChecker:
             return None
         key, value = store.log[-1][0].effect
         guarantee = "lease" if isinstance(request, LeaseRevokeRequest) else "revision"
-        message = f"a request that was answered at revision {revision} did not change the store"
+        message = (
+            f"a request that was answered at revision {revision} should have changed the store, "
+            "but did not"
+        )
         return EtcdDiscrepancy(
             guarantee, revision, message, (op_id,), key, format_change(key, value), "no change"
         )

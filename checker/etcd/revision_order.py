@@ -168,8 +168,8 @@ class RevisionTimeline:
                     yield EtcdDiscrepancy("compaction", revision, message, (op_id, previous[1]))
                 elif latest > self.return_time[op_id]:
                     message = (
-                        f"an older revision was served or compacted after revision {revision} had "
-                        "been compacted"
+                        f"after the store had been compacted up to revision {revision}, a request "
+                        "still read or compacted an older revision"
                     )
                     yield EtcdDiscrepancy("compaction", revision, message, (latest_op, op_id))
                 elif time > self.return_time[op_id]:
@@ -186,8 +186,8 @@ class RevisionTimeline:
         for revision, op_id in self._compacted_errors:
             if soonest[bisect_left(possible, (revision, MINUS_INFINITY))] > self.return_time[op_id]:
                 message = (
-                    "a request was rejected as compacted before any client had compacted "
-                    f"revision {revision}"
+                    'a request was rejected with a "compacted" error before any client had '
+                    f"compacted revision {revision}"
                 )
                 yield EtcdDiscrepancy("compaction", revision, message, (op_id,))
 
@@ -262,14 +262,17 @@ class RevisionTimeline:
                 return
             self.slot[op_id] -= revision < self.revision_limit
             if revision == 1:
-                self._add_discrepancy(1, "a write did not raise the revision", op_id)
+                self._add_discrepancy(1, "a write did not increase the store's revision", op_id)
             elif (other := self.writer_of.setdefault(revision, op_id)) != op_id:
                 self.first_duplicate = min(self.first_duplicate, revision)
                 both = sorted((op_id, other), key=self.call_time.__getitem__, reverse=True)
                 self._add_discrepancy(revision, f"two writes got revision {revision}", *both)
         elif type(request) is RangeRequest:
             if request.revision > revision:
-                message = f"revision {request.revision} was read while the store was at {revision}"
+                message = (
+                    f"revision {request.revision} was read while the store had only reached "
+                    f"revision {revision}"
+                )
                 self._add_discrepancy(revision, message, op_id)
             elif output and request.revision > 0:
                 self.readers[request.revision].append(op_id)
@@ -317,7 +320,8 @@ class RevisionTimeline:
         return EtcdDiscrepancy(
             "linearizable",
             revision,
-            f"a request was sent after another had been answered at revision {earlier_revision}",
+            "a request got an outdated response, though it was sent after another request had "
+            f"been answered at revision {earlier_revision}",
             (op_id, other),
             key=op.input.range.start if op.input.range else None,
             expected=f"revision {min_revision} or later",

@@ -158,13 +158,19 @@ class EtcdWatchChecker:
                 f"was sent to a watch that starts at revision {request.revision}",
             )
         elif revision == last:
-            guarantee, problem = "atomic", "came in a later response than the rest of that revision"
+            guarantee, problem = (
+                "atomic",
+                "came in a later response than the other events of that revision",
+            )
         else:
             guarantee, problem = (
                 "bookmarkable",
                 f"came after a progress notification for revision {progress}",
             )
-        message = f"{format_change(*_event_effect(event))} of revision {revision} {problem}"
+        message = (
+            f"the watch event for {format_change(*_event_effect(event))} at revision {revision} "
+            f"{problem}"
+        )
         return EtcdDiscrepancy(
             guarantee, revision, message, key=event.key, watch=(watch_id, response_no)
         )
@@ -218,7 +224,9 @@ class EtcdWatchChecker:
                 expected = (
                     format_change(*entry.effect) if entry else f"no change of {quote_text(key)}"
                 )
-                message = f"an event of revision {revision} never happened"
+                message = (
+                    f"a watch got an event for a change that did not happen at revision {revision}"
+                )
                 return EtcdDiscrepancy(
                     "reliable",
                     revision,
@@ -230,7 +238,10 @@ class EtcdWatchChecker:
                 )
             # The previous value is optional, because a compaction may have removed it.
             if (previous := event.prev_value) and not kv_matches(entry.old, previous):
-                message = f"the value of {quote_text(key)} before revision {revision} is wrong"
+                message = (
+                    f"a watch event of revision {revision} reports the wrong previous value of "
+                    f"key {quote_text(key)}"
+                )
                 return EtcdDiscrepancy(
                     "prev-value",
                     revision,
@@ -242,13 +253,14 @@ class EtcdWatchChecker:
                 )
             if self._has_is_create and bool(event.is_create) != (entry.old is None):
                 message = (
-                    f"{format_change(*entry.effect)} of revision {revision} has the wrong IsCreate"
+                    f"the watch event for {format_change(*entry.effect)} at revision {revision} "
+                    "has the wrong IsCreate flag (whether the key is new)"
                 )
                 flags = ("true", "false") if entry.old is None else ("false", "true")
                 return EtcdDiscrepancy("is-create", revision, message, (), key, *flags)
         for key, entry in remaining.items():
             if request.covers_key(key):
-                message = f"a part of revision {revision} is missing"
+                message = f"a watch got only some of the events of revision {revision}"
                 return EtcdDiscrepancy(
                     "atomic",
                     revision,

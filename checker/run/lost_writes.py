@@ -188,7 +188,7 @@ def _explain_missing(
     assert add is not None
     rule = ConsistencyRule(code, f"{text} is missing", f"{count_text} {status}")
     edges = [make_edge(add, read, "rt", rule.name) for read in element.reads]
-    message = f"{count_text} are {status}: {text} was the first"
+    message = f"{count_text} are {status}: the first of them is {text}"
     return Violation(
         rule, message, element.reads[0], [add, *element.reads[1:]], edges, lost_write=add
     )

@@ -145,7 +145,10 @@ class TransactionChecker:
                 break
         reason = "some reads may have seen either the initial value or a write of the same value"
         if [result.verdict for result in results].count(Verdict.INVALID) < 2 ** len(ambiguous):
-            message = f"{reason}; none of the {len(results)} interpretations tried is valid"
+            message = (
+                f"{reason}; the history is invalid under all {len(results)} interpretations that "
+                "were tried, but others remain"
+            )
             return CheckResult.unknown(
                 FindingCode.AMBIGUOUS_HISTORY.finding(message, tried=len(results))
             )

@@ -65,13 +65,16 @@ ANOMALY_RULES = {  # keyed by anomaly name, or by a more specific pattern of cyc
     ),
     "lost-update": _make_rule(
         "one of two writes did not see the other",
-        "lost update: two transactions changed a key, and one did not see the other",
+        "lost update: two transactions changed a key, and one did not see the other's write",
     ),
     "G0": _make_rule(
         "dirty write", "the writes of transactions took effect in contradictory orders"
     ),
     "G1a": _make_rule("aborted read", "a transaction read what an aborted one had written"),
-    "G1b": _make_rule("intermediate read", "a transaction read an intermediate value of another"),
+    "G1b": _make_rule(
+        "intermediate read",
+        "a transaction read a value that another transaction wrote and then overwrote",
+    ),
     "G1c": _make_rule(
         "circular information flow", "transactions read each other's writes in an impossible order"
     ),
@@ -96,13 +99,13 @@ WRITER_TEMPLATES = {
     "future-read": "before writing that value itself",
     "partial-append": "which {other} wrote, but without its earlier append of {before}",
     "G1a": "which {other} wrote, but that transaction aborted",
-    "G1b": "which {other} wrote, but missed that transaction's later write",
+    "G1b": "which {other} wrote, but did not see that transaction's later write to the key",
 }
 READ_ANOMALY_TEMPLATES = WRITER_TEMPLATES | {
-    "duplicate-elements": "with {element} more than once, which was appended once",
-    "incompatible-order": "and {other} as {before}: neither is a prefix of the other",
-    "internal": "though it had written {before} before",
-    "unrepeatable": "and as {before} in another read",
+    "duplicate-elements": "which contains {element} more than once, but it was appended once",
+    "incompatible-order": "and {other} read it as {before}: neither list is a prefix of the other",
+    "internal": "though it had itself written {before} earlier",
+    "unrepeatable": "but another of its reads returned {before}",
 }
 
 
@@ -154,7 +157,7 @@ class AnomalyExplainer:
         clauses, labels = zip(*map(self._describe_step, shown), strict=True)
         text = "; ".join(clauses)
         if len(steps) > MAX_STEPS_SHOWN:
-            text += f"; and so on over {len(steps)} transactions back to T1"
+            text += f"; the cycle continues back to T1, and has {len(steps)} transactions in all"
         anomaly, pattern = self._classify_cycle(steps)
         rw_steps = [step for step in shown if step.kind == "rw"]
         edges = list(zip(shown, labels, strict=True))
@@ -195,7 +198,7 @@ class AnomalyExplainer:
         """
         label_count = len(self._labels)
         writer, target = self._label(step.writer), self._label(step.target)
-        text = f"{writer} wrote {self._format_key(step.key)} before {target}: "
+        text = f"{writer} wrote {self._format_key(step.key)} before {target} did: "
         text += "; ".join(self._describe_step(other)[0] for other in step.premises)
         return text + self._format_legend(label_count)
 
@@ -278,14 +281,17 @@ class AnomalyExplainer:
             text = f"{a} wrote {self._format_shared_key(step)} before {b}"
             inner = step.refutation.simplified_cycle() if step.refutation else []
             reasons = [self._describe_step(other)[0] for other in inner if other.rule != "guess"]
-            return f"{text}, as {' and '.join(reasons)}" if reasons else text
+            return f"{text} did, because {' and '.join(reasons)}" if reasons else text
         key = self._format_key(step.key)
         if step.rule == "apart":
             return f"{a} and {b} both wrote {key}, and {a} began before {b} committed"
         if step.rule == "order":
             _, value = self._format_read(step.reader, step.key, step.target)
             reader = self._label(step.reader)
-            return f"{a} wrote {key} before {b}, as {reader} came after {a} and read {b}'s {value}"
+            return (
+                f"{a} wrote {key} before {b} did, because {reader} came after {a} and read {b}'s "
+                f"{value}"
+            )
         read, first, second = self._find_ordering_read(step)
         elements, reader = self._elements_from_others(read), self._label(int(self._txns.txn[read]))
         seen = _format_value(elements[first])
@@ -293,11 +299,11 @@ class AnomalyExplainer:
         if second < 0:
             unread = _format_value(self._written_values(step.target, step.key)[-1])
             return (
-                f"{text} appended {unread}, as {reader} read {seen} and no transaction read "
+                f"{text} appended {unread}, because {reader} read {seen} and no transaction read "
                 f"{unread}"
             )
         return (
-            f"{text} appended {_format_value(elements[second])}, as {reader} read "
+            f"{text} appended {_format_value(elements[second])}, because {reader} read "
             f"{_format_value(elements, first, second)}"
         )
 

@@ -290,7 +290,10 @@ class _ReadsFromBuilder:
         if txns.is_list_append and None in (txns.raw_value(read) or ()):
             reason = f"{value}, but null cannot be a list element"
         elif txns.is_list_append:
-            reason = f"{value}, with an element that was appended twice; elements must be unique"
+            reason = (
+                f"{value}, which contains an element that was appended twice; elements must be "
+                "unique"
+            )
         elif txns.value[read]:
             reason = f"{value}, which several transactions wrote; written values must be unique"
         else:

@@ -182,7 +182,7 @@ def _check_read(
     if len(non_null) < len(balances) and accounts:
         nulls = {account: None for account in balances if account not in non_null}
         return BadBankRead(
-            NULL_BALANCE, nulls, len(nulls), read, f"no balance of account {', '.join(nulls)}"
+            NULL_BALANCE, nulls, len(nulls), read, f"no balance for account {', '.join(nulls)}"
         )
     actual_total = sum(non_null.values())
     if actual_total != total:
@@ -245,7 +245,7 @@ def _explain_first_error(
             f"{format_process(txn)}'s {formatting.format_value(txn.invoke.value)}"
             for txn in suspects
         )
-        message += f"; it may have seen half of a transfer: {names}"
+        message += f"; the read may have seen only one side of a transfer: {names}"
     if more:
         message += f" (and {formatting.pluralize(more, 'more read')})"
     edges = [make_edge(txn, read, "seen", "one account after the transfer") for txn in suspects]

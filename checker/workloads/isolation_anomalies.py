@@ -82,7 +82,10 @@ class LongForkChecker(IndependentChecker):
             ]
             return KeyResult(data, _explain_fork(*forks[0], writers, len(forks)))
         if sum(map(len, groups)) > len(frozenset().union(*groups)):
-            message = "reads of groups that overlap were not compared"
+            message = (
+                "some reads cover different but overlapping groups of keys, and the long-fork "
+                "check cannot compare such reads"
+            )
             return KeyResult(data, unknown_reason=FindingCode.MALFORMED_HISTORY.finding(message))
         return KeyResult(data)
 
@@ -339,8 +342,8 @@ def _explain_missing_part(
     present = max(i for i, part in enumerate(parts[:missing]) if part is not None)
     later = formatting.format_value(parts[present])
     message = (
-        f"{format_process(read)} found {later} of key {formatting.format_value(key)}, and then "
-        "not what had been inserted before it"
+        f"{format_process(read)} found part {later} of key {formatting.format_value(key)}, but "
+        "then did not find a part that had been inserted earlier"
     )
     rule = ConsistencyRule(
         FindingCode.EARLIER_WRITE_MISSING,
@@ -411,8 +414,8 @@ class CausalChecker(IndependentChecker):
             )
             if link not in (UNSET, "init", last_position):
                 error = (
-                    f"is linked to {formatting.format_value(link)}, not to "
-                    f"{formatting.format_value(last_position)}"
+                    f"names position {formatting.format_value(link)} as its predecessor, but the "
+                    f"previous operation had position {formatting.format_value(last_position)}"
                 )
                 return _causal_failure(
                     call, last, FindingCode.CAUSAL_WRONG_LINK, "wrong link", error
@@ -496,7 +499,9 @@ class WriteSkewChecker(IndependentChecker):
             make_edge(first, second, "rw", "found no row"),
             make_edge(second, first, "rw", "found no row"),
         )
-        headline = "write skew: two transactions both inserted a row, where only one may"
+        headline = (
+            "write skew: two transactions both inserted a row, though only one insert is allowed"
+        )
         return KeyResult(
             data,
             Violation(

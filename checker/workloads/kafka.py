@@ -120,7 +120,9 @@ class KafkaChecker(IndependentChecker):
             )
             unknown_reason = FindingCode.NO_FINAL_READ.finding(message, count=count)
         if unsent := next((m for m in logs.first_readers if m not in logs.writers), None):
-            message = f"{_format_message(*unsent)} was polled, and the history has no send of it"
+            message = (
+                f"{_format_message(*unsent)} was polled, but no operation in the history sent it"
+            )
             unknown_reason = FindingCode.INCOMPLETE_HISTORY.finding(message, key=unsent[0])
         return KeyResult(data, unknown_reason=unknown_reason)
 
@@ -389,8 +391,8 @@ def _find_lost_writes(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
                     f"{format_process(writer.call)} had sent, "
                 )
                 text += (
-                    f"though {format_process(reader.call)} polled "
-                    f"{formatting.format_value(last_read)} after it"
+                    f"though {format_process(reader.call)} polled the later message "
+                    f"{formatting.format_value(last_read)}"
                 )
                 detail = {
                     "key": key,
@@ -409,8 +411,8 @@ def _find_precommitted_reads(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
             if own:
                 value = sort_values(own)[0]
                 text = (
-                    f"{format_process(txn.call)} polled {_format_message(key, value)} before it "
-                    "had committed it"
+                    f"{format_process(txn.call)} polled {_format_message(key, value)} from its "
+                    "own transaction, before that transaction had committed"
                 )
                 yield _make_anomaly("precommitted-read", [txn], text, {"key": key, "value": value})
 
@@ -446,13 +448,15 @@ def _check_consecutive(
     text += f"of log {key} after {formatting.format_value(value)}"
     detail = {"key": key, "values": [value, next_value], "delta": j - i}
     if j <= i:
-        text += ", which comes later" if j < i else ", once more"
+        text += ", which comes later in the log" if j < i else ", which is the same message"
         yield _make_anomaly(f"{prefix}nonmonotonic-{f}", txns, text, detail)
     else:
         skipped = [
             values[0] for _, values in logs.entries[key][i + 1 : min(j, i + 1 + MAX_LISTED_ERRORS)]
         ]
-        text += f", without {formatting.format_value(skipped[0])}, which is between them"
+        text += (
+            f", skipping {formatting.format_value(skipped[0])}, which is between them in the log"
+        )
         yield _make_anomaly(f"{prefix}{f}-skip", txns, text, detail | {"skipped": skipped})
 
 
@@ -527,7 +531,7 @@ def _find_undelivered(
                     f"no client polled {_format_message(key, value)}, which "
                     f"{format_process(send.call)} had sent; "
                 )
-                text += f"{format_process(poll.call)} then found nothing more"
+                text += f"{format_process(poll.call)} polled the log afterwards and got no messages"
                 yield _make_anomaly("unseen", (send, poll), text, {}, "rt")
 
 
@@ -565,7 +569,10 @@ def _find_cycles(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
         edge_kinds = ["wr" if pair in edges else "rt" for pair in pairwise([*ids, start])]
         cycle = [txns[i] for i in ids]
         names = ", ".join(format_process(txn.call) for txn in cycle)
-        text = f"{names} form a cycle: each polled from the previous one or began after it"
+        text = (
+            f"{names} form a cycle: each transaction polled a message that the previous one sent, "
+            "or began after the previous one ended"
+        )
         yield _make_anomaly(name, cycle, text, {"key": next(iter(cycle[0].sent), "")}, *edge_kinds)
 
 

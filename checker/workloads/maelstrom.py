@@ -124,7 +124,8 @@ class BroadcastChecker(SetFullChecker):
         if not latencies or result.verdict != Verdict.VALID:
             return result
         statement = (
-            f"in every read after {latencies['0.5']} ms (median), {latencies['1']} ms (longest)"
+            f"messages became visible to all reads after {latencies['0.5']} ms (median), "
+            f"{latencies['1']} ms (longest)"
         )
         return replace(result, data=result.data | {"statement": statement})
 
@@ -168,7 +169,8 @@ class FinalSumChecker(IndependentChecker):
         first = bad_reads[0]
         ranges = ", ".join(f"{a}" if a == b else f"{a} to {b}" for a, b in data["acceptable"])
         message = (
-            f"{first.last_op.node} returned {first.result} at the end, but the sum is {ranges}"
+            f"{first.last_op.node} returned {first.result} at the end, but the sum of the "
+            f"additions is {ranges}"
         )
         headline = f"the counter ended at {first.result}, but the additions come to {ranges}"
         return KeyResult(

@@ -185,7 +185,7 @@ def _explain_stale_token(earlier: Call, call: Call, count: int) -> Violation:
         f"{format_process(call)} got the lock with token {call.result}, after "
         f"{format_process(earlier)} had got it "
     )
-    message += f"with {earlier.result}" + total_suffix(count, "such tokens")
+    message += f"with token {earlier.result}" + total_suffix(count, "such tokens")
     edges = (
         make_edge(earlier, call, "rt"),
         make_edge(call, earlier, "order", "its token is no higher"),

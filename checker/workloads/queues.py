@@ -164,12 +164,17 @@ def _find_loss_ambiguity(
     missing = f"{formatting.pluralize(lost_count, 'acknowledged value')} never left the queue"
     if any(call.invoke.f == "drain" and call.is_indeterminate for call in calls):
         return FindingCode.AMBIGUOUS_HISTORY.finding(
-            f"{missing}, but a drain got no response", count=lost_count
+            f"{missing}, but a drain operation that got no response may have removed the missing "
+            "values",
+            count=lost_count,
         )
     if not any(
         call.invoke.time >= last_enqueue_time and _shows_empty_queue(call) for call in calls
     ):
-        message = f"{missing}, but no client emptied it after the last enqueue"
+        message = (
+            f"{missing}, but this does not prove a loss, because no client emptied the queue "
+            "after the last enqueue"
+        )
         return FindingCode.NO_FINAL_READ.finding(message, count=lost_count)
     return None
 

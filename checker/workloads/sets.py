@@ -323,7 +323,8 @@ def _explain_missed_elements(
         freeze_element(e.value) for e in attempted
     }:
         message = (
-            f"{violation.message}; it read {_format_values(unexpected)}, which no client had added"
+            f"{violation.message}; the same read returned {_format_values(unexpected)}, which no "
+            "client had added"
         )
         violation = replace(violation, message=message)
     return (

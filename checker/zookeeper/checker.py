@@ -279,8 +279,8 @@ def _find_reused_zxids(writes: Sequence[ZooKeeperCall]) -> Iterator[Violation]:
                 format_zxid(pair[0].position),
             )
             message = (
-                f"{format_request_origin(a)} and {format_request_origin(b)} were both given "
-                f"{shared}, which only one write can have"
+                f"{format_request_origin(a)} and {format_request_origin(b)} were both given zxid "
+                f"{shared}, but each write must have a unique zxid"
             )
             edges = [
                 make_edge(a, b, "ww", f"both at zxid {shared}"),
@@ -316,7 +316,7 @@ def _explain_reordering(first: ZooKeeperCall, later: ZooKeeperCall) -> Violation
     if later.kind == SYNC:
         rule, message = (
             STALE_SYNC,
-            f"{format_request_origin(later)} confirmed only {later_at}, though "
+            f"{format_request_origin(later)} returned zxid {later_at}, though "
             f"{format_request_origin(first)} {ended} ",
         )
         message += f"at zxid {first_at}, {gap} the sync was called"
@@ -326,7 +326,7 @@ def _explain_reordering(first: ZooKeeperCall, later: ZooKeeperCall) -> Violation
             f"{format_request_origin(later)} was committed at zxid {later_at}, {relation} "
             f"{format_request_origin(first)} ",
         )
-        message += f"at zxid {first_at}, which {ended} {gap} it was called"
+        message += f"at zxid {first_at}, though that request {ended} {gap} this write was called"
     edges = (
         make_edge(first, later, *REAL_TIME_EDGE),
         make_edge(later, first, "zxid", f"{later_at} is {relation} {first_at}"),
@@ -348,10 +348,10 @@ def _find_future_reads(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
                 format_zxid(req.position),
                 format_duration(write.call_time - req.return_time),
             )
-            source = f"{read_at}, of which {format_request_origin(write)} is part"
+            source = f"zxid {read_at}, which includes {format_request_origin(write)}"
             message = (
-                f"{format_request_origin(req)} was answered from {source}, {gap} before that "
-                "write was called"
+                f"{format_request_origin(req)} was answered from {source}, but the reply arrived "
+                f"{gap} before that write was called"
             )
             edges = (
                 make_edge(req, write, *REAL_TIME_EDGE),
@@ -440,10 +440,9 @@ def _explain_stale_read(req: ZooKeeperCall, sync: ZooKeeperCall, write: ZooKeepe
         format_duration(sync.call_time - write.return_time),
     )
     message = (
-        f"{format_request_origin(req)} was answered from zxid {read_at}, though a sync of its "
-        "session had come before it, "
-        f"and {format_request_origin(write)} had been answered at zxid {write_at}, {gap} before "
-        "that sync was called"
+        f"{format_request_origin(req)} was answered from zxid {read_at}, though it followed a "
+        f"sync in the same session, and {format_request_origin(write)} had been answered at the "
+        f"later zxid {write_at}, {gap} before that sync was called"
     )
     missed = make_edge(req, write, "rw", f"saw only {read_at}, which is before {write_at}")
     edges = make_edge(write, sync, *REAL_TIME_EDGE), make_edge(sync, req, *SESSION_EDGE), missed
@@ -458,15 +457,15 @@ def _explain_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> Violati
     `newest` is the earlier request of the same session with the highest zxid.
     """
     at, newest_at = format_zxid(req.position), format_zxid(newest.position)
-    verb = "was at" if newest.kind == WRITE else "had seen"
+    verb = "had been committed at" if newest.kind == WRITE else "had seen"
     contrast = (
-        f"though {format_request_origin(newest)}, which comes before it in the same session, "
-        f"{verb} {newest_at}"
+        f"though {format_request_origin(newest)}, an earlier request of the same session, {verb} "
+        f"zxid {newest_at}"
     )
     if req.kind == WRITE:
         rule, message = (
             SESSION_WRITES_REORDERED,
-            f"{format_request_origin(req)} was committed at zxid {at}, {contrast} already",
+            f"{format_request_origin(req)} was committed at zxid {at}, {contrast}",
         )
     else:
         rule = NON_MONOTONIC_SYNC if req.kind == SYNC else NON_MONOTONIC_READ
@@ -535,11 +534,12 @@ def find_early_expirations(
         ):
             continue
         message = (
-            f"session {session}, whose timeout is {format_duration(timeout_ms * MS)}, had expired "
-            f"at zxid {format_zxid(expired[session])} by the time {format_request_origin(reply)} "
-            f"was answered from zxid {format_zxid(reply.position)}, though "
-            f"{format_request_origin(write)}, which was applied, had been called only "
-            f"{format_duration(reply.return_time - write.call_time)} before"
+            f"session {session} expired before its timeout of {format_duration(timeout_ms * MS)}: "
+            f"it had expired (at zxid {format_zxid(expired[session])}) by the time "
+            f"{format_request_origin(reply)} was answered from zxid "
+            f"{format_zxid(reply.position)}, only "
+            f"{format_duration(reply.return_time - write.call_time)} after the session had sent "
+            f"{format_request_origin(write)}, which was applied"
         )
         yield Violation(
             SESSION_EXPIRED_EARLY,

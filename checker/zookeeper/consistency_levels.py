@@ -167,7 +167,10 @@ def _check_linearizable(index: ZooKeeperHistoryIndex, budget: CheckBudget) -> Ch
     """Check the linearizability of a history that satisfies ZooKeeper's guarantee."""
     history, log = index.history, index.log
     if index.foreign_ops:
-        message = f"the requests of {', '.join(index.foreign_ops)} are not in the history"
+        message = (
+            "the history does not record the ZooKeeper requests made by these operations: "
+            f"{', '.join(index.foreign_ops)}"
+        )
         return CheckResult.unknown(FindingCode.INCOMPLETE_HISTORY.finding(message))
     if (fs := {req.f for req in index.requests}) <= REGISTER_OPS:
         if "sync" in fs:  # A sync has no effect on a register.
@@ -231,7 +234,7 @@ def find_real_time_conflict(index: ZooKeeperHistoryIndex) -> str | None:
                     f"a client had seen zxid {format_zxid(max_returned)} or later before "
                     f"{format_request_origin(req)} was called"
                 )
-                return f"{message}, but that write is at zxid {format_zxid(point)}"
+                return f"{message}, but that write was committed at zxid {format_zxid(point)}"
             continue
         if req.kind == READ:
             point = _earliest_valid_zxid(req, lower_bounds[line], replay)
@@ -240,7 +243,10 @@ def find_real_time_conflict(index: ZooKeeperHistoryIndex) -> str | None:
                 f"{format_request_origin(req)} returned the state at zxid "
                 f"{format_zxid(req.position)}"
             )
-            return f"{message}, but a client had already seen {format_zxid(lower_bounds[line])}"
+            return (
+                f"{message}, but a client had seen the newer zxid "
+                f"{format_zxid(lower_bounds[line])} before that read was called"
+            )
         max_returned = max(max_returned, point)
     return None
 
@@ -300,7 +306,10 @@ def check_session_guarantees(index: ZooKeeperHistoryIndex, budget: CheckBudget) 
     existence of znodes.
     """
     if index.foreign_ops:
-        message = f"the history has {', '.join(index.foreign_ops)}"
+        message = (
+            "the history has operations that are not ZooKeeper requests: "
+            f"{', '.join(index.foreign_ops)}"
+        )
         return CheckResult.unknown(FindingCode.MALFORMED_HISTORY.finding(message))
     try:
         chains = SessionChains(index.requests, real_time=False)
@@ -335,7 +344,10 @@ def check_session_guarantees(index: ZooKeeperHistoryIndex, budget: CheckBudget) 
             return CheckResult(
                 Verdict.VALID, None, dict.fromkeys(SESSION_GUARANTEES, Verdict.VALID)
             )
-        message = f"at {len(ambiguous)} locations a value was written more than once"
+        message = (
+            f"the same value was written more than once to {len(ambiguous)} location(s), so reads "
+            "cannot be matched to writes"
+        )
         return CheckResult.unknown(
             FindingCode.AMBIGUOUS_HISTORY.finding(message, count=len(ambiguous))
         )

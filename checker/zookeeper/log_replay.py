@@ -54,7 +54,7 @@ MAX_SHOWN_CAUSES = 3  # Related requests to plot with a wrong reply.
 REPLY_DIFFERS = ConsistencyRule(
     FindingCode.REPLY_DIFFERS_FROM_LOG,
     "reply differs from the state",
-    "a reply does not match what the log says",
+    "a reply does not match the committed log",
     "Z3",
 )
 UNCOMMITTED_READ = ConsistencyRule(
@@ -283,9 +283,9 @@ class LogReplayChecker:
             reason = f"; the znode had last changed at zxid {format_zxid(last)}"
         writes = map(self._write_by_zxid.get, dict.fromkeys(causes))
         related = [cause for cause in writes if cause and cause is not req][:MAX_SHOWN_CAUSES]
-        where = "at its zxid" if req.kind == WRITE else "at the zxid of its reply,"
+        where = "as of its own zxid" if req.kind == WRITE else "as of zxid"
         message = (
-            f"{format_request_origin(req)} {difference.message}, {where} "
+            f"{format_request_origin(req)} {difference.message} {where} "
             f"{format_zxid(position)}{reason}"
         )
         notes = self._log.format_entries(

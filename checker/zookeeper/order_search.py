@@ -87,8 +87,11 @@ def check_by_search(
     except _OrderSearchLimitError as exc:
         message = f"{exc.limit}: no order of the requests was found or ruled out"
         return CheckResult.unknown(replace(exc.limit, message=message), data)
-    explanation = f"{_format_outcome(culprit)}; no order respects each session's order"
-    explanation += ", and real time among updates" if real_time else ""
+    explanation = (
+        f"{_format_outcome(culprit)}; no order of the requests explains this reply while "
+        "preserving each session's order"
+    )
+    explanation += " and the real-time order of updates" if real_time else ""
     violation = Violation(
         NO_VALID_ORDER,
         explanation,

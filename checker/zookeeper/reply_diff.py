@@ -60,13 +60,15 @@ def diff_read(req: ZooKeeperCall, path: str, tree: ZnodeTreeModel) -> Iterator[R
     elif req.is_failed:
         if req.code in TREE_ERRORS and (znode or req.code != "no-node"):
             was = "was" if znode else "was not"
-            message = f"was rejected ({req.code}), when the znode {was} there"
+            message = f"was rejected ({req.code}), though the znode {was} present"
             yield ReplyDifference(message, [path], is_about_absence=req.code == "no-node")
     elif req.f == "exists" and result is None:
         if znode:
-            yield ReplyDifference("saw no znode, when it was there", [path])
+            yield ReplyDifference("found no znode, though the znode existed", [path])
     elif znode is None:
-        yield ReplyDifference("saw a znode, when there was none", [path], _collect_zxids(result))
+        yield ReplyDifference(
+            "found a znode, though the znode did not exist", [path], _collect_zxids(result)
+        )
     elif req.f == "exists":
         yield from _diff_stat(path, result, tree.stat(path))
     elif is_list(result, 2):
@@ -91,7 +93,7 @@ def diff_update(
             yield from _diff_result(type_, value, req.result, outcome.result)
     elif req.is_ok:
         op_text = f" (operation {outcome.failed_index})" if outcome.failed_index >= 0 else ""
-        message = f"was acknowledged, when it should have been rejected: {outcome.code}{op_text}"
+        message = f"was acknowledged, but should have been rejected with {outcome.code}{op_text}"
         is_about_absence = outcome.code == "no-node"
         yield ReplyDifference(
             message,
@@ -126,13 +128,14 @@ def created_path(result: Any) -> str | None:
 def _describe_wrong_error(req: ZooKeeperCall, outcome: TreeUpdateOutcome) -> str | None:
     """Describe how a rejected update's error differs from the model's, or return None."""
     if outcome.code is None:
-        return f"({req.code}), when it should have succeeded"
+        return f"({req.code}), but should have succeeded"
     if outcome.code != req.code and (outcome.code, req.code) != ("refused", "node-exists"):
-        return f"with {req.code}, when it should have been {outcome.code}"
+        return f"with {req.code}, but the error should have been {outcome.code}"
     index = failed_index(req.last_op.error)
     if outcome.failed_index >= 0 and index not in (None, outcome.failed_index):
         return (
-            f"for its operation {index}, when it should have been operation {outcome.failed_index}"
+            f"at operation {index} of the multi, but should have failed at operation "
+            f"{outcome.failed_index}"
         )
     return None
 
@@ -153,7 +156,7 @@ def _diff_result(f: str, value: Any, result: Any, expected: Any) -> Iterator[Rep
         if created not in (None, path):
             kind = SEQUENCE_NUMBER if "s" in create_flags(value) else ""
             yield ReplyDifference(
-                f"created {created}, when it should have created {path}", [path], kind=kind
+                f"created {created}, but should have created {path}", [path], kind=kind
             )
         yield from _diff_stat(path, result[1] if is_list(result, 2) else result, stat)
     elif f == "multi" and is_list(result, len(expected)):
@@ -172,7 +175,7 @@ def _diff_data(
     """Yield a difference if the data that a read of `path` returned is not the expected data."""
     if not values_equal(actual, expected):
         message = (
-            f"saw {formatting.format_value(actual)}, when it was "
+            f"saw {formatting.format_value(actual)}, but the znode held "
             f"{formatting.format_value(expected)}"
         )
         yield ReplyDifference(message, [path], _collect_zxids(stat), DATA)
@@ -188,7 +191,7 @@ def _diff_children(
     elif differing := sorted(set(actual) ^ set(expected)):
         first, paths = differing[0], [path, *(child_path(path, name) for name in differing)]
         saw, was = ("saw", "was not") if first in actual else ("did not see", "was")
-        message = f"{saw} child {first}, when that {was} there"
+        message = f"{saw} child {first}, though that child {was} present"
         yield ReplyDifference(
             message, paths, _collect_zxids(stat), CHILDREN, is_about_absence=first not in actual
         )
@@ -197,12 +200,14 @@ def _diff_children(
 def _diff_stat(path: str, actual: Any, expected: Mapping[str, Any]) -> Iterator[ReplyDifference]:
     """Yield a difference for each wrong field in the Stat (znode metadata) of a reply."""
     if not isinstance(actual, dict):
-        message = f"was answered {formatting.format_value(actual)} in place of a Stat"
+        message = f"returned {formatting.format_value(actual)} instead of a Stat (znode metadata)"
         yield ReplyDifference(message, [path], kind=MALFORMED)
     elif actual != expected:
         for name, value in actual.items():
             if name in expected and not _stat_field_matches(name, value, expected[name]):
-                message = f"had {name} {_format_stat_field(name, value)} for {path} instead of "
+                message = (
+                    f"returned {name} {_format_stat_field(name, value)} for {path} instead of "
+                )
                 kind = CHILDREN if name in CHILD_STAT_FIELDS else ""
                 yield ReplyDifference(
                     message + _format_stat_field(name, expected[name]),

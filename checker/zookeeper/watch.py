@@ -218,9 +218,9 @@ class _SessionWatchChecker:
                 if reply and not self._was_created_and_deleted(target, watch, reply):
                     message = (
                         f"{format_request_origin(watch)} had set a watch, and "
-                        f"{_format_change(target[0], type_, position)}, but its session was never "
-                        f"notified, though {format_request_origin(reply)} was answered from zxid "
-                        f"{format_zxid(reply.position)}"
+                        f"{_format_change(target[0], type_, position)}, but the session was never "
+                        f"notified, even though its request {format_request_origin(reply)} was "
+                        f"answered from zxid {format_zxid(reply.position)}"
                     )
                     yield self._make_watch_violation(
                         EVENT_LOST, message, watch, position, reply, reply.completion_line
@@ -245,10 +245,10 @@ class _SessionWatchChecker:
             return None
         if happened:
             return self._explain_bad_event(
-                EVENT_WRONG, event, f", when it was {_event_verb(happened[0])}"
+                EVENT_WRONG, event, f", but the znode was actually {_event_verb(happened[0])}"
             )
         return self._explain_bad_event(
-            EVENT_WITHOUT_CHANGE, event, ", when nothing had changed there"
+            EVENT_WITHOUT_CHANGE, event, ", though no such change happened at that zxid"
         )
 
     def _check_event_requested(self, event: DeliveredWatchEvent) -> Violation | None:
@@ -270,12 +270,11 @@ class _SessionWatchChecker:
             return None
         if earlier := self._watches_set_before(event):
             detail = (
-                f", a second time for the one watch that {format_request_origin(earlier[-1])} had "
-                "set"
+                f", though the watch set by {format_request_origin(earlier[-1])} had already fired"
             )
             return self._explain_bad_event(EVENT_DUPLICATED, event, detail, earlier[-1])
         return self._explain_bad_event(
-            EVENT_UNREQUESTED, event, ", though it had set no such watch"
+            EVENT_UNREQUESTED, event, ", though the session had set no such watch"
         )
 
     def _explain_late_event(self, event: DeliveredWatchEvent, reply: ZooKeeperCall) -> Violation:
@@ -285,7 +284,7 @@ class _SessionWatchChecker:
             f"before its session was notified that {event.description}"
         )
         if watch := max(self._watches_set_before(event), key=call_zxid, default=None):
-            message += f", for which {format_request(watch)} had set a watch"
+            message += f"; {format_request(watch)} had set a watch for that change"
             return self._make_watch_violation(
                 EVENT_LATE, message, watch, event.position, reply, event.line
             )

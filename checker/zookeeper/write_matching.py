@@ -52,7 +52,7 @@ ACKNOWLEDGED_WRITE_LOST = ConsistencyRule(
 SESSION_WRITE_SKIPPED = ConsistencyRule(
     FindingCode.SESSION_WRITE_SKIPPED,
     "session continued after a lost write",
-    "a session's write was lost, and its later writes went through",
+    "a session's write was lost, but its later writes were applied",
     "Z2",
 )
 FAILED_WRITE_VISIBLE = ConsistencyRule(
@@ -129,16 +129,15 @@ def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
         (node_a, a), (node_b, b) = log.conflicts[0]
         first, second = _format_conflicting_entries(a, b)
         message = (
-            f"at index {a.index} of the log {node_a} holds {first}, and {node_b} {second}; "
+            f"at log index {a.index}, {node_a} holds {first}, but {node_b} holds {second}; "
             f"{len(log.conflicts)} entries differ"
         )
         yield _make_log_violation(LOGS_DIVERGED, message, (a, b), index)
     for a, b in pairwise(log.entries):
         if b.term < a.term or b.position <= a.position:
             message = (
-                f"entry {b.index} of the log ({b.type}) is at zxid {format_zxid(b.position)}, and "
-                "entry "
-                f"{a.index} before it ({a.type}) at zxid {format_zxid(a.position)}"
+                f"entry {b.index} of the log ({b.type}) is at zxid {format_zxid(b.position)}, but "
+                f"the preceding entry {a.index} ({a.type}) is at zxid {format_zxid(a.position)}"
             )
             yield _make_log_violation(
                 LOG_EPOCH_DECREASED if b.term < a.term else LOG_ZXID_REUSED, message, (a, b), index
@@ -217,15 +216,15 @@ def _describe_lost_write(req: ZooKeeperCall, position: int, log: CommittedLog) -
         if entry.error is not None:
             return f"the log says that it was rejected ({error_code(entry.error)})"
         if not _has_same_value(req, entry):
-            return f"what the log holds there is {entry.type} {entry.value}"
+            return f"the log entry at that zxid is {entry.type} {entry.value}"
         return None
     if not (log.covers(position) or log.is_superseded(position)):
         return None
     if elsewhere := log.find_request_entry(req.session, req.seq):
         return f"it is in the log at zxid {format_zxid(elsewhere.position)}"
     if entry := log.entry_at(position):
-        return f"the log has another entry there ({entry.type})"
-    return "the log continued without it"
+        return f"the log has another entry at that zxid ({entry.type})"
+    return "the committed log skips that zxid and does not contain the write"
 
 
 def _find_skipped_writes(writes: Sequence[ZooKeeperCall], log: CommittedLog) -> Iterator[Violation]:
@@ -246,7 +245,7 @@ def _find_skipped_writes(writes: Sequence[ZooKeeperCall], log: CommittedLog) -> 
         if later := min(successors, key=lambda o: o.seq or 0, default=None):
             message = (
                 f"{format_request_origin(req)} was lost, but {format_request_origin(later)}, "
-                "which its session had issued while it was pending, was applied"
+                "which the same session sent while the lost write was pending, was applied"
             )
             edges = [make_edge(req, later, "session", "comes before it in the session")]
             yield Violation(

@@ -183,12 +183,18 @@ class DoubleBarrierChecker:
             message = "no client entered a barrier"
             return CheckResult.unknown(FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message), data)
         if any(result_int_field(m.enter, "czxid") is None or m.start_zxid is None for m in members):
-            message = "an enter has no zxid, so the order of the enters is not known"
+            message = (
+                "an `enter` operation has no zxid, so the order in which clients entered the "
+                "barrier is not known"
+            )
             return CheckResult.unknown(
                 FindingCode.MISSING_FIELD.finding(message, field="position"), data
             )
         if any(m.delete_zxid is None or (m.leave and m.leave.position is None) for m in left):
-            message = "a leave has no zxid, so the order of the leaves is not known"
+            message = (
+                "a `leave` operation has no zxid, so the order in which clients left the barrier "
+                "is not known"
+            )
             return CheckResult.unknown(
                 FindingCode.MISSING_FIELD.finding(message, field="position"), data
             )
@@ -223,12 +229,15 @@ def _find_early_starts(round_: BarrierRound, size: int) -> Iterator[Violation]:
         last = max((min(calls, key=_entry_zxid) for calls in acked), key=_entry_zxid, default=None)
         if absent := [pid for pid in range(1, size + 1) if pid not in attempts]:
             names = " and ".join(f"participant {pid}" for pid in absent)
-            message += f" only {size - len(absent)} of {size} had asked to enter: {names} had not"
+            message += (
+                f" only {size - len(absent)} of {size} participants had asked to enter: {names} "
+                "had not"
+            )
             late = [call for call in round_.enter_calls if _participant_id(call) in absent][:1]
             edges = [make_edge(enter, call, "rt", "began before this enter") for call in late]
         elif last and _entry_zxid(last) > start_zxid:
             entered_at = format_zxid(_entry_zxid(last))
-            message += f" {format_process(last)} entered it only at zxid {entered_at}"
+            message += f" {format_process(last)} entered that round only at zxid {entered_at}"
             late, edges = (
                 [last],
                 [make_edge(enter, last, "zxid", f"{format_zxid(start_zxid)}, then {entered_at}")],
@@ -263,9 +272,8 @@ def _find_round_overlaps(rounds: Sequence[BarrierRound]) -> Iterator[Violation]:
             if latest > start_zxid and (other := _find_unfinished_member(earlier, start_zxid)):
                 message = (
                     f"{format_process(member.enter)} began round {round_.number} at zxid "
-                    f"{format_zxid(start_zxid)}, while "
-                    f"{format_process(other.enter)} was still in round "
-                    f"{_round_and_participant(other.enter)[0]}: it"
+                    f"{format_zxid(start_zxid)}, while {format_process(other.enter)} was still in "
+                    f"round {_round_and_participant(other.enter)[0]}: the latter"
                 )
                 yield _explain_premature_call(
                     ROUNDS_OVERLAP, message, member.enter, start_zxid, other

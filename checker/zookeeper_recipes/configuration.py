@@ -105,7 +105,9 @@ def _find_unknown_reason(calls: Sequence[Call]) -> Finding | None:
             "no configuration was read", operation="read"
         )
     if not all(is_list(call.result) for call in reads):
-        return FindingCode.MISSING_FIELD.finding("a read has no list of parts", field="value")
+        return FindingCode.MISSING_FIELD.finding(
+            "a read does not record the list of configuration parts that it saw", field="value"
+        )
     if any(call.position is None for call in oks):
         return FindingCode.MISSING_FIELD.finding("an operation has no zxid", field="position")
     if any(call.last_op.session is UNSET for call in reads):
@@ -202,8 +204,8 @@ def _explain_mixed_read(read: Call, writes: dict[int, Call]) -> Violation:
     parts = " and ".join(f"{seen.count(n)} from configuration {n}" for n in numbers)
     message = (
         f"{format_process(read)} read {seen} of key {read.invoke.key}: its {len(seen)} parts "
-        f"include {parts}, so {format_process(newest_write)} was writing {newest} meanwhile, and "
-        "the reader did not retry"
+        f"include {parts}, so {format_process(newest_write)} was writing configuration {newest} "
+        "during the read, and the reader did not retry"
     )
     edges = [make_edge(writes[n], read, "wr", f"part {seen.index(n) + 1} is {n}") for n in numbers]
     old_part = next(i for i, value in enumerate(seen) if value != newest)
@@ -223,7 +225,10 @@ def _check_session_order(
         for earlier, call in find_regressions(calls, _config_number):
             if call.invoke.f == "read" and earlier.end_time <= call.invoke.time:
                 yield _explain_stale_read(
-                    call, earlier, writes, f"its session had seen {_config_number(earlier)} before"
+                    call,
+                    earlier,
+                    writes,
+                    f"its session had already seen configuration {_config_number(earlier)}",
                 )
 
 
@@ -257,17 +262,15 @@ def _check_zxid_order(
         if i and _config_number(new := ready[i - 1]) > _config_number(read):
             at, since = format_zxid(read.position), format_zxid(new.position)
             reason = (
-                f"at its zxid {at}, configuration {_config_number(new)} had been ready since "
-                f"zxid {since}"
+                f"the read was at zxid {at} and configuration {_config_number(new)} had been "
+                f"ready since zxid {since}"
             )
             yield _explain_stale_read(read, new, writes, reason)
         elif i < len(ready) and _config_number(write := ready[i]) <= _config_number(read):
             message = (
                 f"{format_process(read)} read configuration {_config_number(read)} of key "
-                f"{read.invoke.key} "
-                f"{format_at_zxid(read)}, though {format_process(write)} made "
-                f"{_config_number(write)} ready only "
-                f"{format_at_zxid(write)}"
+                f"{read.invoke.key} {format_at_zxid(read)}, though {format_process(write)} made "
+                f"configuration {_config_number(write)} ready only {format_at_zxid(write)}"
             )
             edges = (
                 make_edge(write, read, "wr", str(_config_number(read))),

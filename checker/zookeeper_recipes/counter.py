@@ -116,14 +116,14 @@ def _counter_value(call: Call) -> int:
 
 
 def _action_verb(call: Call) -> str:
-    """Return the verb for a counter call in messages: "read", or "made" for an increment."""
-    return "read" if call.invoke.f == "read" else "made"
+    """Return the verb for a counter call in messages: "read", or "produced" for an increment."""
+    return "read" if call.invoke.f == "read" else "produced"
 
 
 def _format_action(call: Call) -> str:
-    """Describe a counter read or increment, such as "process 3 read 5 of counter 0"."""
+    """Describe a counter read or increment, such as "process 3 read value 5 of counter 0"."""
     return (
-        f"{format_process(call)} {_action_verb(call)} {_counter_value(call)} of counter "
+        f"{format_process(call)} {_action_verb(call)} value {_counter_value(call)} of counter "
         f"{call.invoke.key}"
     )
 
@@ -137,9 +137,9 @@ def _find_lost_increments(increments: Sequence[Call]) -> Iterator[Violation]:
         if _is_duplicate(*pair):
             (a, b), value = sorted(pair, key=call_zxid), _counter_value(pair[0])
             message = (
-                f"{format_process(a)} and {format_process(b)} both made {value} of counter "
-                f"{a.invoke.key}, {format_at_zxid(a)} and {format_at_zxid(b)}: the second was "
-                "based on the value before the first, which is lost"
+                f"{format_process(a)} and {format_process(b)} both incremented counter "
+                f"{a.invoke.key} to {value}, {format_at_zxid(a)} and {format_at_zxid(b)}: the "
+                "second increment overwrote the first"
             )
             edges = (zxid_edge(a, b), make_edge(b, a, "unseen", f"also incremented {value - 1}"))
             yield Violation(LOST_UPDATE, message, b, (a,), edges)
@@ -261,11 +261,11 @@ def _explain_extra_increment(value: int, observer: Call, increments: Sequence[Ca
     """
     last = [call for call in increments if _counter_value(call) < value][-1:]
     context = (
-        f", where {format_process(last[0])} had made {_counter_value(last[0])}" if last else ""
+        f", after {format_process(last[0])} had produced {_counter_value(last[0])}" if last else ""
     )
     message = (
-        f"{_format_action(observer)}{context}: neither an acknowledged nor an indeterminate "
-        f"increment can have made {value}"
+        f"{_format_action(observer)}{context}: no increment, acknowledged or indeterminate, can "
+        f"have raised the counter to {value}"
     )
     edges = [
         make_edge(

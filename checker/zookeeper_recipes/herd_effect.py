@@ -168,8 +168,8 @@ class CounterRetryChecker:
             return CheckResult.unknown(FindingCode.INCOMPLETE_HISTORY.finding(message), data)
         if requests % 2 == 0 and 2 * n <= requests <= max_request_count(n):
             data["statement"] = (
-                f"{requests:,} requests, from 2 n = {2 * n:,} to n^2 + n = "
-                f"{max_request_count(n):,} for n = {n}"
+                f"{requests:,} requests, within the expected range from 2 n = {2 * n:,} to n^2 + "
+                f"n = {max_request_count(n):,} for n = {n}"
             )
             return CheckResult(Verdict.VALID, None, data)
         text = (

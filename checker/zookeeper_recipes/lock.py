@@ -97,7 +97,7 @@ class RecipeVocabulary(Struct, frozen=True):
     held_phrase: str = "held the lock"
     held_short_phrase: str = "held it"
     released_phrase: str = "released it"
-    lost_phrase: str = "had lost the lock and did not know"
+    lost_phrase: str = "had lost the lock without noticing"
     never_requested: str = "no client tried to acquire a lock"
     never_acquired: str = "no lock was acquired"
     no_progress: str = "no client got the lock"
@@ -107,7 +107,7 @@ class RecipeVocabulary(Struct, frozen=True):
 LOCK_VOCABULARY = RecipeVocabulary()
 LEADER_VOCABULARY = RecipeVocabulary(
     acquire_op="lead",
-    acquire_noun="a lead",
+    acquire_noun="a `lead` operation",
     release_op="resign",
     two_holders_rule=ConsistencyRule(
         FindingCode.TWO_LEADERS, "two leaders", "two clients were leader at once"
@@ -272,7 +272,7 @@ def check_tenures(
         reason = f"{vocab.acquire_noun} has no token, so the order of the holders is not known"
         return CheckResult.unknown(FindingCode.MISSING_FIELD.finding(reason, field="token"), data)
     if not writes:
-        message = "nothing was written by a holder"
+        message = "no client wrote while it held the lock or was the leader"
         return CheckResult.unknown(
             FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message, operation="write"), data
         )
@@ -297,8 +297,8 @@ def find_reused_tokens(tenures: TenureSequence) -> Iterator[Violation]:
         b, token = tenure.acquire, format_zxid(tenure.token)
         if (a := first.setdefault(tenure.token, b)) is not b:
             message = (
-                f"{format_process(a)} and {format_process(b)} were both given {token}, which "
-                "belongs to a single znode"
+                f"{format_process(a)} and {format_process(b)} were both given the fencing token "
+                f"{token}, but each token must be unique"
             )
             edges = (make_edge(a, b, "zxid", token), make_edge(b, a, "zxid", token))
             yield Violation(TOKEN_REUSED, message, b, (a,), edges)
@@ -312,8 +312,8 @@ def find_token_regressions(tenures: TenureSequence) -> Iterator[Violation]:
         if (a := highest_before(b)) and _fencing_token(a) > _fencing_token(b):
             old, new = format_zxid(_fencing_token(b)), format_zxid(_fencing_token(a))
             message = (
-                f"{format_process(b)} was given {old}, though {format_process(a)} had been given "
-                f"{new} before that call began"
+                f"{format_process(b)} was given the fencing token {old}, though "
+                f"{format_process(a)} had been given the higher token {new} before that call began"
             )
             edges = (make_edge(a, b, "rt"), make_edge(b, a, "token", f"{old} is below {new}"))
             yield Violation(TOKEN_NOT_INCREASING, message, b, (a,), edges)
@@ -447,7 +447,7 @@ def _explain_partial_update(history: History, acquire: Call, read: Call) -> Viol
         message += (
             f": {format_process(interrupted)} crashed after it had written "
             f"{interrupted.invoke.value} to {values.count(interrupted.invoke.value)} of "
-            f"{len(values)} znodes, and no client repaired that"
+            f"{len(values)} znodes, and no client repaired the partial update"
         )
     edges = [make_edge(acquire, read, "rt", "held the lock")]
     edges += [make_edge(call, read, "wr", str(call.invoke.value)) for call in writers]

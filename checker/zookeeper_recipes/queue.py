@@ -227,8 +227,8 @@ def _find_unexpected_items(
             and _item_sort_key(highest) > _item_sort_key(take)
         ):
             reason = (
-                f"though item {_item_sort_key(highest)} had been put before {format_process(put)} "
-                "put it"
+                f"though item {_item_sort_key(highest)} had already been put before "
+                f"{format_process(put)} began to put this value"
             )
         else:
             continue
@@ -247,8 +247,8 @@ def _check_item_order(calls: Sequence[Call]) -> Iterator[Violation]:
     """Yield puts or takes whose item numbers decrease (Q3). `calls` must be sorted by zxid."""
     for highest, call in find_regressions(filter(call_zxid, calls), _item_sort_key):
         message = (
-            f"{_format_action(call)}, though {_format_prior_action(highest)} the higher "
-            f"{_item_number(highest)} {format_at_zxid(highest)}"
+            f"{_format_action(call)}, though {_format_prior_action(highest)} the higher-numbered "
+            f"item {_item_number(highest)} {format_at_zxid(highest)}"
         )
         edges = (
             zxid_edge(highest, call),
@@ -330,13 +330,13 @@ def _explain_skipped_item(put: Call, take: Call) -> Violation:
             make_edge(put, take, "rt", "then the queue was empty"),
         )
     else:
-        action = f"took the higher item {_item_number(take)}"
+        action = f"took the higher-numbered item {_item_number(take)}"
         order_edge = make_edge(
             put, take, "order", f"{_item_number(put)}, then {_item_number(take)}"
         )
     message = (
         f"{_format_prior_action(put)} {_item_value(put)} as item {_item_number(put)} of queue "
         f"{put.invoke.key} {format_at_zxid(put)}, but {format_process(take)} {action}, and no "
-        f"client had tried to take {_item_number(put)} by then"
+        f"client had tried to take item {_item_number(put)} by then"
     )
     return Violation(ITEM_LOST, message, take, (put,), (order_edge,))

@@ -103,7 +103,8 @@ class ChainInvariants:
             staying = set(config.nodes) - set(layout.removed)
             if not config.nodes or len(staying) > layout.target_lengths[chain_id]:
                 raise InvariantViolationError(
-                    f"chain {chain_id} is empty, or too long: {layout}", code="craq-chain-length"
+                    f"chain {chain_id} is empty or longer than its target length: {layout}",
+                    code="craq-chain-length",
                 )
             known = self.epochs.setdefault(config.epoch, (chain_id, config.nodes))
             if known != (chain_id, config.nodes):
@@ -174,8 +175,8 @@ class ChainInvariants:
         if known != txn_phase.kind:
             first, second = sorted((known, txn_phase.kind))  # The message is independent of order.
             raise InvariantViolationError(
-                f"transaction {entry.id} of {entry.client} ended in one chain with {first}, in "
-                f"another with {second}",
+                f"transaction {entry.id} of {entry.client} ended with {first} in one chain, but "
+                f"with {second} in another",
                 code="craq-transaction-atomicity",
             )
 
@@ -315,7 +316,7 @@ class SlotOwnershipChecker:
             if key_to_slot(write.key) not in owned:
                 raise InvariantViolationError(
                     f"chain {chain_id} has committed {describe_entry(entry)}, but does not own "
-                    "the slot",
+                    "the key's slot",
                     code="craq-write-to-foreign-slot",
                 )
         if isinstance(migration, SlotHandover):

@@ -219,7 +219,9 @@ class VersionedStore:
         """Commit the entries up to `seq`, and return the newly committed ones in order."""
         if seq <= self.committed_seq:
             return ()
-        assert seq <= len(self.log), f"commit {seq} of {len(self.log)}"
+        assert seq <= len(self.log), (
+            f"cannot commit entry {seq}: the log has only {len(self.log)} entries"
+        )
         newly_committed = self.log[self.committed_seq : seq]
         self.committed_seq = seq
         self.mark_clean(newly_committed)

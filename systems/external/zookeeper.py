@@ -301,7 +301,10 @@ class ApacheZooKeeperClient:
         if value != old:
             if self._database.sync_before_read:
                 return fail(op, "precondition-failed", observed=value)
-            return fail(op, ["busy", "the value that was read differs, but may be stale"])
+            return fail(
+                op,
+                ["busy", "the value read differs from the expected one, but the read may be stale"],
+            )
         if stat is None:
             reply = yield _create2_request(path, data, "")
         else:

@@ -52,7 +52,7 @@ class RaftLog(Generic[CommandT]):
     def replace_suffix(self, first_index: int, entries: Iterable[RaftEntry[CommandT]]) -> None:
         """Replace all entries from `first_index` onward with `entries`."""
         assert self.snapshot_index < first_index <= self.last_index + 1, (
-            f"a gap: {first_index} after {self.last_index}"
+            f"cannot append at index {first_index} to a log that ends at index {self.last_index}"
         )
         self.entries[first_index - self.snapshot_index - 1 :] = entries
 

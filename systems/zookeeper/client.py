@@ -657,7 +657,10 @@ class ZkSessionClient:
         if value != old:
             if self._sync_before_read:
                 return fail(op, "precondition-failed", observed=value)
-            return fail(op, ["busy", "the value that was read differs, but may be stale"])
+            return fail(
+                op,
+                ["busy", "the value read differs from the expected one, but the read may be stale"],
+            )
         if stat is None:
             write: SetData | Create = Create(path, new)
         else:

@@ -420,7 +420,8 @@ class HerdOptions(RecipeOptions):
     def find_errors(self) -> Iterator[OptionError]:
         if self.hold_time < MIN_HOLD_TIME:
             message = (
-                f"expected at least {serialize_duration(MIN_HOLD_TIME)}, or the count is not exact"
+                f"expected at least {serialize_duration(MIN_HOLD_TIME)}, because a shorter hold "
+                "time makes the message count inexact"
             )
             yield OptionError(("hold_time",), message, OptionCode.OUT_OF_RANGE)
 

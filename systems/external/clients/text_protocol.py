@@ -88,7 +88,9 @@ def check_text_requests(
         ]
     if f in READ_OPERATIONS | TAKE_OPERATIONS - {"acquire"} and "value" not in captured:
         yield OptionError(
-            (*request_path, "response"), "write {value} where the server sends the value"
+            (*request_path, "response"),
+            "the response pattern must contain {value} at the place where the server sends "
+            "the value",
         )
 
 

@@ -141,7 +141,8 @@ def test_corruption_skips_managers() -> None:
     cluster = FakeFaultCluster(3, managers=1)
     report = cluster.inject_fault(CorruptionNemesis(), "corrupt", "manager")
     assert (report.state, report.why) == (
-        "skipped", "m1 is not a replica, so it could not rejoin"
+        "skipped",
+        "m1 is not a replica, so it could not rejoin the cluster after its disk was corrupted"
     )  # fmt: skip
 
 

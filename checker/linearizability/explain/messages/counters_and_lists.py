@@ -88,7 +88,9 @@ def counter_bounds_suffix(context: HeadlineContext) -> str:
         return ""
     lower, upper = bounds
     uncertain_text = (
-        f"up to {upper - lower:,} more may have been" if upper > lower else "nothing else"
+        f"up to {upper - lower:,} more may have been"
+        if upper > lower
+        else "nothing more can have been"
     )
     return f"; by then {lower:,} had certainly been added, and {uncertain_text}"
 
@@ -132,7 +134,7 @@ def _describe_mismatch(history: History, violation: Contradiction) -> tuple[Find
         if first.f == "read":
             return (
                 FindingCode.ELEMENT_DUPLICATED,
-                f"{op_text}, with {value_text} twice, which was appended once",
+                f"{op_text}, which contains {value_text} twice, though it was appended only once",
             )
         return FindingCode.DUPLICATE_RESULT, phrases.format_conflict(
             history, first, second, f"both returned {value_text}"

@@ -104,8 +104,8 @@ def explain_counterexample(
     elif last_op.f == "txn":
         code = FindingCode.REAL_TIME_CONFLICT if predecessor else FindingCode.CIRCULAR_DEPENDENCY
         sentence += (
-            f", which depends on {describe_op(history, related_op)}, but that cannot have come "
-            "before it"
+            f", which depends on {describe_op(history, related_op)}, but that operation cannot "
+            "have come first"
         )
     elif last_op.f == "acquire":
         code = FindingCode.TOKEN_REUSED

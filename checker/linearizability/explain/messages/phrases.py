@@ -127,7 +127,10 @@ def similar_value_hint(history: History, op_id: int, wanted: Any) -> str:
         contains_wanted = type(value) is tuple and any(strict_equal(part, wanted) for part in value)
         is_similar = contains_wanted or _normalize_value(value) == _normalize_value(wanted)
         if value is not None and not strict_equal(value, wanted) and is_similar:
-            return f" ({formatting.format_value(value)} was, but that is a different value)"
+            return (
+                f" ({formatting.format_value(value)} appears in the history, but is a different "
+                "value)"
+            )
     return ""
 
 

@@ -332,13 +332,16 @@ class _RegisterConflictExplainer:
         elif self._conflict.kind == register.DOUBLE_CAS:
             code = FindingCode.LOST_UPDATE
             sentence = (
-                f"{descriptions[-2].full_text} and {descriptions[-1].full_text}: "
-                "both took effect, though the value they compared with was there only once"
+                f"{descriptions[-2].full_text} and {descriptions[-1].full_text}: both took "
+                "effect, though the value they compared with was written only once"
             )
         else:
             code = FindingCode.CIRCULAR_DEPENDENCY
             listing = ", ".join(map(str, descriptions))
-            sentence = f"no write leads to {listing}: each depends on another of them"
+            sentence = (
+                f"none of {listing} can have come first: each expects a value that only another "
+                "of them writes"
+            )
         if self._conflict.witnesses:
             evidence = ", ".join(self._describe(i).full_text for i in self._conflict.witnesses)
             sentence += f"; the outcome of indeterminate operations follows from {evidence}"
@@ -418,13 +421,17 @@ class _RegisterConflictExplainer:
         sentence = f"{phrase.full_text}, though the value was {value} all that time"
         if early >= 0:
             edges.append(real_time_edge(early, failed_cas))
-            sentence += f": {self._describe(early)} had completed before it was called"
+            sentence += (
+                f": {self._describe(early)} had completed before the compare-and-set was called"
+            )
         if self._conflict.second_edge:
             late = self._describe(self._conflict.second_edge[1])
             edges.append(real_time_edge(failed_cas, self._conflict.second_edge[1]))
-            sentence += f", and {late} was called after it had returned"
+            sentence += f", and {late} was called after the compare-and-set had returned"
         else:
-            sentence += ", and nothing else can have been written before it returned"
+            sentence += (
+                ", and nothing else can have been written before the compare-and-set returned"
+            )
         return self._build_explanation(FindingCode.SPURIOUS_CAS_FAILURE, sentence, edges)
 
     def _reads_from_edges(self, indices: Sequence[int]) -> list[DependencyEdge]:

@@ -71,7 +71,7 @@ def format_headline(context: HeadlineContext) -> str | None:
         )
         return f"{subject} returned {formatting.format_value(unexpected[0])}, which {reason}"
     if len(seen_keys) < len(seen) and len(known_keys) == len(added):
-        return f"{subject} returned an element twice that was added once"
+        return f"{subject} returned an element twice, though it was added only once"
     if missing := [value for value in acknowledged if strict_key(value) not in seen_keys]:
         return _describe_missing(subject, missing, acknowledged)
     reads = (op.result for op in explanation.ops if op.f in READ_OPS and op.ret < culprit.call)
@@ -176,7 +176,7 @@ def _describe_late(history: History, high: Operation, low: Operation, last_op: O
     return (
         f"{describe_op(history, last_op).full_text} cannot be linearized: "
         f"{phrases.format_past_outcome(describe_op(history, high))} before "
-        f"{describe_op(history, low)} was called, which has to come first"
+        f"{describe_op(history, low)} was called, but the latter must be ordered first"
     )
 
 

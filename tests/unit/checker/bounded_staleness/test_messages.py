@@ -44,8 +44,8 @@ def test_version_staleness_is_counted_at_invocation() -> None:
     assert check_staleness(*appended, stale, versions=3).verdict == Verdict.VALID
     result = check_staleness(*appended, stale, versions=2)
     assert result.message == (
-        "read by process 1 returned [1] at 51 ms, 10 ms after append 4 by process 0 had been "
-        "acknowledged: 3 versions behind, where 2 versions are allowed"
+        "read by process 1 returned [1] at 51 ms, 10 ms after append 4 by process 0 had "
+        "been acknowledged: 3 versions behind, but 2 versions are allowed"
     )
 
 

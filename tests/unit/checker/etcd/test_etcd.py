@@ -114,15 +114,15 @@ def swap_responses(watch: Json) -> None:
 
 
 SEEDED_VIOLATIONS: list[tuple[str, Callable[[list[Json], Json], object]]] = [
-    ("linearizable: a request was sent after another had been answered at revision 2: "
-     "expected revision 2 or later, got revision 1",
+    ('linearizable: a request got an outdated response, though it was sent after another '
+     'request had been answered at revision 2: expected revision 2 or later, got revision 1',
      lambda ops, _: ops[0].update(Call=16, Return=17)),
     ("revision: two writes got revision 2",
      lambda ops, _: ops.append(ops[1] | {"Input": put_request("x", "9")})),
     ('revision: no request can have created revision 3, in which clients observed put '
      '"a" = "2" and put "b" = "2"',
      lambda ops, _: ops.pop(2)),
-    ("revision: revision 5 was read while the store was at 4",
+    ('revision: revision 5 was read while the store had only reached revision 4',
      lambda ops, _: ops[6]["Input"]["Range"].update(Revision=5)),
     ('range: a read of key "a" returned the wrong result at revision 2: '
      'expected "1" (mod revision 2, version 1), got "2" (mod revision 3, version 2)',
@@ -138,42 +138,51 @@ SEEDED_VIOLATIONS: list[tuple[str, Callable[[list[Json], Json], object]]] = [
     ("lease: a key was put with lease 7, which had been revoked",
      lambda ops, _: ops[12].update(Input=put_request("b", "4", lease=7))),
     ("lease: a key was put with lease 7, which had not been granted", lambda ops, _: ops.pop(3)),
-    ('lease: a request that was answered at revision 4 did not change the store: '
-     'expected delete "c", got no change',
+    ('lease: a request that was answered at revision 4 should have changed the store, but '
+     'did not: expected delete "c", got no change',
      keep_keys_after_revoke),
-    ("compaction: an older revision was served or compacted after revision 3 had been compacted",
+    ('compaction: after the store had been compacted up to revision 3, a request still read'
+     ' or compacted an older revision',
      lambda ops, _: ops[8].update(Output=output_at(ops, 6))),
-    ("compaction: a request was rejected as compacted before any client had compacted revision 3",
+    ('compaction: a request was rejected with a "compacted" error before any client had '
+     'compacted revision 3',
      lambda ops, _: ops.pop(7)),
     ("compaction: revision 3 was compacted twice", lambda ops, _: ops.append(ops[7])),
-    ("durable: a write was persisted, but it cannot have created any of the revisions",
+    ('durable: a write was persisted, but no revision of the store is consistent with when '
+     'it was sent and persisted',
      lambda ops, _: ops.append(
          ops[1] | {"Input": put_request("x", "9"), "Output": {"Persisted": True}})),
-    ('ordered: put "a" = "1" of revision 2 came after an event of revision 3',
+    ('ordered: the watch event for put "a" = "1" at revision 2 came after an event of '
+     'revision 3',
      lambda _, watch: swap_responses(watch)),
-    ('unique: put "a" = "1" of revision 2 was delivered twice',
+    ('unique: the watch event for put "a" = "1" at revision 2 was delivered twice',
      lambda _, watch: watch["Responses"].append(watch["Responses"][0])),
-    ('atomic: put "b" = "2" of revision 3 came in a later response than the rest of that revision',
+    ('atomic: the watch event for put "b" = "2" at revision 3 came in a later response than'
+     ' the other events of that revision',
      lambda _, watch: split_response(watch)),
-    ('atomic: a part of revision 3 is missing: expected put "b" = "2", got no such event',
+    ('atomic: a watch got only some of the events of revision 3: expected put "b" = "2", '
+     'got no such event',
      lambda _, watch: watch["Responses"][1]["Events"].pop()),
     ('reliable: the watch missed revision 5: expected delete "c", got put "b" = "4" of revision 6',
      lambda _, watch: watch["Responses"].pop(3)),
-    ('reliable: an event of revision 2 never happened: expected put "a" = "1", got put "a" = "9"',
+    ('reliable: a watch got an event for a change that did not happen at revision 2: '
+     'expected put "a" = "1", got put "a" = "9"',
      lambda _, watch: first_event(watch, 0)["Value"].update(Value="9")),
     ('resumable: the watch missed revision 2: '
      'expected put "a" = "1", got put "a" = "2" of revision 3',
      lambda _, watch: watch["Responses"].pop(0)),
-    ('bookmarkable: put "a" = "2" of revision 3 came after a progress notification for revision 3',
+    ('bookmarkable: the watch event for put "a" = "2" at revision 3 came after a progress '
+     'notification for revision 3',
      lambda _, watch: watch["Responses"].insert(1, progress_notification(3))),
     ("bookmarkable: a progress notification for revision 5 came after an event of revision 6",
      lambda _, watch: watch["Responses"].append(progress_notification(5))),
-    ('prev-value: the value of "a" before revision 3 is wrong: '
+    ('prev-value: a watch event of revision 3 reports the wrong previous value of key "a": '
      'expected "1" (mod revision 2, version 1), got "0" (mod revision 2, version 1)',
      lambda _, watch: first_event(watch, 1)["PrevValue"]["Value"].update(Value="0")),
-    ('is-create: put "a" = "2" of revision 3 has the wrong IsCreate: expected false, got true',
+    ('is-create: the watch event for put "a" = "2" at revision 3 has the wrong IsCreate '
+     'flag (whether the key is new): expected false, got true',
      lambda _, watch: first_event(watch, 1).update(IsCreate=True)),
-    ('filter: put "b" = "2" of revision 3 was sent to a watch on "a"',
+    ('filter: the watch event for put "b" = "2" at revision 3 was sent to a watch on "a"',
      lambda _, watch: watch["Request"].update(Key="a")),
 ]  # fmt: skip
 

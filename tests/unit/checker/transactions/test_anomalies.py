@@ -247,7 +247,9 @@ def test_long_cycle_is_truncated_in_message_and_plot() -> None:
         rows.append([(0, i, "invoke", "txn", micro_ops), (9, i, "ok", "txn", completed)])
     result = check_history(txn_history(*rows))
     assert result.data["names"] == {"G1c": 1}
-    assert "and so on over 30 transactions back to T1" in (result.message or "")
+    assert "the cycle continues back to T1, and has 30 transactions in all" in (
+        result.message or ""
+    )
     (anomaly,) = result.anomalies
     assert len(anomaly.counterexample) == 7
 
@@ -339,7 +341,9 @@ def test_write_conflict_on_unread_key_violates_snapshot_isolation() -> None:
     history = txn_history(list_txn(0, 0, 9, "rx ay1 az1"), list_txn(1, 0, 9, "ry ax1 az2"))
     result = check_history(history, level="snapshot isolation")
     assert result.verdict == Verdict.INVALID
-    assert 'T1 wrote "z" before T2, as T1 read "x" as [], without T2\'s 1' in (result.message or "")
+    assert 'T1 wrote "z" before T2 did, because T1 read "x" as [], without T2\'s 1' in (
+        result.message or ""
+    )
     assert result.data["strongest"] == "strong prefix"
 
 

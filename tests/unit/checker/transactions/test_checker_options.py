@@ -303,7 +303,8 @@ def test_incompatible_orders_within_one_transaction_name_it() -> None:
     )
     anomalies = TransactionChecker().check(lists, UnlimitedBudget()).anomalies
     assert any(
-        "as [1, 2], and T1 as [2, 1]: neither" in anomaly.description for anomaly in anomalies
+        "as [1, 2], and T1 read it as [2, 1]: neither" in anomaly.description
+        for anomaly in anomalies
     )
 
 

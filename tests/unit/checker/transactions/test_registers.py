@@ -104,10 +104,11 @@ def test_cycle_is_reported_with_message_and_edges() -> None:
         (("fail wx1", "rx1"), 'read "x" as 1, which T2 wrote, but that transaction aborted'),
         (
             ("wx1 wx2", "rx1"),
-            'read "x" as 1, which T2 wrote, but missed that transaction\'s later write',
+            'read "x" as 1, which T2 wrote, but did not see that transaction\'s later write'
+            " to the key",
         ),
-        (("wx1 rx_",), 'read "x" as null, though it had written 1 before'),
-        (("wx1", "rx_ rx1"), 'read "x" as 1, and as null in another read'),
+        (("wx1 rx_",), 'read "x" as null, though it had itself written 1 earlier'),
+        (("wx1", "rx_ rx1"), 'read "x" as 1, but another of its reads returned null'),
         (("info wx1", "rx1 | rx_"), "T2 ran before T3 in the same process"),
         (("wx1", "ry_ | rx_"), "T1 had returned 2 ms before T2 was called"),
         (

@@ -43,7 +43,7 @@ BANK = """[{"type":"invoke","f":"read","process":0,"time":11142323154,"index":0}
             "set-full",
             SET_FULL,
             1,
-            "had added it before; it read 0, 7, 8, which no client had added",
+            "had added it before; the same read returned 0, 7, 8, which no client had added",
         ),
         ("comments", COMMENTS, 1, "process 0 read 430 without 425"),
         ("bank", BANK, 1, "process 0 read a negative balance: -1"),

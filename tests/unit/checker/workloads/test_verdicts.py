@@ -350,6 +350,6 @@ def test_bank_reports_partially_observed_transfer(tmp_path: Path) -> None:
     )
     assert (
         result.message is not None
-        and "may have seen half of a transfer: process 0's" in result.message
+        and "may have seen only one side of a transfer: process 0's" in result.message
     )
     assert result.anomalies[0].counterexample == (0, 1)

@@ -260,7 +260,7 @@ def test_z3_detects_wrong_stat_field(field: str) -> None:
     stat[field] = wrong.get(field, stat[field] + 1 if isinstance(stat[field], int) else None)
     corrupted = replace_op(history, index, value=stat)
     assert anomaly_names(corrupted) == ["reply differs from the state"]
-    assert f"had {field} " in (check_history(corrupted).message or "")
+    assert f"returned {field} " in (check_history(corrupted).message or "")
 
 
 def test_z3_detects_wrong_data() -> None:
@@ -379,7 +379,10 @@ def test_z7_reports_how_logs_differ() -> None:
     line = next(line for line in corrupted.node_states["n2"].log if line["type"] == "create")
     line["time"] += 1
     cause = check_history(corrupted).message or ""
-    assert f"(time {line['time'] - 1}), and n2 the same (time {line['time']}); 1 entries" in cause
+    assert (
+        f"(time {line['time'] - 1}), but n2 holds the same (time {line['time']}); 1 entries"
+        in cause
+    )
 
 
 def test_z7_detects_decreasing_epoch() -> None:

@@ -110,7 +110,9 @@ def test_complete_round_is_valid():
 def test_starting_before_all_invoked_enter_is_invalid():
     result = check_barrier(enter(0, 2, 1, 1, 2), enter(3, 4, 2, 5, 6))
     assert ENTERED_EARLY.name in result.data["violations"]
-    assert "only 1 of 2 had asked to enter: participant 2 had not" in str(result.message)
+    assert "only 1 of 2 participants had asked to enter: participant 2 had not" in str(
+        result.message
+    )
     assert {edge.kind for edge in result.anomalies[0].edges} == {"rt", "barrier"}
 
 
@@ -118,8 +120,8 @@ def test_starting_at_zxid_before_all_entered_is_invalid():
     result = check_barrier(enter(0, 9, 1, 1, 2), enter(1, 8, 2, 5, 6))
     assert result.data["violations"] == {ENTERED_EARLY.name: 1}
     assert (
-        "process 1 began round 1 at zxid 1:2, though process 2 entered it only at zxid 1:5"
-        in str(result.message)
+        "process 1 began round 1 at zxid 1:2, though process 2 entered that round only at "
+        "zxid 1:5" in str(result.message)
     )
 
 

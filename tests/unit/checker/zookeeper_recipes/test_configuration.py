@@ -101,9 +101,9 @@ def test_mixed_configuration_report_shows_both_configurations() -> None:
     history = build_history(CONFIG_1, CONFIG_2, read(9, 12, [1, 2, 2], 14))
     result = ConfigRecipeChecker().check(history, UnlimitedBudget())
     assert result.message == (
-        "mixed configuration: process 1 read [1, 2, 2] of key 1: its 3 parts include "
-        "1 from configuration 1 and 2 from configuration 2, so "
-        "process 0 was writing 2 meanwhile, and the reader did not retry"
+        "mixed configuration: process 1 read [1, 2, 2] of key 1: its 3 parts include 1 "
+        "from configuration 1 and 2 from configuration 2, so process 0 was writing "
+        "configuration 2 during the read, and the reader did not retry"
     )
     [anomaly] = result.anomalies
     assert history.ops[anomaly.violating_op].f == "read"

@@ -125,9 +125,8 @@ def test_lost_update_report_shows_both_increments() -> None:
     history = build_history(INCREMENT_1, increment(0.5, 3, 1, 1, 8))
     result = CounterRecipeChecker().check(history, UnlimitedBudget())
     assert result.message == (
-        "lost update: process 0 and process 1 both made 1 of counter 1, at zxid 1:5 and at "
-        "zxid 1:8: the "
-        "second was based on the value before the first, which is lost"
+        "lost update: process 0 and process 1 both incremented counter 1 to 1, at zxid 1:5"
+        " and at zxid 1:8: the second increment overwrote the first"
     )
     [anomaly] = result.anomalies
     assert history.ops[anomaly.violating_op].process == 1

@@ -161,9 +161,8 @@ def test_duplicate_take_report_shows_both_takes() -> None:
 def test_lost_item_report_includes_evidence() -> None:
     result = check_queue(PUT_A, PUT_B, TAKE_A, DRAINED)
     assert result.message == (
-        "item lost: process 11 had put 101 as item 1 of queue 1 at zxid 1:5, but process 9 "
-        "found the "
-        "queue empty, and no client had tried to take 1 by then"
+        "item lost: process 11 had put 101 as item 1 of queue 1 at zxid 1:5, but process 9"
+        " found the queue empty, and no client had tried to take item 1 by then"
     )
 
 

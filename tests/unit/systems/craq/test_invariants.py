@@ -118,7 +118,7 @@ def test_detects_transaction_committed_in_one_chain_and_aborted_in_another(error
     chains.deliver_within_chains()
     if error:
         with pytest.raises(
-            InvariantViolationError, match="ended in one chain with abort, in another"
+            InvariantViolationError, match="ended with abort in one chain, but with"
         ):
             invariants.check(chains.nodes)
     else:
@@ -142,7 +142,7 @@ def check_layouts(**layouts: ClusterLayout) -> None:
 @pytest.mark.parametrize(
     ("layout", "expected_error"),
     [
-        (two_chain_layout(target_lengths=(2, 1)), "too long"),
+        (two_chain_layout(target_lengths=(2, 1)), "longer than its target"),
         (two_chain_layout(chains=(ChainConfig(1, ("n1", "n2")), ChainConfig(3, ()))), "empty"),
         (
             two_chain_layout(chains=(ChainConfig(1, ("n1", "n2")), ChainConfig(3, ("n2", "n4")))),
@@ -249,7 +249,7 @@ def test_correct_move_is_accepted_in_either_observation_order() -> None:
     ],
 )
 def test_detects_update_of_key_owned_by_another_chain(logs: list[tuple[int, ChainEntry]]) -> None:
-    with pytest.raises(InvariantViolationError, match="does not own the slot"):
+    with pytest.raises(InvariantViolationError, match="does not own the key's slot"):
         check_slot_ownership(*logs)
 
 

@@ -54,7 +54,8 @@ def test_diverging_lists_are_explained() -> None:
 
 def test_duplicate_element_is_explained() -> None:
     assert cause_or_verdict(ok_op(0, 1, 0, "append", 1), ok_op(2, 3, 1, "read", [1, 1])) == (
-        "read by process 1 returned [1, 1] at 3 ms, with 1 twice, which was appended once"
+        "read by process 1 returned [1, 1] at 3 ms, which contains 1 twice, though it was "
+        "appended only once"
     )
 
 

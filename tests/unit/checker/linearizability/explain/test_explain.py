@@ -159,7 +159,7 @@ def test_conflicting_compare_and_sets_are_explained() -> None:
     cycle = first_anomaly(
         build_history(ok_op(0, 3, 0, "cas", [1, 2]), ok_op(0, 3, 1, "cas", [2, 1]))
     )
-    assert cycle.description.endswith("each depends on another of them")
+    assert cycle.description.endswith("each expects a value that only another of them writes")
 
 
 def indeterminate_op(start: float, process: int, f: str, value: Any) -> list[Any]:
@@ -177,8 +177,8 @@ def test_reader_of_indeterminate_cas_is_in_counterexample() -> None:
     )
     assert twice.counterexample == (4, 0, 2)
     assert twice.description.endswith(
-        "was there only once; the outcome of indeterminate operations "
-        "follows from read by process 2 returned 5 at 5 ms"
+        "was written only once; the outcome of indeterminate operations follows from read "
+        "by process 2 returned 5 at 5 ms"
     )
     cycle = first_anomaly(
         build_history(
@@ -436,7 +436,7 @@ def test_lookalike_of_written_value_is_pointed_out(
         ).description
         value = formatting.format_value(written)
         assert sentence.endswith(
-            f"was never {participle} ({value} was, but that is a different value)"
+            f"was never {participle} ({value} appears in the history, but is a different value)"
         )
 
 
@@ -523,7 +523,7 @@ def ok_with_result(
          "with 2, though no operation can have created version 1 by then"),
         ("priority-queue", [ok_op(0, 1, 0, "insert", [1, "b"]),
                             ok_with_result(2, 3, 1, "extract-min", None, "b")],
-         'was never put in ([1, "b"] was, but that is a different value)'),
+         'was never put in ([1, "b"] appears in the history, but is a different value)'),
     ],
 )  # fmt: skip
 def test_explanation_names_the_cause(model: str, parts: list[Any], expected: str) -> None:

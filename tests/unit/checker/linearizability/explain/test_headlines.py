@@ -94,7 +94,7 @@ HEADLINES = [
     (
         "append-list",
         [("append", 1), read([1, 1])],
-        "n1 returned an element twice that was added once",
+        "n1 returned an element twice, though it was added only once",
     ),
     ("fifo-queue", [ENQUEUE_1, DEQUEUE_1, DEQUEUE_1], "the queue delivered 1 twice"),
     ("fifo-queue", [ENQUEUE_2, ENQUEUE_1, DEQUEUE_1], "the queue delivered 1 out of order"),
@@ -183,8 +183,8 @@ def test_lost_element_message_uses_the_times_of_its_add() -> None:
         == "1 of 2 acknowledged elements lost"
     )
     assert result.anomalies[0].description.endswith(
-        "353 was the first; add 353 of key 1 was acknowledged through n2 at 10.1 s, "
-        "1.1 s after partition [n2] and 1.9 s before kill n2"
+        "the first of them is 353; add 353 of key 1 was acknowledged through n2 at 10.1 s,"
+        " 1.1 s after partition [n2] and 1.9 s before kill n2"
     )
 
 

@@ -301,7 +301,7 @@ def test_cited_transactions_suffice_to_prove_violation(seeds: Seeds) -> None:
         )
         for anomaly in TransactionChecker().check(history, UnlimitedBudget()).anomalies[:1]:
             ops, text = history.ops, " ".join([anomaly.description, *anomaly.notes])
-            if "and so on over" in text:
+            if "the cycle continues back to T1" in text:
                 continue  # The description of a long cycle is abbreviated.
             ends = [
                 history.partner[i]
