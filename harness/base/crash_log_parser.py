@@ -30,12 +30,21 @@ _REPORTS = (
         r"thread '.*' (?:\(\d+\) )?panicked at (?:\S+:\n|')(?P<rust>.*?)(?:', \S+:\d+)?",
         rf"(?:{_MESSAGE_LINES}(?:note: run |stack backtrace:).*\n)?{_RUST_STACK}",
     ),
+    (  # An exception group is identified by its last member.
+        r" +(?:\|   File .*|\+[-+]* \d+ -+)\n(?: +\|    .*\n)*+ +\| (?P<type>[\w.<>]+)(?::.*)?",
+        rf"{_MESSAGE_LINES} +\+-+\n(?: +[|+].*\n|\n)*+",
+    ),
     (  # A Python traceback names an exception, whatever its class is called.
         r'  File ".*\n(?:(?:   |  \[).*\n)*+(?P<type>[\w.<>]+)(?::.*)?',
         _EXCEPTION_DETAILS,
     ),
     (r'Exception in thread ".*?" (?P<type>[\w.$]+).*', _EXCEPTION_DETAILS),
     (r"(?P<type>[\w.$]*(?:Error|Exception))\b.*", _EXCEPTION_DETAILS),
+    (  # Only a traceback that reaches the main module is known to be fatal, whatever its message.
+        r"Traceback \(most recent call last\):\n  File .*, in (?:<module>|_run_module_as_main)\n"
+        r"(?:  .*\n)*+(?P<type>[\w.<>]+):.*",
+        _MESSAGE_LINES,
+    ),
 )
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -39,3 +41,27 @@ def test_report_of_an_earlier_incarnation_is_ignored(tmp_path: Path) -> None:
     log.write_text(REPORTS["a.Bad"])
     _, fatal_error, size = inspect_log(str(log))
     assert (fatal_error, inspect_log(str(log), size)[1]) == ("a.Bad", "")
+
+
+TASK_GROUP = """
+import asyncio
+async def fail(): raise KeyError("k")
+async def main():
+    async with asyncio.TaskGroup() as group: group.create_task(fail())
+asyncio.run(main())
+"""
+
+
+@pytest.mark.parametrize(
+    ("program", "expected"),
+    [
+        (TASK_GROUP, "KeyError"),
+        ("raise ExceptionGroup('a', [ExceptionGroup('b', [OSError('x\\ny')])])", "OSError"),
+        ("raise ValueError('2 errors\\nname\\n  Field required\\nage')", "ValueError"),
+        ("try: 1 / 0\nexcept Exception: raise OSError('first\\nsecond line')", "OSError"),
+    ],
+    ids=["task group", "nested group", "multi-line message", "chained"],
+)
+def test_uncaught_python_exception_is_identified(program: str, expected: str) -> None:
+    result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+    assert find_fatal_error(result.stderr) == expected
