@@ -28,7 +28,7 @@ from weaklink.harness.base.errors import WeaklinkError, format_user_code_locatio
 from weaklink.harness.base.log import register_secret
 from weaklink.harness.contracts.driver_kind import DriverKind, DriverMode
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.requests import ServiceRequest
+from weaklink.harness.contracts.requests import QueryResult, ServiceRequest
 from weaklink.harness.contracts.state_machine import (
     CancelTimer,
     ClientStateMachine,
@@ -620,8 +620,8 @@ class SupportsQueries(Protocol):
 
     async def run_query(
         self, query: ServiceRequest, addresses: NodeAddresses, placeholders: Mapping[str, Any], /
-    ) -> Any:
-        """Execute a query, and return its result as JSON-compatible data.
+    ) -> QueryResult:
+        """Execute a query, and return its result.
 
         Args:
             query: The query as written in the plan.
@@ -629,7 +629,8 @@ class SupportsQueries(Protocol):
             placeholders: The values of the placeholders in the query.
 
         Raises:
-            Exception: Any exception means that the query could not be executed this time.
+            PathNotFoundError: If the query's `value_path` does not fit the response.
+            Exception: Any other exception means that the query could not be executed this time.
         """
         ...
 

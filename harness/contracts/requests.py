@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from enum import StrEnum
 from typing import Annotated, Any, ClassVar
 
-from msgspec import UNSET, Meta, UnsetType, field
+from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from weaklink.harness.base.options import OneOrMany, OptionCode, OptionError, Options, OsString
 
@@ -110,6 +110,21 @@ class ServiceRequest(HttpRequest):
         if self.redis:
             return RequestKind.REDIS
         return RequestKind.RUN if self.run else RequestKind.HTTP
+
+
+class QueryResult(Struct, frozen=True):
+    """The result of a query.
+
+    Attributes:
+        value: JSON data. For SQL without `value_path`, it is a list of rows, each a list.
+        is_text: Whether the protocol has only text, so that the number 5 arrives as "5". This is
+            the case for Redis, and for a body or a command's output that is not JSON.
+        not_found: Whether the response says that the resource does not exist. `value` is then None.
+    """
+
+    value: Any
+    is_text: bool = False
+    not_found: bool = False
 
 
 def check_one_of(options: Options) -> Iterator[OptionError]:

@@ -65,6 +65,7 @@ elif test -d data/mysql; then  # else all of it comes from another node
 fi
 exec mariadbd --defaults-file=my.cnf ${at:+--wsrep-start-position=$at}
 """
+JSON_TYPE_CODE = 245  # MYSQL_TYPE_JSON in the client protocol.
 
 
 class GaleraSystem(sql.SqlDatabase):
@@ -191,6 +192,7 @@ class MySqlSession:
     def __init__(self, node: NodeAddress, connection: Any) -> None:
         self.node, self._connection = node.name, connection
         self.rows_affected: int | None = None
+        self.columns: Sequence[sql.SqlColumn] = ()
 
     @classmethod
     async def connect(cls, url: str, node: NodeAddress) -> MySqlSession:
@@ -229,6 +231,10 @@ class MySqlSession:
                 await cursor.execute(statement, parameters)
                 rows: Sequence[Any] = await cursor.fetchall() if cursor.description else ()
                 self.rows_affected = None if cursor.description else cursor.rowcount
+                self.columns = [
+                    sql.SqlColumn(name, type_code == JSON_TYPE_CODE)
+                    for name, type_code, *_ in cursor.description or ()
+                ]
                 return rows
 
     def close(self) -> None:

@@ -189,6 +189,7 @@ class PostgresSession:
         self.node, self._connection = node.name, connection
         self._prepared: dict[str, Any] = {}
         self.rows_affected: int | None = None
+        self.columns: Sequence[sql.SqlColumn] = ()
 
     @classmethod
     async def connect(cls, url: str, node: NodeAddress, **options: Any) -> PostgresSession:
@@ -210,8 +211,12 @@ class PostgresSession:
             type_names = [parameter.name for parameter in prepared.get_parameters()]
             rows: Sequence[Any] = await prepared.fetch(*map(_coerce_parameter, values, type_names))
             row_count = str(prepared.get_statusmsg() or "").rpartition(" ")[2]
-            has_rows = bool(prepared.get_attributes())
-            self.rows_affected = int(row_count) if row_count.isdecimal() and not has_rows else None
+            self.columns = [
+                sql.SqlColumn(column.name, column.type.name in ("json", "jsonb"))
+                for column in prepared.get_attributes()
+            ]
+            is_change = row_count.isdecimal() and not self.columns
+            self.rows_affected = int(row_count) if is_change else None
             return rows
 
     def close(self) -> None:

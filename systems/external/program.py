@@ -24,6 +24,7 @@ import msgspec
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.json_path import select_path
 from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
@@ -61,7 +62,6 @@ from weaklink.systems.external.clients.http import check_http_requests, render_r
 from weaklink.systems.external.clients.http_transport import NodeHttpConnection
 from weaklink.systems.external.clients.request_rendering import (
     check_placeholders,
-    get_json_path,
     node_placeholders,
     pair_with_paths,
     render_text,
@@ -341,8 +341,8 @@ class ProgramSystem(ExternalSystem):
             return None
         placeholders = self._placeholders.by_node[node.name]
         response = await self._http_get(node, role.get)
-        name = str(get_json_path(response, render_text(role.name, placeholders)))
-        epoch = get_json_path(response, render_text(role.epoch, placeholders)) if role.epoch else 0
+        name = str(select_path(response, render_text(role.name, placeholders)))
+        epoch = select_path(response, render_text(role.epoch, placeholders)) if role.epoch else 0
         names = {
             render_text(reported_name, placeholders): role_name
             for reported_name, role_name in role.names.items()

@@ -9,14 +9,19 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.json_path import parse_body, select_path
 from weaklink.harness.base.literal_braces import protect_braces
 from weaklink.harness.base.options import OptionError
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
     NodeAddress,
-    decode_stored_value,
 )
-from weaklink.harness.contracts.requests import EXIT_STATUS, RequestKind, ServiceRequest
+from weaklink.harness.contracts.requests import (
+    EXIT_STATUS,
+    QueryResult,
+    RequestKind,
+    ServiceRequest,
+)
 from weaklink.harness.history.op import Op, invoke, ok
 from weaklink.systems.external.bootstrap import run_local_command
 from weaklink.systems.external.clients.http import (
@@ -29,7 +34,6 @@ from weaklink.systems.external.clients.outcome import DefiniteFailureError, Inde
 from weaklink.systems.external.clients.redis import RedisClientFactory
 from weaklink.systems.external.clients.request_rendering import (
     check_placeholders,
-    get_json_path,
     op_placeholders,
     render_text,
     render_value,
@@ -97,42 +101,49 @@ async def _open_client(f: str, request: ServiceRequest, target: RequestTarget) -
 
 async def send_query(
     query: ServiceRequest, target: RequestTarget, placeholders: Mapping[str, Any]
-) -> Any:
+) -> QueryResult:
     """Send a query that checks one of the plan's properties, and return its result.
 
     Returns:
-        The rows of an SQL statement, the reply to a Redis command, the value at `value_path` in an
-            HTTP response, or the output of a command. If `value_path` is `EXIT_STATUS`, a command's
-            result is its error message, or None if it succeeded.
+        The rows of an SQL statement, the reply to a Redis command, the body of an HTTP response, or
+            the output of a command; or the part of these at `value_path`. If `value_path` is
+            `EXIT_STATUS`, a command's result is its error message, or None if it succeeded.
 
     Raises:
+        PathNotFoundError: If `value_path` does not fit the response.
         Exception: Whatever the client library raises if the query cannot be executed.
     """
+    path = render_text(query.value_path, placeholders)
     if query.kind is RequestKind.RUN:
         try:
             output = await target.run_command(render_value(query.run, placeholders))
         except InfrastructureError as error:
-            if query.value_path != EXIT_STATUS:
+            if path != EXIT_STATUS:
                 raise
-            return str(error)
-        return None if query.value_path == EXIT_STATUS else decode_stored_value(output.encode())
+            return QueryResult(str(error), is_text=True)
+        return QueryResult(None) if path == EXIT_STATUS else _select(*parse_body(output), path)
     if query.kind is RequestKind.HTTP:
         async with NodeHttpConnection(target.node, timeout_s=QUERY_TIMEOUT_S) as http:
             response = await http.request(**render_request(query, placeholders))
-            if query.handles_status(response.status_code):
-                return None
-            response.raise_for_status()
-            return get_json_path(
-                decode_stored_value(response.content.strip()),
-                render_text(query.value_path, placeholders),
-            )
+        if response.status_code in (404, 410) or query.handles_status(response.status_code):
+            return QueryResult(None, not_found=True)
+        response.raise_for_status()
+        return _select(*parse_body(response.text, response.headers.get("content-type", "")), path)
     if query.kind is RequestKind.SQL:
-        return await _make_sql_factory("get", query, target).fetch_rows(target.node, placeholders)
+        factory = _make_sql_factory("get", query, target)
+        names, rows = await factory.fetch_rows(target.node, placeholders)
+        if not (path and rows):
+            return QueryResult(rows)
+        return _select([dict(zip(names, row, strict=True)) for row in rows], False, path)
     client = await _open_client("get", query, target)
     try:
-        return (await client.invoke(invoke("get", dict(placeholders)))).value
+        return _select((await client.invoke(invoke("get", dict(placeholders)))).value, True, path)
     finally:
         await client.close()
+
+
+def _select(document: Any, is_text: bool, path: str) -> QueryResult:
+    return QueryResult(None if document is None else select_path(document, path), is_text)
 
 
 class ServiceClient:

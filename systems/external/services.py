@@ -49,7 +49,7 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.contracts.nemesis import COUNT_TARGETS, ROLE_TARGETS, TRIGGER_NODE, Role
 from weaklink.harness.contracts.op_templates import OperationOptions, parse_custom_operations
-from weaklink.harness.contracts.requests import RequestKind, ServiceRequest
+from weaklink.harness.contracts.requests import QueryResult, RequestKind, ServiceRequest
 from weaklink.harness.contracts.system import all_node_ids, check_node, node_names
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, invoke
@@ -401,7 +401,7 @@ class ServicesSystem(ExternalSystem):
 
     async def run_query(
         self, query: ServiceRequest, addresses: NodeAddresses, placeholders: Mapping[str, Any]
-    ) -> Any:
+    ) -> QueryResult:
         """Send a query that checks one of the plan's properties, and return its result."""
         target = self.resolve_target(replace(query, service=self._route_request(query)), addresses)
         return await send_query(query, target, {**self.url_placeholders(addresses), **placeholders})

@@ -147,6 +147,13 @@ class SqlStringLiteral(str):
     __slots__ = ()
 
 
+class SqlColumn(Struct, frozen=True):
+    """A column of a query's result. If it `is_json`, its values are the text of JSON documents."""
+
+    name: str
+    is_json: bool = False
+
+
 class SqlSession(Protocol):
     """A connection to a SQL database, independent of the client library.
 
@@ -154,10 +161,12 @@ class SqlSession(Protocol):
         node: The node that it is connected to.
         rows_affected: The number of rows that the last statement changed, or None if that statement
             was a query.
+        columns: The columns of the rows that the last statement returned.
     """
 
     node: NodeId
     rows_affected: int | None
+    columns: Sequence[SqlColumn]
 
     async def execute(self, statement: str, *values: Any) -> Sequence[Any]:
         """Execute a statement, and return its rows.

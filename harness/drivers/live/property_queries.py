@@ -129,7 +129,7 @@ class PropertyPoller:
 
         async def run_query(bindings: Mapping[str, Any]) -> Any:
             async with semaphore, asyncio.timeout(QUERY_TIMEOUT_S):
-                return await self._system.run_query(prop.query, self._addresses, bindings)
+                return (await self._system.run_query(prop.query, self._addresses, bindings)).value
 
         if not prop.for_each:
             return await run_query({})

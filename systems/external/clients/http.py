@@ -12,6 +12,7 @@ from msgspec import UNSET
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
+from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.base.options import OptionError, OptionPath
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
@@ -32,7 +33,6 @@ from weaklink.systems.external.clients.request_rendering import (
     READ_OPERATIONS,
     TAKE_OPERATIONS,
     check_placeholders,
-    get_json_path,
     op_placeholders,
     pair_with_paths,
     render_text,
@@ -221,10 +221,8 @@ class HttpTemplateClient:
         if follow and response.status_code in REDIRECT_STATUSES and "location" in response.headers:
             return str(response.url.join(response.headers["location"]))
         if isinstance(follow, str):
-            with suppress(KeyError):
-                return str(
-                    get_json_path(decode_stored_value(response.content.strip()), follow) or ""
-                )
+            with suppress(PathNotFoundError):
+                return str(select_path(decode_stored_value(response.content.strip()), follow) or "")
         return ""
 
     async def close(self) -> None:
@@ -260,8 +258,8 @@ def _extract_value(
     if _is_not_found(request, response) and not (response.is_success and path):
         return None
     try:
-        return get_json_path(decode_stored_value(response.content.strip()), path)
-    except KeyError:
+        return select_path(decode_stored_value(response.content.strip()), path)
+    except PathNotFoundError:
         # Test the header, because a truncated response can also have an empty body.
         is_empty = request.get and response.headers.get("content-length") == "0"
         if _is_not_found(request, response) or (

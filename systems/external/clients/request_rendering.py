@@ -1,10 +1,10 @@
-"""Render request templates that contain `{placeholders}`, and look up paths in JSON responses."""
+"""Render request templates that contain `{placeholders}`."""
 
 from __future__ import annotations
 
 import json
 import re
-from base64 import b64decode, b64encode
+from base64 import b64encode
 from collections.abc import Collection, Iterator, Mapping
 from typing import Annotated, Any, TypeVar
 from urllib.parse import quote
@@ -12,6 +12,7 @@ from urllib.parse import quote
 from msgspec import UNSET, Meta
 
 from weaklink.harness.base.errors import suggest_spelling
+from weaklink.harness.base.json_path import BASE64_SUFFIX
 from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.external_system import NodeAddress
@@ -29,7 +30,6 @@ ClientOperation = Annotated[str, Meta(examples=list(_OPERATIONS))]
 READ_OPERATIONS = frozenset(("read", "get", "elements"))
 # Operations that both change state and return a value.
 TAKE_OPERATIONS = frozenset(("dequeue", "drain", "acquire"))
-BASE64_SUFFIX = ":base64"
 PLACEHOLDER_PATTERN = re.compile(
     rf"\{{(?:\{{([^\W\d]\w*)\}}|([^\W\d]\w*)({BASE64_SUFFIX}|:text)?)\}}"
 )
@@ -148,32 +148,3 @@ def example_placeholders(f: str) -> dict[str, Any]:
     """Return sample placeholders for the operation `f`, to validate its templates."""
     values = {"cas": [1, 2], "transfer": {"from": 1, "to": 2, "amount": 3}}
     return op_placeholders(invoke(f, values.get(f, 1), process=0, key=1))
-
-
-def get_json_path(value: Any, path: str) -> Any:
-    """Return the value at a dotted path, such as "data.0.name", in decoded JSON.
-
-    The suffix ":base64" decodes the value.
-
-    Raises:
-        KeyError: If the path does not exist, or the value is not valid base64.
-
-    >>> get_json_path({"data": [{"name": 5}]}, "data.0.name")
-    5
-    >>> get_json_path({"value": "NQ=="}, "value:base64")
-    '5'
-    """
-    if path.endswith(BASE64_SUFFIX):
-        try:
-            text = get_json_path(value, path.removesuffix(BASE64_SUFFIX))
-            return b64decode(str(text), validate=True).decode(errors="replace")
-        except ValueError:
-            raise KeyError(path) from None
-    for segment in filter(None, path.split(".")):
-        if isinstance(value, list) and segment.isdecimal() and int(segment) < len(value):
-            value = value[int(segment)]
-        elif isinstance(value, dict) and segment in value:
-            value = value[segment]
-        else:
-            raise KeyError(path)
-    return value

@@ -7,9 +7,12 @@ outcome is known.
 
 from __future__ import annotations
 
+import json
+import math
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing
+from datetime import date, time
 from decimal import Decimal
 from typing import Any
 
@@ -200,18 +203,32 @@ class SqlClientFactory:
 
     async def fetch_rows(
         self, node: NodeAddress, placeholders: Mapping[str, Any]
-    ) -> list[list[Any]]:
-        """Run the configured SQL statement on a new connection to `node`, and return its rows.
+    ) -> tuple[list[str], list[list[Any]]]:
+        """Run the factory's only operation on a new connection to `node`.
 
-        The factory must have been created with exactly one statement.
+        Returns:
+            The column names and the rows of the last statement that returned rows.
 
         Raises:
-            SqlStatementError: If the connection or the statement fails.
+            SqlStatementError: If the connection or a statement fails.
         """
-        ((statement,),) = self._statements.values()
+        (statements,) = self._statements.values()
+        names, rows = list[str](), list[list[Any]]()
         with closing(await self._open_session(node)) as session:
-            rows = await session.execute(statement.text, *statement.render_parameters(placeholders))
-            return [[_to_json_value(cell) for cell in row] for row in rows or ()]
+            if len(statements) > 1:
+                statements = [
+                    SqlStatement.parse("begin"),
+                    *statements,
+                    SqlStatement.parse("commit"),
+                ]
+            for statement in statements:
+                fetched = await session.execute(
+                    statement.text, *statement.render_parameters(placeholders)
+                )
+                if session.columns:
+                    names = [column.name for column in session.columns]
+                    rows = _to_json_rows(session.columns, fetched)
+        return names, rows
 
     async def _open_session(self, node: NodeAddress) -> sql.SqlSession:
         return await self._connect(self.url(node), node)
@@ -284,14 +301,34 @@ def _result_from_rows(op: Op, rows: Sequence[Sequence[Any]] | None) -> Any:
     return value if op.f in READ_OPERATIONS | TAKE_OPERATIONS else op.value
 
 
-def _to_json_value(cell: Any) -> Any:
-    """Convert a column value to a JSON-compatible value.
+def _to_json_rows(columns: Sequence[sql.SqlColumn], rows: Sequence[Any]) -> list[list[Any]]:
+    """Convert rows to JSON data, and parse the values of JSON columns."""
+    return [
+        [
+            json.loads(cell) if column.is_json and isinstance(cell, str) else _to_json_value(cell)
+            for column, cell in zip(columns, row, strict=True)
+        ]
+        for row in rows
+    ]
 
-    >>> _to_json_value(Decimal("5")), _to_json_value(b"a")
-    (5, 'a')
+
+def _to_json_value(cell: Any) -> Any:
+    """Convert a column value to JSON data.
+
+    >>> _to_json_value([Decimal("5.00"), Decimal("0.10"), b"a", bytes([255]), date(2024, 1, 31)])
+    [5, 0.1, 'a', 'ff', '2024-01-31']
     """
-    if isinstance(cell, Decimal):
+    if cell is None or isinstance(cell, (bool, int, str)):
+        return cell
+    if isinstance(cell, float):
+        return cell if math.isfinite(cell) else str(cell)
+    if isinstance(cell, Decimal) and cell.is_finite():
         return int(cell) if cell == cell.to_integral_value() else float(cell)
     if isinstance(cell, bytes):
-        return cell.decode(errors="replace")
-    return cell if cell is None or isinstance(cell, (bool, int, float, str)) else str(cell)
+        try:
+            return cell.decode()
+        except UnicodeDecodeError:  # Replacement characters would make different values equal.
+            return cell.hex()
+    if isinstance(cell, (list, tuple)):
+        return [_to_json_value(item) for item in cell]
+    return cell.isoformat() if isinstance(cell, (date, time)) else str(cell)

@@ -11,7 +11,7 @@ import pytest
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.properties import PropertyKind, QueryProperty
-from weaklink.harness.contracts.requests import ServiceRequest
+from weaklink.harness.contracts.requests import QueryResult, ServiceRequest
 from weaklink.harness.drivers.live import clocks_and_timers
 from weaklink.harness.drivers.live.property_queries import PropertyPoller
 from weaklink.harness.history.op import Op
@@ -35,11 +35,11 @@ def test_eventually_polling_backs_off_and_always_is_checked_last(
     time = SimpleNamespace(monotonic_ns=lambda: round(selector.now * SECOND))
     monkeypatch.setattr(clocks_and_timers, "time", time)
 
-    async def run_query(*_: Any) -> int:
+    async def run_query(*_: Any) -> QueryResult:
         query_times.append(selector.now)
         assert len(query_times) < 30
         await asyncio.sleep(query_duration_s)
-        return 1
+        return QueryResult(1)
 
     query = ServiceRequest(get="/")
     properties = [

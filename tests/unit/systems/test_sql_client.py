@@ -49,6 +49,7 @@ class FakeSqlConnection:
     def __init__(self, result: Any = 1, fail_at: str = "never") -> None:
         self.result, self.fail_at, self.sent = result, fail_at, list[Any]()
         self.rows_affected: int | None = None
+        self.columns: Sequence[Any] = ()
 
     async def execute(self, statement: str, *values: Any) -> Sequence[Any]:
         self.sent.append((statement, *values) if values else statement)

@@ -19,6 +19,7 @@ class FailingSqlConnection:
 
     node = "n1"
     rows_affected: int | None = None
+    columns: Sequence[Any] = ()
 
     def __init__(self, fail_at: str = "never", code: str | None = None) -> None:
         self.fail_at, self.code, self.statements = fail_at, code, list[str]()
