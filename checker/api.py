@@ -157,7 +157,8 @@ def resolve_model(
             has three permits. For a custom model, use "module:Class" or "module:function"; it is
             called without arguments.
         other_names: Other names that the caller accepts, for spelling suggestions.
-        value_format: The history's value format, which is also used to parse an initial value.
+        value_format: How the history's values were parsed ("json", "cells" or "text"). An initial
+            value is parsed in the same way.
 
     Raises:
         UserError: If the model is unknown or rejects the argument.
@@ -183,7 +184,11 @@ def resolve_model(
 
 
 def _create_bundled_model(name: str, argument_text: str, value_format: str) -> Any:
-    """Create the built-in model `name` with the argument from a "name:argument" spec."""
+    """Create the built-in model `name` with the argument from a "name:argument" spec.
+
+    If the argument is an initial value, it is parsed like the history's values, according to
+    `value_format` ("json", "cells" or "text").
+    """
     argument = parse_user_value(
         argument_text,
         value_format if name in MODELS_WITH_INITIAL_VALUE and name != "kv-append" else "json",
@@ -203,6 +208,7 @@ def _create_bundled_model(name: str, argument_text: str, value_format: str) -> A
 
 
 def _import_custom_model(import_path: str) -> Model:
+    """Import "module:name", call it if it is callable, and return the result as a Model."""
     try:
         factory = import_object(import_path)
     except UserError as error:

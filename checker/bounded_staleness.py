@@ -130,6 +130,11 @@ class BoundedStalenessChecker:
         monotone: bool = False,
         memory_limit: int = DEFAULT_MEMORY_LIMIT,
     ) -> None:
+        """Create a checker that lets reads lag by `bound` nanoseconds and by `versions` versions.
+
+        None disables that limit. If `monotone` is true, successive reads through one node must
+        never see an older version. `memory_limit` limits the search, in bytes.
+        """
         self._bounds = StalenessBounds(bound, versions, monotone)
         self._memory_limit = memory_limit
 
@@ -192,6 +197,11 @@ class _KeyStalenessCheck:
         ops: OperationSeq,
         backdated_ops: OperationSeq,
     ) -> None:
+        """Prepare to check the operations `ops` on the key `name` against `bounds`.
+
+        `backdated_ops` are the same operations, with each read's call moved earlier by the allowed
+        time lag.
+        """
         self._history, self._bounds, self.name = history, bounds, name
         self._ops, self._backdated_ops = ops, backdated_ops
         self._model = KvModel().specialize([op.f for op in ops])
@@ -204,7 +214,7 @@ class _KeyStalenessCheck:
         """Check one key's reads against each staleness bound, yielding between steps.
 
         Returns None if all bounds hold, and otherwise a function that builds the anomaly for the
-        first violated bound.
+        first violated bound. Search memory is charged to `meter`; `progress` is unused.
         """
         verdict = yield from decide_key(self._model, self._backdated_ops, meter)
         if not verdict.valid:
@@ -310,7 +320,11 @@ class _KeyStalenessCheck:
         budget: CheckBudget,
         stale_suffix: str = "",
     ) -> Anomaly:
-        """Build the anomaly that shows why `ops` are not linearizable under `model`."""
+        """Build the anomaly that shows why `ops` are not linearizable under `model`.
+
+        `verdict` says at which operation the check failed. `stale_suffix`, such as ", more than 5
+        ms earlier", is appended to the headline of a stale read.
+        """
         return explain_key(self._history, model, self.name, ops, verdict, budget, stale_suffix)
 
     def _build_rule_anomaly(
@@ -478,6 +492,7 @@ class RecentVersionsModel(Model):
     """
 
     def __init__(self, model: Model, versions: int) -> None:
+        """Wrap `model` so that a read may return a state that is up to `versions` updates old."""
         self._model, self._versions = model, versions
         self.operations = model.operations
 

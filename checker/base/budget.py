@@ -62,6 +62,11 @@ class TimeBudget:
         lazy_baseline: bool = False,
         wall_clock: Callable[[], Nanos] = time.monotonic_ns,
     ) -> None:
+        """Start a budget of `limit` nanoseconds of CPU time, counted from now.
+
+        If `memory_usage` is given, the process may also grow by at most `memory_limit` bytes. With
+        `lazy_baseline`, growth is counted from the first memory poll instead of from now.
+        """
         self._cpu_clock, self._wall_clock = cpu_clock, wall_clock
         self.limit = limit
         self._cpu_start = cpu_clock()
@@ -119,8 +124,12 @@ def default_budget(
 ) -> TimeBudget:
     """Start a budget for the CPU time of this thread and the memory of this process.
 
-    Set `lazy_baseline` for checks that usually finish before the first memory poll. Measuring the
-    baseline takes longer than some of them.
+    Args:
+        limit: The CPU time limit, in nanoseconds.
+        memory_limit: The allowed growth in memory usage, in bytes.
+        lazy_baseline: Whether to measure the initial memory usage at the first poll instead of now.
+            Set it for checks that usually finish sooner, because measuring takes longer than some
+            of them.
     """
     memory_usage = _read_resident_bytes if _CAN_MEASURE_MEMORY else None
     return TimeBudget(
@@ -131,9 +140,10 @@ def default_budget(
 def resume_budget(
     spent: Nanos, wall_deadline: Nanos, limit: Nanos, memory_limit: int
 ) -> TimeBudget:
-    """Continue the budget of another process, which has already used `spent` of `limit`.
+    """Continue the budget of another process, which has used `spent` of its CPU time `limit`.
 
-    `wall_deadline` carries over unchanged, because all processes share the monotonic clock.
+    `wall_deadline` is the monotonic time at which the check must stop; all processes share that
+    clock. `memory_limit` is the number of bytes by which this process may grow from now on.
     """
     budget = default_budget(limit, memory_limit)
     budget._cpu_start -= spent

@@ -27,6 +27,7 @@ class MalformedHistoryError(Exception):
     """
 
     def __init__(self, message: str, position: int = -1) -> None:
+        """Create an error about `history.ops[position]`, or about no particular op if -1."""
         super().__init__(message)
         self.position = position
 

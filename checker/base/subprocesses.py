@@ -27,7 +27,10 @@ def spawn_module(module: str) -> subprocess.Popen[bytes]:
 
 @contextmanager
 def running_worker(stdin_data: bytes, module: str) -> Iterator[subprocess.Popen[bytes]]:
-    """Run `module.main()` in a subprocess with the given stdin, and kill it on exit."""
+    """Start `module.main()` in a subprocess that reads `stdin_data`, and yield the process.
+
+    The process is killed when the `with` block ends.
+    """
     worker = spawn_module(module)
     assert worker.stdin is not None and worker.stdout is not None
     try:

@@ -118,8 +118,16 @@ def result_from_violations(
     """Build a check result from the violations that a checker found.
 
     The verdict is invalid if there are any. Otherwise it is unknown if `unknown_reason` is given,
-    and valid if not. Each violation that names an offending operation is also plotted. `cause` (the
-    result's message) and `headline` default to those of the first violation.
+    and valid if not.
+
+    Args:
+        history: The history in which to plot each violation's offending operation, or None for no
+            plots.
+        violations: The violations, most important first.
+        data: Statistics to store in the result's `data`.
+        unknown_reason: Why the absence of violations does not prove the history valid.
+        cause: The result's message. Defaults to that of the first violation.
+        headline: The result's one-line summary. Defaults to that of the first violation.
     """
     if not violations:
         return (
@@ -152,9 +160,9 @@ def result_with_counts(
 ) -> CheckResult:
     """Build a check result that reports the earliest violation and counts all of them.
 
-    The earliest is the one whose offending operation completed first. The counts by rule name are
-    stored in `data["violations"]`. Without violations, the verdict is unknown if `unknown_reason`
-    is given, and valid if not.
+    The earliest is the one whose offending operation completed first. `data` becomes the result's
+    statistics, and the counts by rule name are added to it under "violations". Without violations,
+    the verdict is unknown if `unknown_reason` is given, and valid if not.
     """
     ordered = sorted(
         violations,
@@ -175,7 +183,7 @@ def result_for_invalid_keys(
     """Build the check result for a history in which `key_count` keys are invalid.
 
     `anomalies` explains the first few of those keys. The message describes the first and counts the
-    rest.
+    rest. `data` becomes the result's statistics.
     """
     headline = anomalies[0].headline + keys_suffix(anomalies[0].key, key_count)
     findings = tuple(anomaly.finding for anomaly in anomalies if anomaly.finding)
@@ -271,12 +279,19 @@ def _describe_acknowledgement(
 
 
 def make_edge(source: Call, target: Call, kind: str, label: str = "") -> DependencyEdge:
-    """Create an edge stating that `source` must precede `target`."""
+    """Create a plot edge stating that `source` must precede `target`.
+
+    `kind` is the type of dependency, such as "rt" (real time) or "wr" (write-read), and `label` is
+    the text on the edge.
+    """
     return DependencyEdge(source.invoke.index, target.invoke.index, kind, label)
 
 
 def zxid_edge(first: Call, second: Call, kind: str = "order") -> DependencyEdge:
-    """Create an edge from an operation to one with a later zxid, labeled with both zxids."""
+    """Create a plot edge from an operation to one with a later ZooKeeper transaction ID (zxid).
+
+    The label shows both zxids. `kind` is the type of dependency, as in `DependencyEdge.kind`.
+    """
     return make_edge(
         first, second, kind, f"{format_zxid(first.position)}, then {format_zxid(second.position)}"
     )

@@ -113,6 +113,7 @@ class _BudgetExpiredError(Exception):
     """The check exceeded its budget."""
 
     def __init__(self, limit: Finding) -> None:
+        """Create the error from the finding that says which time or memory limit was reached."""
         super().__init__(limit)
         self.limit = limit
 
@@ -207,6 +208,18 @@ class _RevisionReplay:
         discrepancies: _DiscrepancyCollector,
         tick: Callable[[], None],
     ) -> None:
+        """Prepare to replay revisions up to `last_revision` on `store`, a model of etcd.
+
+        Args:
+            timeline: The report's operations, indexed by revision.
+            watches: Compares watch events with the replayed changes.
+            store: The model, which the replay modifies.
+            last_revision: The highest revision to replay.
+            gaps: Guesses which request created each revision that no response accounts for.
+            responses: Compares recorded responses with the model's.
+            discrepancies: Receives the violations that are found.
+            tick: Called once per unit of work; raises if the check has exceeded its budget.
+        """
         self._timeline = timeline
         self._watches = watches
         self._store = store

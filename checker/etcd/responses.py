@@ -35,6 +35,11 @@ class EtcdResponseChecker:
         store: EtcdModel,
         assigned: Mapping[int, int],
     ) -> None:
+        """Prepare to replay the operations of `report` on `store`, a model of etcd.
+
+        `assigned` maps the id of each unanswered operation to the revision that it is currently
+        assumed to have created. The caller updates that mapping as it backtracks.
+        """
         self._report = report
         self._timeline = timeline
         self._store = store

@@ -44,6 +44,12 @@ class RevisionGapFiller:
         last_revision: int,
         tick: Callable[[], None],
     ) -> None:
+        """Prepare to find the creator of each revision that no response accounts for.
+
+        Revisions up to `last_revision` are considered. `watches` supplies the changes that clients
+        saw, and the chosen requests are applied to the model `store`. `tick` is called once per
+        unit of work, and raises if the check has exceeded its budget.
+        """
         self._report = report
         self._timeline = timeline
         self._watches = watches

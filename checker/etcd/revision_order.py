@@ -44,7 +44,10 @@ class RevisionTimeline:
     """
 
     def __init__(self, report: EtcdReport, tick: Callable[[], None]) -> None:
-        """Read and index every operation of the report, calling `tick` for each."""
+        """Read every operation of `report`, and index it by the revision that it read or created.
+
+        `tick` is called once per operation, and raises if the check has exceeded its budget.
+        """
         count = len(report.operations)
         self._report = report
         # This many requests cannot reach this revision. Higher revisions are clamped to it.
@@ -249,9 +252,9 @@ class RevisionTimeline:
     def _add_answered(
         self, op_id: int, request: RequestBody, output: EtcdResponse | None, revision: int
     ) -> None:
-        """Index an operation whose revision is known.
+        """Index an operation by `revision`, the store's revision according to its response.
 
-        `output` is None if the rest of the response was lost.
+        `output` is the full response, or None if everything but the revision was lost.
         """
         if revision > self.newest[0]:
             self.newest = revision, op_id

@@ -49,6 +49,12 @@ class EtcdWatchChecker:
     def __init__(
         self, report: EtcdReport, known_revisions: Container[int], tick: Callable[[], None]
     ) -> None:
+        """Prepare to check the watches in `report`.
+
+        `known_revisions` are those that answered transactions created; events of other revisions
+        are collected as evidence of what unanswered requests did. `tick` is called once per
+        response, and raises if the check has exceeded its budget.
+        """
         self._report, self._known_revisions, self._tick = report, known_revisions, tick
         self.observations: dict[int, dict[WatchObservation, tuple[int, int]]] = defaultdict(dict)
         self.newest: tuple[int, tuple[int, int] | None] = (1, None)
@@ -140,8 +146,9 @@ class EtcdWatchChecker:
     ) -> EtcdDiscrepancy:
         """Describe which watch guarantee an out-of-place event violates.
 
-        `last` and `progress` are the revisions of the watch's previous event and progress
-        notification.
+        `event` arrived in response number `response_no` (1-based) of the watch that `request`
+        opened. `last` and `progress` are the revisions of that watch's previous event and previous
+        progress notification.
         """
         revision = event.revision
         responses = islice(self._report.read_watch(watch_id)[1], response_no)

@@ -88,6 +88,13 @@ class LinearizabilityChecker:
         jobs: int = 1,
         on_progress: KeyProgressCallback | None = None,
     ) -> None:
+        """Create a checker for `model`, a Model or any object with `initial` and `step` methods.
+
+        By default each key is checked independently (`split`), in this process (`jobs`). Set
+        `imported` for a history from another tool, and `cas_mismatch` if a compare-and-set that
+        failed without a reason implies that the value differed. The class docstring describes all
+        options.
+        """
         self.model = as_model(model)
         self.split = split
         self.memory_limit = memory_limit

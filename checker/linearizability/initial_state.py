@@ -111,7 +111,11 @@ def create_model_with_initial(name: str, value: Any) -> Any:
 def initial_value_hints(
     history: History, model_spec: str, anomalies: Sequence[Anomaly], budget: CheckBudget
 ) -> list[str]:
-    """Suggest setting an initial value if one would explain the first anomaly."""
+    """Return a hint to set an initial value if one would explain the first anomaly, else [].
+
+    `model_spec` is the `--model` argument, such as "register" or "register:0". Testing a guessed
+    value rechecks part of the history, within `budget`.
+    """
     name, _, argument = model_spec.partition(":")
     if (
         name not in MODELS_WITH_INITIAL_VALUE
@@ -158,7 +162,8 @@ def initial_value_hints(
 def _guess_initial_value(prefix: History, model_name: str, op: Op, observed: Any) -> Any:
     """Guess the object's initial value from `observed`, the result of `op`; None if unknown.
 
-    The guess is the part of that result that no operation in `prefix` accounts for.
+    `prefix` is the history up to the completion of `op`. The guess is the part of the result that
+    no operation in it accounts for.
     """
     if model_name in MULTI_KEY_MODELS:
         has_key = op.key is not UNSET and op.f != "txn"

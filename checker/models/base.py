@@ -241,7 +241,10 @@ class ModelWrapper(Model):
     def __init__(
         self, model: Any, members: Iterable[str] = ("initial", "step", "kind", "resulting_state")
     ) -> None:
-        """Copy each of the `members` that `model` customizes and this class does not."""
+        """Wrap the object `model`, delegating the Model attributes and methods named in `members`.
+
+        A member is delegated only if `model` customizes it and this wrapper's class does not.
+        """
         self.model = model
         for name in members:
             default, member = vars(Model)[name], getattr(model, name, None)

@@ -181,6 +181,10 @@ class MultiKeyState:
     __slots__ = ("_hash", "states", "strict_keys")
 
     def __init__(self, states: dict[Hashable, Any], strict_keys: dict[Hashable, Hashable]) -> None:
+        """Create a state from maps that give each key's state and that state's `strict_key`.
+
+        Only the second map is used for equality and hashing.
+        """
         self.states, self.strict_keys = states, strict_keys
         self._hash = hash(frozenset(strict_keys.items()))
 
@@ -221,6 +225,10 @@ class MultiKeyModel(Model):
     multi_key = True
 
     def __init__(self, key_model: Model, initial_states: Mapping[Any, Any] | None = None) -> None:
+        """Create a model of several keys that each behave like `key_model`.
+
+        `initial_states` maps some keys to their own initial states.
+        """
         self._key_model = key_model
         self.single_key_model = None if initial_states else key_model
         self._key_operations = key_model.operations or frozenset()
@@ -328,10 +336,11 @@ class MultiKeyModel(Model):
         ]
 
     def _split_txn(self, op_key: Any, requested: Any, response: Any) -> list[KeyAccess]:
-        """Pair each `(f, key, value)` step of a transaction with its result in `response`.
+        """Pair each `(f, key, value)` step of the transaction `requested` with its result.
 
-        Results are UNKNOWN if there is no response. If `op_key` is not None, keys become `(op_key,
-        key)`.
+        `response` is the same list with results filled in; if it is None or UNKNOWN, all results
+        are UNKNOWN. `op_key` is the key of the whole operation. If it is not None, each step's key
+        becomes `(op_key, key)`.
         """
         has_response = response is not UNKNOWN and response is not None
         responses = response if has_response else requested
@@ -360,6 +369,7 @@ class MultiRegisterModel(MultiKeyModel):
     name = "multi-register"
 
     def __init__(self, initial: Any = None) -> None:
+        """Create registers that start at `initial`: one value for all, or a map by key."""
         super().__init__(*_split_initial_value(CasRegisterModel, initial))
 
 
@@ -377,6 +387,7 @@ class MultiKvModel(MultiKeyModel):
     name = "multi-kv"
 
     def __init__(self, initial: Any = None) -> None:
+        """Create a store whose keys start at `initial`: one value for all, or a map by key."""
         super().__init__(*_split_initial_value(_UntypedKvModel, initial))
 
 
@@ -417,7 +428,10 @@ def _is_txn(value: Any) -> bool:
 
 
 def _is_map(f: str, value: Any) -> bool:
-    """Return whether `value` is a map of keys, or the null argument of a read."""
+    """Return whether `value` is a valid multi-key argument for the operation named `f`.
+
+    That is a map from keys to values or, for a read, null.
+    """
     return type(value) is FrozenMap or (f == "read" and value is None)
 
 

@@ -105,6 +105,7 @@ class ReentrantMutexModel(_LockModel):
     takes_process = True
 
     def __init__(self, max_holds: int | None = None) -> None:
+        """Create a free lock that one holder may acquire `max_holds` times; None is unlimited."""
         if max_holds is not None and (type(max_holds) is not int or max_holds < 1):
             raise ValueError(
                 f"the maximum hold count must be a positive integer, got {max_holds!r}"
@@ -232,6 +233,7 @@ class SemaphoreModel(_LockModel):
     state_noun = "number of permits taken"
 
     def __init__(self, permits: int = 1) -> None:
+        """Create a semaphore with `permits` permits, all available."""
         if type(permits) is not int or permits < 1:
             raise ValueError(f"the number of permits must be a positive integer, got {permits!r}")
         self._permits = permits

@@ -95,6 +95,11 @@ class TransactionChecker:
     def __init__(
         self, level: str = DEFAULT_LEVEL, *, initial: Any = None, allow: str | Sequence[str] = ()
     ) -> None:
+        """Create a checker for an isolation level, or for several separated by commas.
+
+        `initial` is the initial value of all registers, or a mapping from keys to values. `allow`
+        names single-read anomalies to tolerate, such as "internal" or "G1a".
+        """
         if not isinstance(level, str):
             raise ValueError(f"the isolation level must be a string, not {level!r}")
         self._levels = tuple(dict.fromkeys(map(parse_level, level.split(","))))
@@ -244,7 +249,8 @@ def _explain_cycles(
 ) -> list[Violation]:
     """Return violations that describe the dependency cycles found for `levels`.
 
-    A level is skipped if a weaker one is violated too, and each distinct cycle is described once.
+    `results` has each level's verdict and cycle, and `reads_from` the writer behind each read. A
+    level is skipped if a weaker one is violated too, and each distinct cycle is described once.
     """
     cycles = [
         AnomalyExplainer(txns).explain_cycle(
@@ -260,7 +266,11 @@ def _explain_cycles(
 def _check_per_key(
     txns: TransactionTable, results: Mapping[IsolationLevel, LevelResult], budget: CheckBudget
 ) -> tuple[LevelResult, list[Violation]]:
-    """Check that each key is linearizable, and return the result with a violating cycle, if any."""
+    """Check that each key is linearizable, and return the result with a violating cycle, if any.
+
+    `results` has the verdicts for the isolation levels. If strict serializability holds, no further
+    check is needed.
+    """
     if results[STRICT_SERIALIZABLE].verdict == Verdict.VALID:
         return results[STRICT_SERIALIZABLE], []
     split = split_by_key(txns)
@@ -275,9 +285,10 @@ def _check_per_key(
 def _minimize_proof(
     reads_from: ReadsFrom, proof: CycleProof, level: IsolationLevel, budget: CheckBudget
 ) -> CycleProof:
-    """Shrink the proof of a dependency cycle until every transaction in it is necessary.
+    """Shrink the proof that `level` is violated until every transaction in it is necessary.
 
-    The result may not be minimal if the budget runs out, or the proof exceeds MAX_TXNS_TO_MINIMIZE.
+    Subsets of the transactions in `reads_from` are rechecked. The result may not be minimal if the
+    budget runs out, or the proof exceeds MAX_TXNS_TO_MINIMIZE.
     """
 
     def is_sufficient(subset: list[int]) -> bool:
@@ -300,7 +311,8 @@ def _invalid_result(
 ) -> CheckResult:
     """Build an invalid result that counts all anomalies by name, and explains some of them.
 
-    One read anomaly of each kind comes first, then the cycles, then further read anomalies.
+    One read anomaly of each kind comes first, then the cycles, then further read anomalies. `data`
+    has the statistics to include in the result.
     """
     representatives = list({anomaly.name: anomaly for anomaly in reversed(anomalies)}.values())
     others = [anomaly for anomaly in anomalies if anomaly not in representatives]

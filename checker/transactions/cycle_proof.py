@@ -130,7 +130,11 @@ class CycleProof(Struct, frozen=True):
 
 
 def prove_cycle(graph: DependencyGraph, refutations: Sequence[CycleProof] = ()) -> CycleProof:
-    """Build the proof of a cycle in `graph`, whose REFUTED edges cite `refutations`."""
+    """Find a cycle in `graph`, and return it with a justification for each edge.
+
+    `refutations` has the proofs that certain guessed write orders are impossible. The graph's
+    REFUTED edges cite them by index.
+    """
     return _CycleProver(graph, refutations).build_proof()
 
 
@@ -138,6 +142,11 @@ class _CycleProver:
     """Finds the paths that justify the edges of a cycle, and converts them to proof steps."""
 
     def __init__(self, graph: DependencyGraph, refutations: Sequence[CycleProof]) -> None:
+        """Prepare to find and justify a cycle in `graph`.
+
+        `refutations` has the proofs that certain guessed write orders are impossible. The graph's
+        REFUTED edges cite them by index.
+        """
         self._graph, self._refutations = graph, refutations
         self._edge_ids = np.arange(graph.edge_count, dtype=np.int32)
         self._out_edges = graph.adjacency(graph.edges.source, self._edge_ids)
@@ -270,10 +279,10 @@ class _CycleProver:
         cause: int = -1,
         premises: tuple[ProofStep, ...] = (),
     ) -> ProofStep:
-        """Append the proof step for the graph edge from `source` to `target`, and return it.
+        """Append the proof step for the graph edge from node `source` to `target`, and return it.
 
         Depending on the edge's `kind`, `cause` is the row of a read, a key, or the index of a
-        refutation.
+        refutation. `premises` are the steps from which the edge was inferred.
         """
         reads_from, per_txn = self._graph.reads_from, self._graph.events_per_txn
         key, reader, writer = (

@@ -92,6 +92,11 @@ class DependencyGraph:
     """
 
     def __init__(self, reads_from: ReadsFrom, level: IsolationLevel) -> None:
+        """Create a graph of transactions with the edges that the history shows directly.
+
+        These are write-read edges from `reads_from`, and session and real-time order, as far as the
+        isolation `level` requires them. Inferred edges are added later.
+        """
         self.reads_from, self.level, self.semantics = (
             reads_from,
             level,
@@ -151,11 +156,19 @@ class DependencyGraph:
         self.edge_count = count
 
     def _add_precedence(self, a: Any, b: Any, kind: int, cause: Any = -1) -> None:
-        """Add edges from the ends of transactions `a` to the starts of transactions `b`."""
+        """Add edges from the ends of transactions `a` to the starts of transactions `b`.
+
+        `a` and `b` are transaction numbers or arrays of them. `kind` is the edge type, such as
+        SESSION, and `cause` is the row of the read that justifies each edge, or -1.
+        """
         self._add_edges(self.end_event(a), self.events_per_txn * b, kind, cause)
 
     def add_write_order(self, a: Any, b: Any, kind: int, cause: Any = -1) -> None:
-        """Add the edge that orders writer `a` of a key before writer `b`. Both may be arrays."""
+        """Add the edge that orders transaction `a`'s write to a key before transaction `b`'s.
+
+        Both may be arrays. `kind` is the edge type, such as VERSION_ORDER or GUESS. `cause` is the
+        key, the index of a refutation, or -1, depending on that type.
+        """
         self._add_edges(
             self.end_event(a),
             self.end_event(b) if self.semantics.ww_end_to_end else self.events_per_txn * b,

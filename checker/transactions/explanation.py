@@ -42,7 +42,7 @@ def _make_rule(name: str, headline: str) -> ConsistencyRule:
 
 ANOMALY_RULES = {  # keyed by anomaly name, or by a more specific pattern of cycle
     "phantom": _make_rule(
-        "a value from nowhere", "a transaction read a value that was never written"
+        "read of an unwritten value", "a transaction read a value that was never written"
     ),
     "duplicate-elements": _make_rule(
         "one append took effect twice", "one append took effect twice"
@@ -225,8 +225,13 @@ class AnomalyExplainer:
     ) -> Violation:
         """Build the violation for an anomaly, involving all transactions that `text` has named.
 
-        `steps` pairs each edge to plot with its label. Of the `suspects`, the last to complete is
-        highlighted, because the others may only be observers.
+        Args:
+            anomaly: The anomaly's name, such as "G-single".
+            level: The isolation level that it violates.
+            text: The description of what the transactions did.
+            steps: Each edge to plot, with its label.
+            suspects: The transactions that may be at fault. The last to complete is highlighted.
+            pattern: A more specific name for the cycle, such as "stale-read", or "".
         """
         edges = [
             make_edge(
@@ -357,7 +362,7 @@ class AnomalyExplainer:
     def _last_value(self, read: int) -> Any:
         """Return a register read's value, or a list read's last element from another writer.
 
-        Returns None if the list has no such element.
+        `read` is the index of the micro-operation. Returns None if the list has no such element.
         """
         txns = self._txns
         return (

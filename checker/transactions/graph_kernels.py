@@ -68,7 +68,11 @@ class EdgeColumns(NamedTuple):
 
 
 def _add_edge(edges: Any, count: int, source: int, target: int, kind: int, cause: int) -> int:
-    """Store an edge at index `count` of the `edges` arrays, and return the new edge count."""
+    """Store an edge at index `count` of the EdgeColumns `edges`, and return the new edge count.
+
+    `kind` is the edge type. Depending on it, `cause` is the row of a read, a key, or the index of a
+    refutation.
+    """
     edges.source[count], edges.target[count] = source, target
     edges.kind[count], edges.cause[count] = kind, cause
     return count + 1
@@ -95,7 +99,9 @@ def build_adjacency(node_count: int, source: Any, value: Any, count: int) -> tup
 
 
 def topological_sort(node_count: int, offsets: Any, succs: Any) -> tuple[Any, int]:
-    """Sort the nodes topologically (Kahn 1962), given their successor lists.
+    """Sort the nodes of a graph topologically (Kahn 1962).
+
+    The successors of node v are `succs[offsets[v]:offsets[v + 1]]`.
 
     Returns:
         `(order, count)`. Only `order[:count]` is valid, and `count < node_count` if there is a
@@ -129,8 +135,8 @@ def greedy_chain_cover(
     """Partition the transactions into a small number of totally ordered chains, greedily.
 
     Each transaction extends a chain that ends in one of its direct predecessors, if there is one.
-    `order` is a topological order of the graph's nodes, and `offsets` and `preds` list their
-    predecessors.
+    The graph has `per_txn` nodes (1 or 2) for each transaction, and `order` is a topological order
+    of them. The predecessors of node v are `preds[offsets[v]:offsets[v + 1]]`.
 
     Returns:
         Each transaction's chain, its position in that chain, and the number of chains.
@@ -311,10 +317,18 @@ def schedule_events(
 ) -> tuple[Any, int, int, int]:
     """Order the starts and ends of transactions so that every read sees the right version.
 
-    These events are taken in the `preferred` order, but each first waits for its predecessors in
-    the graph (`offsets`, `preds`). A transaction's end also waits for the starts of the remaining
-    readers of the versions that it overwrites. With `no_conflict`, its start waits for the end of
-    any running writer of its keys.
+    Each of these events first waits for its predecessors in the graph. A transaction's end also
+    waits for the starts of the remaining readers of the versions that it overwrites.
+
+    Args:
+        preferred: The order in which to try the events.
+        node_count: The number of graph nodes.
+        per_txn: The number of events per transaction: 2, or 1 if its start and end coincide.
+        key_count: The number of keys.
+        no_conflict: Whether a transaction's start waits for any running writer of its keys.
+        offsets: Where the predecessors of each node start in `preds`.
+        preds: The concatenated predecessor lists.
+        versions: A `VersionIndex` with the writer and readers of each version.
 
     Returns:
         `(order, count, a, b)`, where `order[:count]` are the scheduled events. On a deadlock, `a`
@@ -409,8 +423,15 @@ def verify_schedule(
 ) -> bool:
     """Return whether running transactions' starts and ends in `order` explains every read.
 
-    Each transaction must find the versions that it read when it starts. With `no_conflict`, no two
-    writers of a key may overlap.
+    Each transaction must find the versions that it read when it starts.
+
+    Args:
+        order: The start and end events, as graph nodes.
+        per_txn: The number of events per transaction: 2, or 1 if its start and end coincide.
+        key_count: The number of keys.
+        no_conflict: Whether two writers of a key must not overlap.
+        versions: A `VersionIndex` with each transaction's writes.
+        reads: The index of each transaction's first read, and each read's key and writer.
     """
     txn_count = len(versions.first_write) - 1
     store = np.full(key_count, -1, np.int32)
@@ -451,6 +472,16 @@ def check_psi_commit_order(
 
     A transaction sees its predecessors in the graph, the previous writer of each key that it
     writes, and everything that those saw. Each read must return the newest visible version.
+
+    Args:
+        order: The graph's nodes, in commit order.
+        key_count: The number of keys.
+        offsets: Where the predecessors of each node start in `preds`.
+        preds: The concatenated predecessor lists.
+        versions: A `VersionIndex` with each transaction's writes.
+        reads: The index of each transaction's first read, and each read's key and writer.
+        positions: Each node's chain (a totally ordered sequence of nodes) and position in it.
+        width: The number of chains, which is the length of a vector clock.
 
     Returns:
         `(-1, -1, -1)` on success. Otherwise `(reader, a, b)`: the transaction with a stale read,
@@ -514,9 +545,17 @@ def infer_direct_visibility(
 ) -> tuple[int, int]:
     """Order writer W2 before W1 wherever a reader saw W2 but read W1's value of a shared key.
 
-    Without `is_atomic` (monotonic atomic view), a transaction has seen the writers behind its
-    earlier reads. With it (read atomic), it has seen those behind all its reads. `by_session` adds
-    the earlier transactions of its session, and `by_time` those that returned before it was called.
+    Args:
+        is_atomic: Whether a transaction has seen the writers behind all its reads (read atomic), or
+            only behind its earlier reads (monotonic atomic view).
+        by_session: Whether it has also seen the earlier transactions of its session.
+        by_time: Whether it has also seen those that returned before it was called.
+        times: Each transaction's session chain, position in it and call, and each write's return.
+        versions: A `VersionIndex` with each transaction's writes.
+        reads: The index of each transaction's first read, and each read's key and writer.
+        writers: A `WriterIndex` with each key's writers.
+        edges: The `EdgeColumns` to append to.
+        count: The current number of edges.
 
     Returns:
         The new number of edges and a status, as for `infer_edges`.

@@ -249,8 +249,9 @@ def _parse_columns(
 ) -> tuple[Any, ...] | None:
     """Parse the micro-operations of a columnar history, as a fast path for `_parse_ops`.
 
-    Returns the `TransactionTable` fields from `txn` to `is_list_append`, or None if the history is
-    malformed or needs the general parser.
+    For each transaction, `invokes` has the index of its invocation, and `sources` that of the entry
+    to parse: the completion if it is ok. Returns the `TransactionTable` fields from `txn` to
+    `is_list_append`, or None if the history is malformed or needs the general parser.
     """
     micro_ops = columns.micro_ops
     if (
@@ -297,8 +298,9 @@ def _parse_columns(
 def _parse_ops(history: History, invokes: Column, sources: Column) -> tuple[Any, ...]:
     """Parse the reads and writes of all transactions into the columns of a `TransactionTable`.
 
-    `sources` has the index of the history entry to parse for each transaction. The result is `(txn,
-    key, is_write, value, size, elements, value_count, key_names, is_list_append)`.
+    For each transaction, `invokes` has the index of its invocation, and `sources` that of the entry
+    to parse: the completion if it is ok. The result is `(txn, key, is_write, value, size, elements,
+    value_count, key_names, is_list_append)`.
 
     Raises:
         MalformedHistoryError: If a transaction is malformed.
@@ -373,7 +375,11 @@ def _validate(history: History, write_f: str) -> None:
 
 
 def _micro_op_error(micro_op: Any, write_f: str) -> str:
-    """Return an error message if `micro_op` is malformed, and otherwise an empty string."""
+    """Return an error message if `micro_op` is not a valid `[f, key, value]`, and otherwise "".
+
+    `write_f` is the name that writes have in this history ("append" or "w"), or "" if not yet
+    known.
+    """
     if not isinstance(micro_op, (list, tuple)) or len(micro_op) != 3:
         return f"a micro-operation must be [f, key, value], not {formatting.format_value(micro_op)}"
     if micro_op[0] not in (READ, write_f or APPEND, write_f or WRITE):
@@ -386,7 +392,11 @@ def _micro_op_error(micro_op: Any, write_f: str) -> str:
 
 
 def _completion_error(invoked: Sequence[Any], completed: Sequence[Any], write_f: str) -> str:
-    """Return an error message if a completion does not match its invocation, or else ""."""
+    """Return an error message if a transaction's completion does not match its invocation.
+
+    The result is "" if it does. `invoked` and `completed` are the two lists of micro-operations,
+    and `write_f` is the name that writes have in this history ("append" or "w").
+    """
     if len(invoked) != len(completed):
         return (
             f"the completion has {len(completed)} micro-operations, but the invocation has "

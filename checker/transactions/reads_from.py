@@ -201,6 +201,7 @@ class _ReadsFromBuilder:
     """
 
     def __init__(self, txns: TransactionTable) -> None:
+        """Index the writes in `txns` by key and value, so that reads can be matched with them."""
         self.txns = txns
         self.committed = txns.outcome == OP_TYPES.index(OK)
         self.anomalies: list[ReadAnomaly] = []
@@ -263,10 +264,14 @@ class _ReadsFromBuilder:
     def find_writes(
         self, reads: Column, values: Column, index: Any = -1, report: Any = True
     ) -> Column:
-        """Return the write behind each value that was read, or -1 if it failed or does not exist.
+        """Return the index of the write behind each value read, or -1 if it failed or is missing.
 
-        Where the mask `report` is true, -1 is also recorded as a G1a or phantom anomaly at list
-        index `index`.
+        Args:
+            reads: The micro-operation index of each read.
+            values: The ID of the value or list element that each one returned.
+            index: Each element's position in its list, or -1; used only to record anomalies.
+            report: A mask of the rows for which a result of -1 is recorded as an aborted read (G1a)
+                or a phantom.
 
         Raises:
             MalformedHistoryError: If a value has several possible writers.
@@ -305,7 +310,12 @@ class _ReadsFromBuilder:
     def add_anomalies(
         self, name: Any, mask: Column, read: Column, other: Column, index: Any = -1
     ) -> None:
-        """Record a `ReadAnomaly` for each row in `mask`. Scalar arguments are broadcast."""
+        """Record a `ReadAnomaly` called `name` for each row in which `mask` is true.
+
+        `read` is the anomalous read, and `other` the micro-operation that it conflicts with, or -1.
+        `index` is the position of the offending list element, or -1. Scalar arguments are
+        broadcast.
+        """
         columns = np.broadcast_arrays(name, read, index, other)
         self.anomalies += map(ReadAnomaly, *(column[mask].tolist() for column in columns))
 
@@ -444,6 +454,7 @@ class VectorizedIntMap:
     """A map from integers to integers that looks up a whole array of keys in one call."""
 
     def __init__(self, keys: Column, values: Column) -> None:
+        """Map each integer in the array `keys` to the entry of `values` at the same index."""
         order = np.argsort(keys, kind="stable")
         self.keys, self.values = keys[order], values[order]
 

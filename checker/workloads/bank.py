@@ -89,6 +89,11 @@ class BankChecker(IndependentChecker):
         *,
         negative: bool = False,
     ) -> None:
+        """Create a checker that expects the balances of `accounts` to add up to `total`.
+
+        If either is None, it is taken from the first read. An empty `accounts` allows any account.
+        `negative` says whether negative balances are allowed.
+        """
         if total is not None and type(total) is not int:
             raise ValueError(f"the total must be an integer, not {total!r}")
         self._total = total
@@ -233,8 +238,8 @@ def _explain_first_error(
 ) -> Violation:
     """Build the violation for the first bad read of the account balances.
 
-    If the total is wrong, the violation lists transfers of which the read may have seen only one
-    side.
+    If its sum differs from the expected `total`, the violation lists the transfers in `calls` of
+    which the read may have seen only one side.
     """
     error, more = errors[0], len(errors) - 1
     read = error.read
@@ -248,9 +253,10 @@ def _explain_first_error(
         message += f"; the read may have seen only one side of a transfer: {names}"
     if more:
         message += f" (and {formatting.pluralize(more, 'more read')})"
-    edges = [make_edge(txn, read, "seen", "one account after the transfer") for txn in suspects]
+    edges = [make_edge(txn, read, "seen", "the read saw one account updated") for txn in suspects]
     edges += [
-        make_edge(read, txn, "unseen", "the other account before the transfer") for txn in suspects
+        make_edge(read, txn, "unseen", "the read saw the other account unchanged")
+        for txn in suspects
     ]
     rule = ConsistencyRule(
         ERROR_CODES[error.type],

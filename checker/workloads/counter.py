@@ -81,7 +81,8 @@ def _explain_out_of_bounds(
 ) -> Violation:
     """Build the violation for a counter read that is too high or too low.
 
-    `bounds` is `[min, value read, max]`, and `count` is the total number of such reads.
+    `bounds` is `[min, value read, max]`, and `count` is the total number of such reads. `calls` has
+    all calls on the counter, from which the relevant adds are cited.
     """
     lowest, value, highest = bounds
     fields = {"value": value, "lower_bound": lowest, "upper_bound": highest, "count": count}

@@ -448,7 +448,9 @@ def _causal_failure(
     `name` is the short name of the violated rule, and `error` says what the call did wrong.
     """
     related = () if previous is None else (previous,)
-    edges = tuple(make_edge(prior, call, "process", "previous operation") for prior in related)
+    edges = tuple(
+        make_edge(prior, call, "process", "was the previous operation") for prior in related
+    )
     message = f"{format_process(call)}'s {call.invoke.f} {error}"
     rule = ConsistencyRule(code, name, f"causal order is broken: a {call.invoke.f} {error}")
     return KeyResult({"error": message}, Violation(rule, message, call, related, edges))

@@ -154,7 +154,11 @@ class KafkaTxn(Struct, frozen=True, eq=False):
 def _summarize_errors(
     errors: Sequence[KafkaAnomaly], disallowed: Sequence[KafkaAnomaly], unseen: UnseenMessages
 ) -> dict[str, Any]:
-    """Group the anomalies by type, in Jepsen's format."""
+    """Group Kafka anomalies by type, as the result data that Jepsen would report.
+
+    `disallowed` are those of `errors` that make the history invalid. `unseen` has the acknowledged
+    messages that no client polled, by log.
+    """
     by_type = group_by(errors, lambda error: error.type)
     data: dict[str, Any] = {
         "error-types": sorted([*by_type, *(["unseen"] if unseen else [])]),
@@ -180,8 +184,9 @@ def _make_anomaly(
 ) -> KafkaAnomaly:
     """Build a Kafka anomaly with Jepsen's `name`, and blame it on the last of `txns`.
 
-    `edge_kinds` labels the edge from each transaction to the next, wrapping around to the first.
-    The default is one edge in process order.
+    `text` describes what happened, and `detail` has the fields that Jepsen reports. `edge_kinds`
+    labels the edge from each transaction to the next, wrapping around to the first. The default is
+    one edge in process order.
     """
     *others, culprit = calls = [txn.call for txn in txns]
     edges = list(map(make_edge, calls, [*calls[1:], calls[0]], edge_kinds or ["process"]))
@@ -250,7 +255,11 @@ def _parse_txn(call: Call, history: History) -> KafkaTxn:
 
 
 def _validate_records(records: Any, call: Call) -> Any:
-    """Return a poll's `records` if they are `[offset, value]` pairs, and raise otherwise."""
+    """Return the `records` that the poll `call` got, if they are `[offset, value]` pairs.
+
+    Raises:
+        MalformedHistoryError: If they are not.
+    """
     if isinstance(records, (list, tuple)) and all(
         isinstance(pair, (list, tuple)) and len(pair) == 2 and isinstance(pair[0], int | None)
         for pair in records
@@ -520,8 +529,8 @@ def _find_undelivered(
 ) -> Iterator[KafkaAnomaly]:
     """Yield an anomaly for each acknowledged message that is certainly lost.
 
-    No client polled the message, although a consumer polled to the end of its log after it was
-    sent.
+    `unseen` has the messages that no client polled, and `empty_polls` the last poll of each log if
+    it returned nothing. A message is lost if that poll began after the message was acknowledged.
     """
     for key, values in unseen.items():
         for value in values:

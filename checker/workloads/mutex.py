@@ -58,6 +58,11 @@ class MutexChecker(IndependentChecker):
     operations = ("acquire", "work", "release")
 
     def __init__(self, lease: Nanos | None = None, *, session_bound: bool = False) -> None:
+        """Create a checker for a lock that expires `lease` nanoseconds after an acquire is invoked.
+
+        None means that it never expires. Set `session_bound` if the lock is also lost when its
+        holder's connection ends.
+        """
         self._lease, self._session_bound = lease, session_bound
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
@@ -129,7 +134,11 @@ class MutexChecker(IndependentChecker):
 
 
 def _find_abandoned_lock(calls: Sequence[Call], holds: Sequence[LockHold]) -> Finding | None:
-    """Return a finding if an indeterminate operation may have left the lock held forever."""
+    """Return a finding if an indeterminate operation may have left the lock held forever.
+
+    That is assumed if many acquires were rejected as busy after the last of `holds`, the periods in
+    which a client held the lock, began. Otherwise returns None.
+    """
     last_granted = holds[-1].start
     rejected = [call for call in calls if call.is_failed and call.invoke.time > last_granted]
     indeterminate = [call for call in calls if call.is_indeterminate and call.invoke.f != "work"]

@@ -55,6 +55,7 @@ class TotalQueueChecker(IndependentChecker):
     operations = ("enqueue", "dequeue", "drain")
 
     def __init__(self, *, duplicates: bool = True) -> None:
+        """Create a checker; `duplicates` says whether a value may be delivered more than once."""
         self._allow_duplicates = duplicates
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
@@ -125,7 +126,11 @@ def _dequeued_values(calls: Sequence[Call]) -> list[DequeuedValue]:
 def _explain_duplicate(
     duplicated: Counter[Hashable], dequeued: Sequence[DequeuedValue]
 ) -> Violation:
-    """Build the violation for the first value that was dequeued more often than enqueued."""
+    """Build the violation for the first value that was dequeued more often than enqueued.
+
+    `duplicated` counts the extra deliveries of each value, and `dequeued` lists every `(value,
+    call)` in completion order.
+    """
     value = next(value for value, _ in dequeued if value in duplicated)
     dequeues = [dequeue for other, dequeue in dequeued if other == value]
     message = (
@@ -156,10 +161,10 @@ def _unexpected_value_rule(name: str, value: Hashable) -> ConsistencyRule:
 def _find_loss_ambiguity(
     lost_count: int, calls: Sequence[Call], last_enqueue_time: int
 ) -> Finding | None:
-    """Return why the history cannot prove that values that were never dequeued are lost.
+    """Return why the history cannot prove that `lost_count` undelivered values are lost.
 
-    Either a drain got no response, or no client found the queue empty after the last enqueue.
-    Returns None if the loss is certain.
+    Either a drain got no response, or no client found the queue empty after `last_enqueue_time`,
+    when the last enqueue was acknowledged. Returns None if the loss is certain.
     """
     missing = f"{formatting.pluralize(lost_count, 'acknowledged value')} never left the queue"
     if any(call.invoke.f == "drain" and call.is_indeterminate for call in calls):
@@ -190,7 +195,11 @@ def _shows_empty_queue(call: Call) -> bool:
 def _explain_lost_value(
     lost: Counter[Hashable], acked: Sequence[Call], calls: Sequence[Call]
 ) -> Violation:
-    """Build the violation for the first acknowledged value that was never dequeued."""
+    """Build the violation for the first acknowledged value that was never dequeued.
+
+    `lost` counts such values, `acked` has the successful enqueues, and `calls` has all calls on the
+    queue.
+    """
     enqueue = next(call for call in acked if freeze_element(call.invoke.value) in lost)
     empty_read = max(filter(_shows_empty_queue, calls), key=lambda call: call.invoke.time)
     value = formatting.format_value(enqueue.invoke.value)
@@ -274,7 +283,7 @@ def _explain_impossible_dequeue(
         )
     if not enqueues:
         message += ", which no client had enqueued"
-        return Violation(_unexpected_value_rule("value from nowhere", value), message, dequeue)
+        return Violation(_unexpected_value_rule("value never enqueued", value), message, dequeue)
     enqueue = enqueues[0]
     is_late = enqueue.invoke.time > dequeue.end_time
     problem = "enqueued only later" if is_late else "had failed to enqueue"
@@ -282,5 +291,5 @@ def _explain_impossible_dequeue(
     order_edges = [make_edge(enqueue, dequeue, "taken", formatting.format_value(value))]
     order_edges += [make_edge(dequeue, enqueue, "rt")] if is_late else []
     return Violation(
-        _unexpected_value_rule("value from nowhere", value), message, dequeue, enqueues, order_edges
+        _unexpected_value_rule("value not enqueued", value), message, dequeue, enqueues, order_edges
     )

@@ -145,6 +145,10 @@ class SetFullChecker(IndependentChecker):
     operations = ("add", "read")
 
     def __init__(self, linearizable: Any = False) -> None:
+        """Create a checker that tolerates stale reads unless `linearizable` is set.
+
+        The string "linearizable", as in `set-full:linearizable`, is accepted for True.
+        """
         if linearizable not in (True, False, "linearizable"):
             raise ValueError(f"expected linearizable, not {linearizable!r}")
         self._linearizable = bool(linearizable)
@@ -357,6 +361,7 @@ def _explain_absent_value(
 
 
 def _explain_duplicate(calls: Sequence[Call], duplicates: Collection[Hashable]) -> Violation:
+    """Build the violation for a read in `calls` that returned one of `duplicates` twice or more."""
     value = next(iter(duplicates))
     read = next(r for r in ok_calls(calls, "read") if Counter(read_elements(r))[value] > 1)
     message = f"{format_process(read)} read {formatting.format_value(value)} more than once"

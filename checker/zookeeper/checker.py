@@ -292,7 +292,11 @@ def _find_reused_zxids(writes: Sequence[ZooKeeperCall]) -> Iterator[Violation]:
 def _check_real_time_order(
     index: ZooKeeperHistoryIndex, last_write: LastWriteLookup
 ) -> Iterator[Violation]:
-    """Yield each write or sync whose zxid puts it before one that had already returned (Z1)."""
+    """Yield each write or sync whose zxid puts it before one that had already returned (Z1).
+
+    `last_write(request)` returns the write with the highest zxid among those that had returned
+    before the request was invoked.
+    """
     syncs = [req for req in index.with_zxid if req.kind == SYNC and req.is_ok]
     last_sync = index_max_before(syncs, call_zxid)
     for req in (*index.writes, *syncs):
@@ -369,6 +373,7 @@ def _check_session_order(
 
     `chain` has the requests in session order. None may be older than the session's creation
     (`session_zxid`), an earlier request, or a write that an earlier sync had to include.
+    `last_write(sync)` returns the newest such write.
     """
     highest: ZooKeeperCall | None = None  # The request with the highest zxid so far.
     newest_non_sync: ZooKeeperCall | None = None  # The same, excluding syncs.

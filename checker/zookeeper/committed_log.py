@@ -94,7 +94,11 @@ class CommittedLog:
         conflicts: Sequence[EntryConflict] = (),
         missing_reason: str | None = None,
     ) -> None:
-        """Index the entries by log index and by request, and collect the created sessions."""
+        """Create the committed log from `entries`, which were merged from all nodes in index order.
+
+        `conflicts` has a pair of different entries for each index at which nodes disagree. If no
+        log is available, `missing_reason` says why.
+        """
         self.entries, self.conflicts, self.missing_reason = entries, conflicts, missing_reason
         self.session_zxids: dict[str, int] = {}
         self.timeouts_ms: dict[str, int] = {}

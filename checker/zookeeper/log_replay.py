@@ -100,6 +100,11 @@ class LogReplayChecker:
     """
 
     def __init__(self, index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
+        """Prepare to replay the history in `index`, and to compare its replies with `tree`.
+
+        `tree` is an empty model of the znode tree. The replay modifies it, and other checks may use
+        it afterwards.
+        """
         self._with_zxid, self._log, self._write_by_zxid = (
             index.with_zxid,
             index.log,
@@ -221,7 +226,11 @@ class LogReplayChecker:
     def _explain_late_update(
         self, entry: CommittedEntry, req: ZooKeeperCall | None, close_zxid: int
     ) -> Violation:
-        """Build the violation for an update that was applied after its session was closed."""
+        """Build the violation for a logged update that was applied after its session was closed.
+
+        `req` is the request that created `entry`, if the history has it. `close_zxid` is the zxid
+        at which the session ended.
+        """
         update = " ".join((entry.type, *update_paths(entry.type, entry.value)))
         subject = (
             f"{update} of session {entry.session}" if req is None else format_request_origin(req)
@@ -338,7 +347,7 @@ class LogReplayChecker:
 
 
 def _format_after_session_end(subject: str, position: int, close_zxid: int) -> str:
-    """Format "<subject> zxid X, though its session had ended at zxid Y"."""
+    """Format "<subject> zxid <position>, though its session had ended at zxid <close_zxid>"."""
     return (
         f"{subject} zxid {format_zxid(position)}, though its session had ended at zxid "
         f"{format_zxid(close_zxid)}"
@@ -370,6 +379,11 @@ class UncertainPaths:
     """
 
     def __init__(self, history_index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
+        """Start tracking which znodes in the replayed `tree` may differ from the real ones.
+
+        None does at first. `history_index` supplies the gaps in the log and the writes whose zxid
+        is unknown.
+        """
         self.znodes: set[str] = set()
         self.parents: set[str] = set()
         self.all_uncertain = False

@@ -108,6 +108,7 @@ class _OrderSearchLimitError(Exception):
     """The search reached a limit."""
 
     def __init__(self, limit: Finding) -> None:
+        """Create the error from the finding that says which time, memory or size limit was hit."""
         super().__init__(limit)
         self.limit = limit
 
@@ -204,9 +205,14 @@ def _find_first_violation(
     returned by a given time precedes every update that is invoked later. A binary search therefore
     finds the shortest prefix without one.
 
+    Args:
+        requests: All requests of the history.
+        stuck: The requests that the search of the whole history could not place.
+        budget: If it runs out, `stuck[0]` is blamed.
+
     Returns:
         That request, its predecessor in its session, and the requests at which the search got
-            stuck. If the budget runs out, `stuck[0]` is used as that request.
+            stuck.
     """
     return_times = sorted({req.return_time for req in requests if not req.is_indeterminate})
     stuck_at: dict[int, list[ZooKeeperCall]] = {}

@@ -87,7 +87,11 @@ def diff_read(req: ZooKeeperCall, path: str, tree: ZnodeTreeModel) -> Iterator[R
 def diff_update(
     req: ZooKeeperCall, type_: str, value: Any, outcome: TreeUpdateOutcome
 ) -> Iterator[ReplyDifference]:
-    """Yield the differences between the reply to an update and the model's `outcome`."""
+    """Yield the differences between the reply to an update and the model's `outcome`.
+
+    `type_` (such as "create") and `value` (the arguments) describe the update as it was applied to
+    the model.
+    """
     if req.is_ok and outcome.code is None:
         if req.f == type_:
             yield from _diff_result(type_, value, req.result, outcome.result)
@@ -113,7 +117,8 @@ def diff_update(
 def zip_sub_op_results(type_: str, value: Any, result: Any) -> Iterator[tuple[str, Any, Any]]:
     """Yield `(type, arguments, result)` for an update, or for each operation in a multi.
 
-    The result is None if the reply lacks it.
+    `type_` is the update's type, such as "create" or "multi", `value` has its arguments, and
+    `result` is the reply. A yielded result is None if the reply lacks it.
     """
     results = iter([result] if type_ != "multi" else result if is_list(result) else ())
     return ((f, part, next(results, None)) for f, part in list_sub_ops(type_, value))
@@ -172,7 +177,10 @@ def _diff_result(f: str, value: Any, result: Any, expected: Any) -> Iterator[Rep
 def _diff_data(
     path: str, actual: Any, expected: Any, stat: Any = None
 ) -> Iterator[ReplyDifference]:
-    """Yield a difference if the data that a read of `path` returned is not the expected data."""
+    """Yield a difference if a read of `path` returned the data `actual` instead of `expected`.
+
+    `stat` is the znode metadata in the reply, if any. Its zxids are recorded in the difference.
+    """
     if not values_equal(actual, expected):
         message = (
             f"saw {formatting.format_value(actual)}, but the znode held "
@@ -184,7 +192,11 @@ def _diff_data(
 def _diff_children(
     path: str, actual: Any, expected: list[str], stat: Any
 ) -> Iterator[ReplyDifference]:
-    """Yield a difference if a getChildren reply is unsorted or lists the wrong children."""
+    """Yield a difference if a getChildren reply for `path` is unsorted or lists wrong children.
+
+    `actual` has the names in the reply, and `expected` those in the model. `stat` is the znode
+    metadata in the reply; its zxids are recorded in the difference.
+    """
     if not is_list(actual) or sorted(set(map(str, actual))) != list(actual):
         message = f"saw children {formatting.format_value(actual)}, which is not a sorted list"
         yield ReplyDifference(message, [path], kind=CHILDREN)

@@ -89,7 +89,11 @@ class SessionChains:
     """
 
     def __init__(self, requests: Sequence[ZooKeeperCall], *, real_time: bool) -> None:
-        """Group the requests into chains, add their dependencies, and index the writes."""
+        """Sort requests into per-session sequences, for a search for a legal order of all of them.
+
+        With `real_time`, an update or sync must also follow every request that returned before it
+        was invoked.
+        """
         self.registers_only = all(req.f in REGISTER_OPS for req in requests)
         self.initial: StoreSnapshot = () if self.registers_only else INITIAL_ZNODES
         # Wrap a register's key in a tuple, because the location None means any location.

@@ -81,6 +81,11 @@ class ZnodeTreeModel:
         *,
         number_by_creates: bool = False,
     ) -> None:
+        """Create a tree from `(path, znode)` pairs; by default it has only the root.
+
+        With `number_by_creates`, a sequential znode is numbered by how many children were ever
+        created under its parent, as in Apache ZooKeeper. Otherwise the parent's cversion is used.
+        """
         self.znodes = dict(znodes)
         self.last_changes: list[tuple[str, str, Any]] = []
         self._number_by_creates = number_by_creates
@@ -118,9 +123,15 @@ class ZnodeTreeModel:
     def apply(
         self, type_: str, value: Any, zxid: int, session: Hashable, time: int | None
     ) -> TreeUpdateOutcome:
-        """Apply an update atomically, given its type and value as they appear in the log.
+        """Apply an update atomically, and return the client's result or the error code.
 
-        A "put" of `[path, data]` writes a register, and creates its znode if necessary.
+        Args:
+            type_: The type of the log entry, such as "create" or "multi". A "put" of `[path, data]`
+                writes a register, and creates its znode if necessary.
+            value: The entry's arguments.
+            zxid: The entry's zxid, which is recorded in the changed znodes.
+            session: The requesting session, which owns any ephemeral znode that is created.
+            time: The entry's timestamp, for ctime and mtime, or None if it is unknown.
         """
         self._zxid, self._session, self._time = zxid, session, time
         self.last_changes = []
@@ -137,6 +148,8 @@ class ZnodeTreeModel:
 
     def _apply_op(self, type_: str, value: Any) -> Any:
         """Apply one operation other than a multi to the tree, and return the client's result.
+
+        `type_` is its type, such as "create", and `value` has its arguments.
 
         Raises:
             _UpdateRejectedError: If ZooKeeper would reject the operation.
@@ -256,6 +269,7 @@ class PathChangeLog:
     """The changes to one path, as `(zxid, kind)` pairs in zxid order."""
 
     def __init__(self, changes: Sequence[tuple[int, str]]) -> None:
+        """Index one znode's changes, given as `(zxid, event type)` pairs in zxid order."""
         self._zxids, self._kinds = [z for z, _ in changes], [kind for _, kind in changes]
 
     def kinds_between(self, after: int, through: int) -> list[str]:
@@ -286,6 +300,11 @@ class ReplayTree(ZnodeTreeModel):
     """
 
     def __init__(self, *, number_by_creates: bool = False) -> None:
+        """Create a tree that has only the root, and that records every change to it.
+
+        With `number_by_creates`, a sequential znode is numbered by how many children were ever
+        created under its parent, as in Apache ZooKeeper. Otherwise the parent's cversion is used.
+        """
         super().__init__(number_by_creates=number_by_creates)
         self.last_modified: dict[str, tuple[int, str]] = {}
         self.changes: dict[str, list[tuple[int, str]]] = defaultdict(list)
@@ -305,7 +324,11 @@ class ReplayTree(ZnodeTreeModel):
     def apply(
         self, type_: str, value: Any, zxid: int, session: Hashable, time: int | None
     ) -> TreeUpdateOutcome:
-        """Apply a log entry, and record its changes."""
+        """Apply a log entry as `ZnodeTreeModel.apply` does, and record which znodes it changed.
+
+        `type_` is the entry's type, such as "create", and `value` has its arguments. Returns the
+        client's result or the error code.
+        """
         value = str(value) if type_ == "closeSession" else value
         outcome = super().apply(type_, value, zxid, session, time)
         for path, change, _ in self.last_changes:
@@ -354,7 +377,10 @@ class ReplayTree(ZnodeTreeModel):
 
 
 def make_znode(data: Any, owner: Hashable, zxid: int, time: int | None) -> ModelZnode:
-    """Return a newly created znode."""
+    """Return a znode as it is just after its creation at `zxid` and `time`.
+
+    `owner` is the session of an ephemeral znode, or None for a persistent one.
+    """
     return ModelZnode(data, owner, zxid, zxid, zxid, time, time)
 
 
@@ -375,12 +401,15 @@ def list_sub_ops(type_: str, value: Any) -> list[tuple[str, Sequence[Any]]]:
 
 
 def update_paths(type_: str, value: Any) -> list[str]:
-    """Return the paths that an update names."""
+    """Return the znode paths that an update of type `type_` names in its arguments, `value`."""
     return [sub_op[0] for _, sub_op in list_sub_ops(type_, value)]
 
 
 def creates_ephemeral(type_: str, value: Any) -> bool:
-    """Return whether an update creates an ephemeral znode."""
+    """Return whether an update creates an ephemeral znode.
+
+    `type_` is the update's type, such as "create" or "multi", and `value` has its arguments.
+    """
     return any(
         f == "create" and "e" in create_flags(sub_op) for f, sub_op in list_sub_ops(type_, value)
     )

@@ -125,7 +125,11 @@ class ZooKeeperWatchChecker:
     """
 
     def __init__(self, index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
-        """Scan the history for each session's watch registrations and delivered events."""
+        """Collect each session's watch registrations and delivered events from the history.
+
+        `tree` is the model of the znode tree. The log must be replayed on it before `check` is
+        called.
+        """
         self.index, self.tree = index, tree
         self.events: dict[str, list[DeliveredWatchEvent]] = defaultdict(list)
         self.moves: dict[str, list[int]] = defaultdict(list)  # Indexes in `history.ops`.
@@ -173,6 +177,11 @@ class _SessionWatchChecker:
     def __init__(
         self, watches: ZooKeeperWatchChecker, name: str, replies: list[ZooKeeperCall]
     ) -> None:
+        """Prepare to check the watches and events of the session with the ID `name`.
+
+        `watches` holds those of all sessions. `replies` are this session's answered requests that
+        have a zxid, except syncs and closes.
+        """
         self._parent, self._name, self._events = watches, name, watches.events[name]
         self._log, self._tree = watches.index.log, watches.tree
         self._registered = group_by(sorted(watches.registered[name], key=call_zxid), _watch_target)
@@ -182,7 +191,10 @@ class _SessionWatchChecker:
         self._last_fired: dict[WatchTarget, int] = {}  # The zxid of the last event.
 
     def check_delivered_events(self, close_zxid: int | None) -> Iterator[Violation]:
-        """Yield violations for events that are wrong, unrequested, out of order or late."""
+        """Yield violations for watch events that are wrong, unrequested, out of order or late.
+
+        `close_zxid` is the zxid at which the session ended, or None if it did not.
+        """
         maxima = running_max(self._events, lambda event: event.position)
         for event, newest in zip(self._events, maxima, strict=True):
             if violation := self._check_event_happened(event) or self._check_event_requested(event):
@@ -328,8 +340,9 @@ class _SessionWatchChecker:
     ) -> bool:
         """Return whether a watch on an absent znode may legitimately have missed its creation.
 
-        This happens if the session moved, and the znode was deleted again before the new server
-        examined the watch.
+        This happens if the session moved to another server, and the znode was deleted again before
+        that server examined the watch. `watch` is the read that set the watch on `target`, and
+        `reply` is the session's first reply that reflects the creation.
         """
         existed = watch.f != "exists" or watch.result is not None
         if existed or not self._changed_server(
@@ -345,7 +358,11 @@ class _SessionWatchChecker:
         return DELETED in self._tree.changes_for(*target).kinds_between(call_zxid(watch), read_zxid)
 
     def _changed_server(self, start_line: int, end_line: int, node: str | None) -> bool:
-        """Return whether the session reconnected, to any server, between two history lines."""
+        """Return whether the session reconnected, to any server, between two history lines.
+
+        That is so if the history records a move, or if the replies in that range and `node` (the
+        server at one end of it, if known) name more than one server.
+        """
         if any(start_line < line < end_line for line in self._parent.moves[self._name]):
             return True
         replies = self._replies[

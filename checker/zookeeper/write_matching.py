@@ -300,7 +300,7 @@ def _make_log_violation(
     entries: Sequence[CommittedEntry],
     index: ZooKeeperHistoryIndex,
 ) -> Violation:
-    """Build a violation for log entries, with the requests that created them."""
+    """Build a violation of `rule` by the log `entries`, citing the requests that created them."""
     writers = ((e, index.write_by_zxid.get(e.position)) for e in entries)
     related = [
         req for e, req in writers if req and (req.session, req.seq) == (e.session, e.seq or 0)

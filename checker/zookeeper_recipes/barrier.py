@@ -162,6 +162,7 @@ class DoubleBarrierChecker:
     name = "barrier"
 
     def __init__(self, size: int) -> None:
+        """Create a checker for a double barrier that waits for `size` participants."""
         self._size = size
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
@@ -315,7 +316,7 @@ def _explain_premature_call(
             other.enter,
             last,
             "rt",
-            f"in the round since zxid {format_zxid(_entry_zxid(other.enter))}",
+            f"had been in the round since zxid {format_zxid(_entry_zxid(other.enter))}",
         ),
         make_edge(
             call,
@@ -345,6 +346,16 @@ class BarrierProgressChecker:
         session_timeout: str | float = "6s",
         grace_period: str | float = "3s",
     ) -> None:
+        """Create a checker that requires a barrier to open within `limit` once all are waiting.
+
+        Durations are in seconds, or strings such as "4s".
+
+        Args:
+            size: The number of participants.
+            limit: The longest allowed wait, excluding faults and client crashes.
+            session_timeout: How long the znodes of a crashed client may block the others.
+            grace_period: The time allowed for recovery after a fault or a session expiry.
+        """
         self._size = size
         self._limit, self._session_timeout, self._grace_period = map(
             parse_duration, (limit, session_timeout, grace_period)

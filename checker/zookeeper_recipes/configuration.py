@@ -183,7 +183,10 @@ def _find_unwritten_values(read: Call, writes: dict[int, Call]) -> Iterator[Viol
 
 
 def _explain_empty_part(read: Call, writes: dict[int, Call]) -> Violation:
-    """Build the violation for a configuration read that found one of its znodes still unwritten."""
+    """Build the violation for a configuration read that found one of its znodes still unwritten.
+
+    `writes` maps each configuration number to the call that wrote it.
+    """
     parts = list(read.result)
     part = parts.index(None) + 1
     message = (
@@ -197,7 +200,10 @@ def _explain_empty_part(read: Call, writes: dict[int, Call]) -> Violation:
 
 
 def _explain_mixed_read(read: Call, writes: dict[int, Call]) -> Violation:
-    """Build the violation for a read whose znodes belong to different configurations."""
+    """Build the violation for a read whose znodes belong to different configurations.
+
+    `writes` maps each configuration number to the call that wrote it.
+    """
     seen = list(read.result)
     numbers = sorted(set(seen))[-MAX_SHOWN_CONFIGS:]
     newest_write, newest = writes[numbers[-1]], numbers[-1]
@@ -216,7 +222,11 @@ def _explain_mixed_read(read: Call, writes: dict[int, Call]) -> Violation:
 def _check_session_order(
     consistent_reads: Sequence[Call], writes: dict[int, Call]
 ) -> Iterator[Violation]:
-    """Yield reads that are older than a configuration that their session had seen (C3)."""
+    """Yield reads that are older than a configuration that their session had seen (C3).
+
+    `consistent_reads` are the reads that returned a single written configuration. `writes` maps
+    each configuration number to the call that wrote it.
+    """
     acked = [call for call in writes.values() if call.is_ok]
     with_session = sort_by_completion(
         call for call in (*consistent_reads, *acked) if call.last_op.session is not UNSET
@@ -245,7 +255,7 @@ def _explain_stale_read(
     )
     edges = [
         make_edge(writes[old], read, "wr", str(old)),
-        make_edge(read, earlier, "rw", f"before {new}"),
+        make_edge(read, earlier, "rw", f"did not see {new}"),
     ]
     edges.append(make_edge(earlier, read, "rt", f"{new} was seen"))
     return Violation(STALE_CONFIG, message, read, (writes[old], earlier), edges)
@@ -254,7 +264,11 @@ def _explain_stale_read(
 def _check_zxid_order(
     consistent_reads: Sequence[Call], writes: dict[int, Call]
 ) -> Iterator[Violation]:
-    """Yield reads of a configuration that was outdated (C4) or not ready (C5) at their zxid."""
+    """Yield reads of a configuration that was outdated (C4) or not ready (C5) at their zxid.
+
+    `consistent_reads` are the reads that returned a single written configuration. `writes` maps
+    each configuration number to the call that wrote it.
+    """
     ready = [call for call in writes.values() if call.is_ok and call.position]
     ready.sort(key=call_zxid)
     for read in filter(call_zxid, consistent_reads):

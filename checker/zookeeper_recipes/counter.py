@@ -155,8 +155,9 @@ def _is_duplicate(call: Call, other: Call) -> bool:
 def _check_zxid_order(observed: Sequence[Call]) -> Iterator[Violation]:
     """Yield a violation for each counter value that contradicts the order of the zxids (N2).
 
-    In zxid order, the value must not decrease, and each increment must raise it. At equal zxids,
-    the increment precedes the reads.
+    `observed` has the successful reads and increments of one counter. In zxid order, the value must
+    not decrease, and each increment must raise it. At equal zxids, the increment precedes the
+    reads.
     """
     with_zxid = [call for call in observed if call.position is not None]
     highest = None
@@ -183,7 +184,8 @@ def _check_zxid_order(observed: Sequence[Call]) -> Iterator[Violation]:
 def _check_real_time_order(observed: Sequence[Call]) -> Iterator[Violation]:
     """Yield a violation for each call that returned an outdated counter value (N3).
 
-    A value is outdated if it cannot follow one that was returned before the call began.
+    `observed` has the successful reads and increments of one counter. A value is outdated if it
+    cannot follow one that was returned before the call began.
     """
     highest_before = index_max_before(observed, _counter_value)
     for call in observed:

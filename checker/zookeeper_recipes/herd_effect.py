@@ -44,6 +44,10 @@ class HerdEffectChecker:
     name = "herd"
 
     def __init__(self, max_wakeups: float | None = None) -> None:
+        """Create a checker that allows a mean of `max_wakeups` wake-ups per attempted acquire.
+
+        With None, it only collects the metrics and always passes.
+        """
         self._max_wakeups = max_wakeups
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
@@ -91,6 +95,7 @@ class LockMessageCountChecker:
     name = "messages"
 
     def __init__(self, lock_kind: str) -> None:
+        """Create a checker that expects the message count of a "simple" or "scalable" lock."""
         self._lock_kind = lock_kind
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:

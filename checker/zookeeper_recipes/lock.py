@@ -214,6 +214,11 @@ class LockRecipeChecker:
     name = "lock"
 
     def __init__(self, *, fenced: bool = True) -> None:
+        """Create a checker; `fenced` says whether the protected register compares fencing tokens.
+
+        Without fencing, any write that is accepted after a newer holder acquired the lock is a
+        violation.
+        """
         self._rules = (
             find_reused_tokens,
             find_token_regressions,
@@ -257,10 +262,11 @@ def check_tenures(
     rules: Sequence[Callable[[TenureSequence], Iterator[Violation]]],
     data: dict[str, Any],
 ) -> CheckResult:
-    """Run each function in `rules` on the holding periods of each lock, and build the result.
+    """Run each function in `rules` on the holding periods (`tenures`) of each lock.
 
-    The verdict is unknown if the history has no acquires or no accepted writes, or lacks their
-    tokens or zxids. `data` holds the metrics to include.
+    Returns the check result, with `data` as its metrics. The verdict is unknown if the history has
+    no acquires or no accepted writes, or lacks their tokens or zxids. `vocab` words those messages
+    for a lock or for leader election.
     """
     writes = [call for tenure in tenures for call in tenure.writes if call.is_ok]
     if not tenures:
@@ -481,6 +487,13 @@ class LockProgressChecker:
         allow_orphans: bool = False,
         vocab: RecipeVocabulary = LOCK_VOCABULARY,
     ) -> None:
+        """Create a checker that lets a client wait at most `limit` for a lock that is free.
+
+        Faults do not count, nor does the `session_timeout` around a client crash (or an abandoned
+        session, with `allow_orphans`); both are extended by `grace_period`. Durations are in
+        seconds, or strings such as "4s". `vocab` has the operation names and wording of a lock or
+        of leader election.
+        """
         self._vocab, self._allow_orphans = vocab, allow_orphans
         self._limit, self._session_timeout, self._grace_period = map(
             parse_duration, (limit, session_timeout, grace_period)

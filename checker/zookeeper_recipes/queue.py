@@ -279,7 +279,8 @@ def _find_lost_items(
 ) -> Iterator[Violation]:
     """Yield a violation for each item that must have been present when a take missed it (Q4).
 
-    A take may have deleted its item at any time after its invocation, or any item if it names none.
+    `puts` and `takes` are the successful calls, and `queue_calls` has all calls on the queue. A
+    take may have deleted its item at any time after its invocation, or any item if it names none.
     """
     attempts = [call for call in filter_calls(queue_calls, "take") if not call.is_failed]
     # The earliest invocation for each item number.

@@ -83,10 +83,17 @@ def decide_keys_in_batches(
 def _search_keys(columns: Any, start: int, end: int, names: Any, chars: Any, bounds: Any) -> Any:
     """Run a short depth-first linearizability search on each key with an index in [start, end).
 
-    Returns an array with one row of two integers per key. A row starts with VALID or UNDECIDED, or
-    else holds the event rank and operation ID at which linearization fails. `columns` is a
-    PartitionedColumns; `names`, `chars` and `bounds` describe the operation names and string
-    values.
+    Args:
+        columns: The PartitionedColumns with the operations of all keys.
+        start: The index of the first key.
+        end: The index after the last key.
+        names: The integer IDs of the operation names in OP_NAMES.
+        chars: All string values of the history, as one array of UTF-8 bytes.
+        bounds: The offsets of the strings in `chars`.
+
+    Returns:
+        An array with one row of two integers per key. A row starts with VALID or UNDECIDED, or else
+            holds the event rank and operation ID at which linearization fails.
     """
     outcomes = np.zeros((end - start, 2), np.int64)
     rows = columns.rows.reshape((-1, CLASS_ROW_WIDTH))

@@ -72,8 +72,9 @@ def decide_key(
 ) -> KeyDecision:
     """Decide whether the operations on one key are linearizable.
 
-    This generator yields after each slice of work, updates `progress`, and returns the verdict.
-    Close it to cancel the search.
+    This generator yields after each slice of work, and returns the verdict. It charges its memory
+    to `meter`, and records in `progress` how much of the history is proved linearizable. Close it
+    to cancel the search.
     """
     progress = progress or SearchProgress()
     ops = as_op_table(ops)
@@ -206,10 +207,10 @@ def _interleave_searches(
 
 
 def make_key_verdict(ops: OperationTable, end_rank: int | None, algorithm: str) -> KeyVerdict:
-    """Build a key's verdict, which is valid if `end_rank` is None.
+    """Build the verdict that the named `algorithm` reached for one key's operations.
 
-    Otherwise `end_rank` is the position, among the key's events, of the return at which the history
-    stops being linearizable.
+    The verdict is valid if `end_rank` is None. Otherwise `end_rank` is the position, among the
+    key's events, of the return at which the history stops being linearizable.
     """
     if end_rank is None:
         return KeyVerdict(True, algorithm)

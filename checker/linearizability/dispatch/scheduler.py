@@ -51,6 +51,11 @@ class KeyScheduler(Generic[T]):
     def __init__(
         self, jobs: Mapping[int, KeyJob[T]], memory_limit: int, on_result: Callable[[int, T], None]
     ) -> None:
+        """Set up one resumable check per key; `jobs` maps each key's index to its check.
+
+        All checks share `memory_limit` bytes. `on_result` is called with a key's index and result
+        when its check finishes.
+        """
         self._memory_limit, self._meter, self._on_result = (
             memory_limit,
             MemoryMeter(memory_limit),

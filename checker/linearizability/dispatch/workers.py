@@ -104,6 +104,11 @@ class CheckWorkerPool:
         on_verdict: Callable[[int, KeyVerdict], None],
         undecided: Mapping[int, KeyProgress],
     ) -> None:
+        """Configure a pool of up to `worker_count` processes, which only `run` starts.
+
+        `undecided` has the progress made so far on each key to check, by key index. `on_verdict` is
+        called with a key's index and verdict when a worker decides it.
+        """
         self._worker_count = worker_count
         self._on_verdict = on_verdict
         self.undecided = dict(undecided)

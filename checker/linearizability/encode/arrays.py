@@ -23,6 +23,10 @@ class KernelBackend:
     """
 
     def __init__(self, kernel: Kernel, work_us: int) -> None:
+        """Use compiled code if the accumulated work justifies compiling the function `kernel`.
+
+        `work_us` estimates how long the upcoming work would take in plain Python, in microseconds.
+        """
         self.is_compiled = should_compile(kernel, work_us)
         self._np: Any = import_module("numpy") if self.is_compiled else None
 

@@ -213,7 +213,8 @@ def _decode_classes(
     """Decode a key's OpClassTable into the `(f, value, result)` tuples that the model expects.
 
     Name IDs from `first_failure_id` upward denote failed operations. A failure that says nothing
-    about the state becomes None.
+    about the state becomes None. If `is_multi_key` is true, each value and result is paired with
+    its key.
     """
     op_classes = []
     for op_class, f, process, key in zip(
@@ -238,8 +239,14 @@ def _order_events(
     """Sort history events by time, and return their positions in `history.ops`.
 
     Only events that may be out of place are listed. At equal times, calls come first, then the
-    events from `find_sequential_ties`, then returns. The calls of reads count as `read_slack`
-    nanoseconds earlier.
+    events from `find_sequential_ties`, then returns.
+
+    Args:
+        history: Supplies the timestamps.
+        coded: The same events, encoded as integers.
+        model: Determines which operations are reads.
+        is_split: Whether each key is checked independently.
+        read_slack: The number of nanoseconds by which to backdate the calls of reads.
     """
     if not history.is_timed and not read_slack:
         return []
@@ -264,7 +271,8 @@ def _client_events(
 ) -> Iterator[ClientEvent]:
     """Yield `(position, time, key, process, is_call)` for each call and return in `times`.
 
-    `times` maps positions in the history to timestamps. Indeterminate completions are skipped.
+    `times` maps positions in the integer-encoded history `lines` to timestamps. Indeterminate
+    completions are skipped. Unless `is_split` is true, all events are given the same key.
     """
     for line, time in times.items():
         type_ = lines.type[line]

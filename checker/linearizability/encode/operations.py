@@ -86,6 +86,17 @@ class OperationTable(Sequence[Operation]):
         *,
         event_count: int = 0,
     ) -> None:
+        """Create a table from parallel columns with one entry per operation, sorted by call.
+
+        Args:
+            call: The position of each call in the order of the key's events.
+            ret: The position of each return in that order, or FOREVER if indeterminate.
+            class_ids: Each operation's index into `classes`.
+            op_id: The index of each invocation in `history.ops`.
+            classes: The distinct `(f, argument, result)` tuples.
+            event_count: If nonzero, all positions other than FOREVER are distinct and less than
+                this.
+        """
         self.columns = call, ret, class_ids, op_id
         self.classes = classes
         self.event_count = event_count

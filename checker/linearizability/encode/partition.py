@@ -107,6 +107,10 @@ class OperationsByKey(Sequence[OperationTable]):
     def __init__(
         self, columns: PartitionedColumns, names: Sequence[str], objects: InternedObjects
     ) -> None:
+        """Wrap the integer-encoded operations of all keys, to be split into tables on demand.
+
+        The codes in `columns` refer to the operation names in `names` and the values in `objects`.
+        """
         self.columns, self.classes = columns, OpClassTable(names, columns.rows, objects)
         self.op_starts = as_list(columns.op_starts)
         self._cache: dict[int, OperationTable] = {}
@@ -164,10 +168,11 @@ class PartitionResult(NamedTuple):
 def partition_by_key(
     lines: EventColumns, semantics: OpSemantics, order: list[int]
 ) -> PartitionResult:
-    """Group the integer-encoded events of a history into the operations of each key.
+    """Group the integer-encoded events of a history (`lines`) into the operations of each key.
 
-    Each key's events are numbered in history order, except that the events at the positions listed
-    in `order` are rearranged among themselves to follow that list.
+    `semantics` says how the model treats each operation name and error. Each key's events are
+    numbered in history order, except that the events at the positions listed in `order` are
+    rearranged among themselves to follow that list.
     """
     size, max_ops = len(lines.type), bytes(lines.type).count(TYPE_INVOKE)
     backend = KernelBackend(classify_events, EVENT_COST_US * size)
@@ -212,7 +217,8 @@ def classify_events(
 ) -> tuple[int, ...]:
     """Assign each operation the IDs of its key and of its distinct `(f, argument, result)`.
 
-    The IDs are written to `classified`.
+    `lines` has the history's integer-encoded events, and `semantics` says how the model treats each
+    operation name and error. The IDs are written to `classified`.
 
     Returns:
         The numbers of invocations, ok completions, retained operations, distinct tuples and keys,
@@ -284,7 +290,8 @@ def _looks_malformed(
     """Return whether an integer-encoded operation may be malformed and needs full validation.
 
     That is so if its argument is not the `string_count` strings that the model expects, or if
-    `result_mode` requires its result to repeat its argument and they differ.
+    `result_mode` requires its result to repeat its argument and they differ. The argument and the
+    result each have two codes; the second is ABSENT unless the value is a pair.
     """
     if string_count > 0 and (
         arg0 >= ABSENT or (arg1 >= ABSENT if string_count == 2 else arg1 != ABSENT)

@@ -165,7 +165,11 @@ def build_explanation(
     sentence: str,
     kind: str,
 ) -> ViolationExplanation:
-    """Build an explanation, with `ops` deduplicated and sorted in history order."""
+    """Build an explanation, with `ops` deduplicated and sorted in history order.
+
+    `edges` are the ordering constraints to plot, and `sentence` is the description for the user.
+    `kind` is the checking algorithm's name for the violation, such as "out of order".
+    """
     by_id = {op.op_id: op for op in ops}
     return ViolationExplanation(
         code, tuple(by_id[op_id] for op_id in sorted(by_id)), tuple(edges), sentence, kind

@@ -86,10 +86,11 @@ def explain_key(
     budget: CheckBudget,
     stale_suffix: str = "",
 ) -> Anomaly:
-    """Build the anomaly that explains why the operations on a key are not linearizable.
+    """Build the anomaly that explains why the operations `ops` on `key` are not linearizable.
 
-    `stale_suffix` is appended to the headline of a stale read when some staleness is allowed, as in
-    ", more than 5 ms earlier".
+    `verdict` says at which return the check failed, and `budget` limits the search for a small
+    counterexample. `stale_suffix` is appended to the headline of a stale read when some staleness
+    is allowed, as in ", more than 5 ms earlier".
     """
     original_model, model = model, as_model(model.specialize([op.f for op in ops]))
     ops, end_rank = as_op_table(ops), verdict.end_rank
@@ -143,7 +144,8 @@ def _explain_with_monitor(
 ) -> tuple[ViolationExplanation | None, Counterexample | None]:
     """Explain a violation using the model's specialized checking algorithm (its monitor).
 
-    The explanation counts as verified if its operations alone have the same kind of violation.
+    Only events up to number `end_rank` count. The explanation is marked as verified if its
+    operations alone have the same kind of violation.
 
     Returns:
         The explanation, and the counterexample for which to show partial linearizations. Both are

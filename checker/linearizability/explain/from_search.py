@@ -52,7 +52,14 @@ def explain_search_violation(
     responses: ResponseMinimizer,
     budget: CheckBudget,
 ) -> tuple[ViolationExplanation, Counterexample | None]:
-    """Explain a non-linearizable prefix that ends with the return of `last_op`.
+    """Explain why a key's history stops being linearizable when `last_op` returns.
+
+    Args:
+        history: The full history, used to describe operations.
+        cuts: Holds the model and the key's operations up to that return.
+        last_op: The operation whose return revealed the violation.
+        responses: Finds the responses that the violation depends on.
+        budget: Limits the search for a small counterexample.
 
     Returns:
         The explanation, and the counterexample for which to show partial linearizations, if any.
@@ -91,9 +98,10 @@ def explain_search_violation(
 def _counterexample_from_ids(
     cuts: HistoryCuts, required_ids: set[int], nearby_ops: Sequence[Operation]
 ) -> Counterexample:
-    """Build a counterexample from the operations whose IDs are in `required_ids`.
+    """Build a counterexample from those operations of `cuts.ops` whose IDs are in `required_ids`.
 
-    Updates from `nearby_ops` are added as optional operations, up to a total of MAX_LISTED_OPS.
+    State-changing operations from `nearby_ops` are added as optional, up to a total of
+    MAX_LISTED_OPS.
     """
     others = [
         make_optional(op)
@@ -154,8 +162,8 @@ def find_possible_states(
 ) -> list[Any]:
     """List the states in which `last_op` could have found the object.
 
-    A state is possible if some linearization of the other operations reaches it while `last_op` is
-    pending. Returns an empty list if this takes too long to determine.
+    A state is possible if some linearization of the other operations in `example` reaches it while
+    `last_op` is pending. Returns an empty list if this takes too long to determine.
     """
     if len(example.ops) > verify.MAX_OPS:
         return []

@@ -74,7 +74,10 @@ def _drop_impossible(
     start_states: Sequence[Any],
     optional_ids: Collection[int],
 ) -> Sequence[Operation]:
-    """Drop the optional operations that are legal in no reachable state."""
+    """Drop the operations in `optional_ids` that are illegal in every reachable state.
+
+    A state is reachable if some sequence of `ops` leads to it from one of `start_states`.
+    """
     reached = {strict_key(state): state for state in start_states}
     waiting = [op for op in ops if _op_kind(model, op) != OBSERVER]
     unvisited = list(reached.values())

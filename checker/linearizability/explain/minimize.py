@@ -47,9 +47,10 @@ SeedCandidate = tuple[Counterexample, list[Operation]]
 def minimize_counterexample(
     cuts: HistoryCuts, last_op: Operation, budget: CheckBudget
 ) -> Counterexample:
-    """Find a small counterexample in the non-linearizable prefix `cuts.ops`.
+    """Find a small counterexample among `cuts.ops`, a key's operations up to a violation.
 
-    The prefix ends with the return of `last_op`, which is always part of the result.
+    `last_op` is the operation whose return revealed the violation. It is always part of the result.
+    If `budget` expires, the result may be large.
     """
     finder = CounterexampleFinder(cuts, last_op, budget)
     example = finder.find_smallest(finder.anchor_seeds(), MAX_ADDED_OPS_WITH_ANCHOR)
@@ -72,6 +73,10 @@ class CounterexampleFinder:
     """Finds counterexamples with the relaxed search."""
 
     def __init__(self, cuts: HistoryCuts, last_op: Operation, budget: CheckBudget) -> None:
+        """Prepare to search `cuts.ops`, a key's operations up to a violation, for counterexamples.
+
+        `last_op` is the operation whose return revealed the violation.
+        """
         self._cuts, self._last_op, self._budget = cuts, last_op, budget
 
     def pair_seeds(self) -> Iterator[SeedCandidate]:
@@ -166,8 +171,9 @@ class CounterexampleFinder:
     ) -> bool:
         """Append operations to `added` until they and `seed_ops` are not linearizable.
 
-        Each step adds an operation that refutes the current linearization. Returns whether a
-        contradiction was reached.
+        Each step asks `search` for a linearization, and adds an operation that rules it out.
+        Returns whether a contradiction was reached before `added` grew beyond `max_added`
+        operations.
         """
         while (order := search.find_order(seed_ops + added)) is not None:
             refuting = (
@@ -201,10 +207,11 @@ class CounterexampleFinder:
 def minimize_by_rechecking(
     cuts: HistoryCuts, last_op: Operation, budget: CheckBudget
 ) -> Counterexample:
-    """Find a counterexample by rechecking subsets, or return the whole prefix if that fails.
+    """Shrink a violation to a counterexample by running the regular checker on subsets.
 
-    The most recently called operations are kept, twice as many each time, until they contradict
-    each other. That set is then minimized.
+    Besides `last_op`, which revealed the violation, the most recently called of `cuts.ops` are
+    kept, twice as many each time, until they contradict each other. That set is then minimized. If
+    this fails, all relevant operations are returned.
     """
     checker = BoundedChecker(budget, MAX_RECHECK_WORK)
 
@@ -227,9 +234,9 @@ def minimize_by_rechecking(
 
 
 def build_counterexample(cuts: HistoryCuts, kept: Sequence[Operation]) -> Counterexample:
-    """Build a candidate counterexample in which only the `kept` operations must take effect.
+    """Build a candidate counterexample from `cuts.ops` in which only `kept` must take effect.
 
-    It starts just before the first of them if the object's possible states there are known, and
+    It starts just before the first of `kept` if the object's possible states there are known, and
     otherwise at the start of the history.
     """
     cut = cuts.cut_at(min(op.call for op in kept))

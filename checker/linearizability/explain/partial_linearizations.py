@@ -114,6 +114,11 @@ class _PartialLinearizationSearch:
     def __init__(
         self, model: Model, example: Counterexample, max_visits: int, budget: CheckBudget
     ) -> None:
+        """Prepare to search the counterexample `example` for its longest legal orderings.
+
+        The search gives up after `max_visits` configurations for one start state, or when `budget`
+        expires.
+        """
         self._model, self._example, self._max_visits, self._budget = (
             model,
             example,
@@ -180,8 +185,9 @@ class _PartialLinearizationSearch:
     def _advance_frontier(
         self, goal: Operation, frontier: Sequence[LinearizationPath], open_ops: Sequence[Operation]
     ) -> tuple[list[LinearizationPath], list[LinearizationPath]]:
-        """Extend each partial linearization in `frontier` with `open_ops` until it has `goal`.
+        """Extend each partial linearization in `frontier` until it includes the operation `goal`.
 
+        `open_ops` are the operations that may be appended: those in progress when `goal` returns.
         Returns the partial linearizations that include `goal`, and those that cannot be extended to
         it.
         """
@@ -248,7 +254,7 @@ class _PartialLinearizationSearch:
     def _apply_observers(
         self, order: LinearizationPath, open_ops: Sequence[Operation]
     ) -> LinearizationPath:
-        """Extend a partial linearization with each read-only operation that is legal at its end."""
+        """Extend the partial linearization `order` with each legal read in `open_ops`."""
         for op in self._remaining_ops(order, open_ops):
             if self._is_observer(op) and self._step(order.state, op) is not None:
                 order = LinearizationPath(
@@ -299,9 +305,11 @@ class _PartialLinearizationSearch:
     def _explain_next_ops(
         self, goal: Operation, order: LinearizationPath
     ) -> Iterator[tuple[Operation, str]]:
-        """Yield `(operation, reason)` for each operation that fails to extend `order` usefully.
+        """Yield `(operation, reason)` for each operation that fails as the next step of `order`.
 
-        The first is `goal`, which must be linearized next; the others are concurrent with it.
+        `order` is a partial linearization. The first operation is `goal`, which must be linearized
+        next but is illegal. The others are concurrent with it, and are either illegal too or leave
+        `goal` illegal.
         """
         model, state = self._model, order.state
         others = [

@@ -50,6 +50,10 @@ class RelaxedSearch:
     def __init__(
         self, model: Model, cut: Counterexample, is_observer: Callable[[Operation], bool]
     ) -> None:
+        """Prepare a fast, approximate linearization search over the history suffix `cut`.
+
+        `is_observer` returns whether an operation is read-only.
+        """
         self._model, self.cut, self._is_observer = abstract_model(model, cut.ops), cut, is_observer
         self._updates = sorted((op for op in cut.ops if not is_observer(op)), key=_call_rank)
         op_classes, class_ids = classify_ops(cut.ops)
@@ -204,7 +208,11 @@ class RelaxedSearch:
         ]
 
     def _can_continue(self, state: int, nodes: Sequence[LinearizationPath]) -> bool:
-        """Return whether the steps after `nodes[0]` are still legal if they start from `state`."""
+        """Return whether a linearization's steps after `nodes[0]` are legal starting from `state`.
+
+        `nodes` are successive prefixes of the linearization. `state` is a state ID, or -1, which
+        gives False.
+        """
         for previous, node in pairwise(nodes):
             if state in (-1, previous.state):
                 break

@@ -57,6 +57,11 @@ class ResponseMinimizer:
         last_op: Operation,
         budget: CheckBudget,
     ) -> None:
+        """Prepare to find the responses that prove one key's operations non-linearizable.
+
+        `last_op` is the operation whose return revealed the violation. `model` must be the original
+        model, not a result of `Model.specialize`.
+        """
         self._history, self._model, self._last_op = history, model, last_op
         self._op_by_id = {op.op_id: op for op in ops if op.call <= last_op.ret}
         self._op_names = {op.f for op in ops}
@@ -70,9 +75,12 @@ class ResponseMinimizer:
     ) -> set[int]:
         """Return the IDs of a few operations whose responses suffice to prove the violation.
 
-        The result always includes `shown_ids`. Operations outside `likely_ids` are eliminated
-        first, and earlier ones before later ones. Minimization stops once more than MAX_LISTED_OPS
-        must stay.
+        Minimization stops once more than MAX_LISTED_OPS must stay.
+
+        Args:
+            shown_ids: Operations that are already plotted. They are always included.
+            likely_ids: Operations that are probably needed. Others are eliminated first, and
+                earlier ones before later ones.
         """
         completed = {
             op_id for op_id, op in self._op_by_id.items() if op.is_certain

@@ -46,6 +46,7 @@ class HistoryCuts:
     """
 
     def __init__(self, model: Model, ops: Sequence[Operation]) -> None:
+        """Index one key's operations, to build suffixes of its history from any start point."""
         self.model, self.ops = model, ops
         self.is_register = type(model) in (RegisterModel, CasRegisterModel)
         self.by_return = sorted(ops, key=_latest_return_first)

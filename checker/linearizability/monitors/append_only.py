@@ -196,8 +196,8 @@ def _build_counter_chain(invoked: Sequence[Operation], end: int) -> StateChain |
 def _fill_gaps(chain: StateChain, pending: Sequence[Operation]) -> bool:
     """Assign a pending increment to each counter value that no completed increment produced.
 
-    An increment whose result arrives later can only be assigned to that result. Returns False if
-    there are too few increments.
+    The assignments are added to `chain.writers`. An increment whose result arrives later can only
+    be assigned to that result. Returns False if `pending` has too few increments.
     """
     if chain.max_position() > len(chain.writers) + len(pending):
         return False

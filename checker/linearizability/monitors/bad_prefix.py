@@ -75,14 +75,21 @@ def find_shortest_bad_prefix(
 def find_first_bad_return(
     find_violation: Callable[[int], object], ops: Iterable[Operation]
 ) -> PrefixSearch:
-    """Find the first return rank of `ops` for which `find_violation(rank)` is not None."""
+    """Find the first return event at which `ops` stop being linearizable.
+
+    `find_violation(n)` checks the history up to event number n, and returns None if it is
+    linearizable. The resulting generator returns the first n that fails, or None.
+    """
     return find_shortest_bad_prefix(
         lambda end: None if find_violation(end) is None else end, return_ranks(ops)
     )
 
 
 def return_ranks(ops: Iterable[Operation]) -> list[int]:
-    """Return the sorted ranks of the returns, skipping operations that never return."""
+    """Return the position of each return among the key's events, sorted.
+
+    Operations that never return are skipped.
+    """
     return sorted([op.ret for op in ops if op.ret != FOREVER])
 
 

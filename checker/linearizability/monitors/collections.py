@@ -76,6 +76,11 @@ class CollectionMonitor:
     """A `LinearizabilityMonitor` for one collection model, with the rules in `find_conflict`."""
 
     def __init__(self, model: type[CollectionModel], find_conflict: ConflictFinder) -> None:
+        """Create a linearizability check for the queue or stack class `model`.
+
+        `find_conflict` applies that collection's ordering rules. It takes the intervals in which
+        each value was present and the removals that found nothing, and returns a conflict or None.
+        """
         self._model = model
         self._find_conflict = find_conflict
 
@@ -158,6 +163,11 @@ class _CollectionPrefix:
     """
 
     def __init__(self, find_conflict: ConflictFinder, grouped: CollectionOps, end: int) -> None:
+        """Prepare to check a queue or stack's operations (`grouped`) up to event number `end`.
+
+        `find_conflict` applies the collection's ordering rules to the intervals in which each value
+        was present.
+        """
         self._find_conflict, self._elements, self._end = find_conflict, grouped.elements, end
         self._empty_takes = [op for op in grouped.empty_takes if op.ret <= end]
         self.indeterminate_takes = [
@@ -289,10 +299,10 @@ class _CollectionPrefix:
         return self.indeterminate_takes[resolving_count - 1].call + 1 if resolving_count else -1
 
     def last_return(self, conflict: IntervalConflict) -> int:
-        """Return the rank of the last return among a conflict's operations.
+        """Return the event number of the last return among a conflict's operations.
 
-        Cutting the history there relaxes none of the conflict's intervals, so that prefix is not
-        linearizable either, unless there are indeterminate takes.
+        The history up to that event is not linearizable either, unless it has removals with an
+        unknown outcome.
         """
         ranks = [
             rank

@@ -96,7 +96,11 @@ class CollectionOps(NamedTuple):
 
 
 def group_by_element(model: Any, ops: Sequence[Operation]) -> CollectionOps:
-    """Group a collection's operations by value. No value may be inserted twice."""
+    """Group a queue's or stack's operations by the value that they insert or remove.
+
+    `model` is a CollectionModel, which names the inserting operation. No value may be inserted
+    twice.
+    """
     elements: dict[Hashable, ElementOps] = {}
     empty_takes, indeterminate_takes = [], []
     for op in ops:

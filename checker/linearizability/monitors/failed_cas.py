@@ -199,10 +199,16 @@ def sweep(
 ) -> int:
     """Search for an order of a register's writes that explains every failed compare-and-set.
 
+    Args:
+        ops: The register's operations.
+        end: The number of the last event to consider.
+        blocks: The writes and their compare-and-set chains, from `check_zones`.
+        events: Scratch tables, which this function initializes.
+        budget: The maximum number of comparisons between candidate orders.
+
     Returns:
-        PLACED if there is one for the events up to number `end`; otherwise the event number at
-            which no order remains; or GAVE_UP after `budget` comparisons or MAX_CONFIGS candidate
-            orders.
+        PLACED if there is such an order; otherwise the event number at which no order remains; or
+            GAVE_UP if `budget` or MAX_CONFIGS is exceeded.
     """
     spans = _prepare_events(ops, end, blocks, events)
     epoch = _make_epoch(INITIAL_VALUE_ID, INITIAL_VALUE_ID, ops, blocks, events)
@@ -262,9 +268,10 @@ def sweep(
 def _make_epoch(
     value: int, head: int, ops: RegisterColumns, blocks: BlockTable, events: SweepEvents
 ) -> ValueEpoch:
-    """Collect the bounds on when the register held `value` into a ValueEpoch.
+    """Collect the bounds on when the register held the value with ID `value` into a ValueEpoch.
 
-    `head` is the written value that starts the compare-and-set chain that leads to `value`.
+    `head` is the written value that starts the compare-and-set chain that leads to `value`. The
+    bounds are looked up in the tables `ops`, `blocks` and `events`.
     """
     call = ops.call[blocks.writer[value]]  # meaningless, but unused, for the initial value
     return ValueEpoch(
@@ -412,6 +419,7 @@ def _must_move(
 
     The event is either a failed compare-and-set that expected `epoch.value` and was called at event
     `fail_call` or, if that is -1, a return by which `epoch.value` must have been written.
+    `consumed` stores the writes that each candidate has used.
     """
     for config in frontier:
         if fail_call >= 0:
@@ -432,8 +440,9 @@ def _add_start_moves(
 ) -> None:
     """Append to `moves` each way for `config` to have written `epoch.value` by event `now`.
 
-    `config` is one candidate order of a register's writes. It can stay as it is, advance along its
-    compare-and-set chain, or switch to another write.
+    `config` is one candidate order of a register's writes, and `consumed` stores the writes that it
+    has used. It can stay as it is, advance along its compare-and-set chain, or switch to another
+    write.
     """
     can_start = epoch.call < now and epoch.prior_call < now
     if epoch.block.head == config.epoch.block.head:
@@ -486,8 +495,12 @@ def _candidate_blocks(
 ) -> list[int]:
     """Return the IDs of values whose writes could overwrite the register by event `now`.
 
-    They come from the called writes in `ready` and `plain` that the candidate write order `config`
-    has not used yet.
+    Args:
+        config: A candidate order of the register's writes. Writes that it has used are excluded.
+        consumed: Stores the writes that each candidate order has used.
+        ready: Writes that have been called and whose value still matters.
+        plain: Indeterminate writes whose value no longer matters. At most one is returned.
+        now: The current event number.
     """
     current, is_last = config.epoch.block, config.epoch.successor < 0
     heads = [
@@ -527,7 +540,10 @@ def _update_ready_blocks(
 
 
 def _is_consumed(block: ValueBlock, config: SweepConfig, consumed: list[ValueBlock]) -> bool:
-    """Return whether the candidate write order `config` has already used the write `block`."""
+    """Return whether the candidate write order `config` has already used the write `block`.
+
+    The writes that it has used are `consumed[config.low:config.high]`.
+    """
     found = False
     for k in range(config.low, config.high):
         found |= consumed[k].head == block.head
@@ -564,7 +580,8 @@ def _insert_config(
 ) -> None:
     """Add the search state `new` to `frontier`, unless an existing one makes it redundant.
 
-    Existing states that `new` makes redundant are removed.
+    Existing states that `new` makes redundant are removed. `consumed` stores the writes that each
+    state has used, and `now` is the current event number.
     """
     for config in frontier:
         if _dominates(config, new, consumed, now):
@@ -579,7 +596,10 @@ def _insert_config(
 
 
 def _dominates(a: SweepConfig, b: SweepConfig, consumed: list[ValueBlock], now: int) -> bool:
-    """Return whether search state `a` allows every future that `b` does, making `b` redundant."""
+    """Return whether search state `a` allows every future that `b` does, making `b` redundant.
+
+    `consumed` stores the writes that each state has used, and `now` is the current event number.
+    """
     block_a, block_b = a.epoch.block, b.epoch.block
     used_a, used_b = (
         a.plain_used + (block_a.plain_after < now),

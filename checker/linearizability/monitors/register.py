@@ -180,6 +180,10 @@ class _RegisterPrefix:
     """
 
     def __init__(self, values: UniqueValueRegister, end: int) -> None:
+        """Check a register's history up to event number `end`, and keep the result to explain it.
+
+        `values` holds the register's operations, with integer IDs in place of values.
+        """
         ops, last, blocks, self._violation = _run_zone_check(values, end)
         call_count = bisect_right(ops.call, last)
         self._calls, rets, self._kind, self._old, self._new = (
@@ -403,10 +407,11 @@ class _RegisterPrefix:
     def _spurious_failure_conflict(
         self, failed: int, written_by: int, late: int | None
     ) -> RegisterConflict:
-        """Build the conflict for the failed compare-and-set `failed`.
+        """Build the conflict for a compare-and-set that failed although its value matched.
 
-        Its expected value was written by rank `written_by`, and stayed until operation `late` was
-        called. `late` is None if nothing could have replaced the value.
+        `failed` is its operation index. The expected value was written by event number
+        `written_by`, and stayed until the operation at index `late` was called. `late` is None if
+        nothing could have replaced the value.
         """
         old, early = self._old[failed], self._op_returning_at(written_by)
         writer = self._writer[old]
@@ -487,7 +492,8 @@ def _find_initial_cas(conflict: RegisterConflict, writer: dict[int, int]) -> int
 def _minimize(conflict: RegisterConflict, end: int) -> RegisterConflict:
     """Shrink a register conflict to a minimal set of operations with the same violation.
 
-    A conflict that depends on operations outside it is not shrunk.
+    Only events up to number `end` count. A conflict that depends on operations outside it is not
+    shrunk.
     """
     if not conflict.is_forced and conflict.kind != SPURIOUS_CAS_FAILURE:
         return conflict
@@ -523,7 +529,10 @@ def _add_source_writes(conflict: RegisterConflict) -> RegisterConflict | None:
 
 
 def _drop_unwritten(values: UniqueValueRegister, indices: list[int]) -> list[int]:
-    """Repeatedly drop the operations that saw a value that no remaining operation wrote."""
+    """Repeatedly drop the operations that saw a value that no remaining operation wrote.
+
+    `indices` and the result are indices into the register's operations, `values.ops`.
+    """
     while True:
         written = {INITIAL_VALUE_ID, *(values.new[i] for i in indices)}
         remaining = [
@@ -539,7 +548,8 @@ def _recheck_subset(
 ) -> RegisterConflict | None:
     """Return the same type of conflict among only the operations at `indices`, or None.
 
-    The smaller conflict must hold regardless of all other operations.
+    Only events up to number `end` count. The smaller conflict must hold regardless of all other
+    operations.
     """
     values = encode_unique_register(conflict.values.model, standalone_ops(conflict, end, indices))
     result = _RegisterPrefix(values, WHOLE_HISTORY).find_conflict() if values else None

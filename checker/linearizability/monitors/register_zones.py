@@ -137,8 +137,9 @@ def _mark_needed(
 ) -> ZoneViolation:
     """Mark in `blocks` each value that must have been written, given the completed operations.
 
-    This includes the expected value of each compare-and-set that took effect. Returns a violation
-    if such a value has no writer, or if a failed compare-and-set saw its expected value.
+    Only the first `call_count` operations, and returns up to event number `end`, count. The
+    expected value of each compare-and-set that took effect is marked too. Returns a violation if a
+    marked value has no writer, or if a failed compare-and-set saw its expected value.
     """
     call, ret, kind, old, new = ops
     state, min_ret, max_call = blocks.state, blocks.min_ret, blocks.max_call
@@ -169,7 +170,8 @@ def _link_chains(
 ) -> ZoneViolation:
     """Link each value to the compare-and-set that replaced it, and list where chains start.
 
-    The results go into `blocks`. Returns a violation if two compare-and-sets replaced the same
+    The results go into `blocks`. Only the first `call_count` operations count, which are those
+    called by event number `end`. Returns a violation if two compare-and-sets replaced the same
     value.
     """
     call, _, kind, old, new = ops
@@ -200,7 +202,7 @@ def _link_chains(
 
 
 def _check_within_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
-    """Check that each chain of compare-and-sets agrees with real-time order.
+    """Check that each chain of compare-and-sets agrees with real time up to event number `end`.
 
     Also records each chain's time bounds in `blocks`. Returns a violation if an operation returned
     before an earlier one in its chain was called, or if compare-and-sets form a cycle.
@@ -233,9 +235,9 @@ def _check_within_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> 
 def _check_between_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
     """Find two writes that real-time order requires each to come before the other.
 
-    Each write is grouped with the reads and compare-and-sets that depend on it. This is the zone
-    test of Gibbons and Korach; see the module docstring. The result's kind is NO_VIOLATION if there
-    is no such pair.
+    `blocks` groups each write with the reads and compare-and-sets that depend on it, up to event
+    number `end`. This is the zone test of Gibbons and Korach; see the module docstring. The
+    result's kind is NO_VIOLATION if there is no such pair.
     """
     zone, f, s = blocks.zone, blocks.start, blocks.end
     for i in range(len(zone)):

@@ -154,6 +154,11 @@ class GrowOnlySetLevels:
     """
 
     def __init__(self, ops: Sequence[Operation]) -> None:
+        """Index the operations on a set without removes, and sort its reads by size.
+
+        The first read that is impossible in itself, or contradicts another, is kept for
+        `check_prefix` to report.
+        """
         self._adds = {strict_key(op.value): op for op in ops if op.f == "add"}
         self._lookups = [op for op in ops if op.f == "contains" and op.is_certain]
         # sorted by size, which is the level
@@ -246,7 +251,10 @@ class GrowOnlySetLevels:
             last_called = max([last_called, *reads.get(level, ())], key=_CALL)
 
     def _order_witnesses(self, earlier: Operation, later: Operation, end: int) -> list[Operation]:
-        """Return the adds and the read, if any, that prove that `earlier` precedes `later`."""
+        """Return the adds and the read, if any, that prove that `earlier` precedes `later`.
+
+        Only reads that returned by event number `end` are used.
+        """
         if earlier.f == later.f == "read":
             missing = set(element_keys(later.result)) - set(element_keys(earlier.result))
             return [self._adds[next(iter(missing))]]

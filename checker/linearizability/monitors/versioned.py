@@ -129,6 +129,7 @@ class _VersionChain:
     """The operations of a prefix, grouped by version. Versions are the positions of `chain`."""
 
     def __init__(self, value: Any, version: int) -> None:
+        """Start the version history of a register whose initial `value` has number `version`."""
         self.chain = StateChain({}, {}, version)
         self._values: dict[int, Any] = {version: value}
         self._value_sources: dict[int, Operation] = {}  # the operation that revealed each value
@@ -287,9 +288,10 @@ def _end_deadline(start: int, failed_cas: Sequence[Operation]) -> int:
 
 
 def _prune_starts(starts: Sequence[int], failed_cas: Sequence[Operation]) -> list[int]:
-    """Filter the times at which a register version may start, dropping redundant ones.
+    """Filter the event numbers at which a register version may start, dropping redundant ones.
 
-    A later start is kept only if the `failed_cas` operations then allow the version to last longer.
+    `starts` is ascending, and `failed_cas` are the failed compare-and-sets that expected this
+    version. A later start is kept only if they then allow the version to last longer.
     """
     useful: list[int] = []
     for start in starts:

@@ -57,12 +57,15 @@ class SearchProgress:
         self._peak_step: tuple[SearchSteps, int] | None = None
 
     def record_reached(self, scan: SearchSteps, k: int) -> None:
-        """Record that a search has linearized the first `k` operations to return."""
+        """Record that a search has linearized the first `k` operations to return.
+
+        `scan` maps that count to a position in the key's history.
+        """
         if k > 0:
             self.proved_rank = max(self.proved_rank, scan.return_rank(k - 1))
 
     def record_explored(self, scan: SearchSteps, k: int, count: int) -> None:
-        """Record that a search tried `count` partial linearizations at the `k`-th return.
+        """Record that a search tried `count` partial linearizations at the `k`-th return in `scan`.
 
         The most expensive return is remembered for `hotspot_ops`.
         """
@@ -96,6 +99,7 @@ class MemoryMeter:
     """The number of configurations that the searches store, and its limit."""
 
     def __init__(self, limit_bytes: int) -> None:
+        """Create a meter that is full once stored search states take about `limit_bytes`."""
         self.limit = max(1, limit_bytes // BYTES_PER_CONFIG)
         self.used = 0
 
@@ -154,10 +158,10 @@ class EventScan:
     """
 
     def __init__(self, model: Model, ops: Sequence[Operation], *, prune: bool = True) -> None:
-        """Build the state table, and order the completed operations by return.
+        """Index one key's operations for a search that advances from one return to the next.
 
-        Indeterminate reads are dropped. With `prune`, so are indeterminate updates whose effect no
-        operation can observe.
+        Reads with an unknown outcome are dropped. With `prune`, so are updates with an unknown
+        outcome whose effect no operation can observe.
         """
         op_classes, class_of = classify_ops(ops)
         self.table = StateTable(model, op_classes)

@@ -48,10 +48,10 @@ def depth_first_search(scan: EventScan, progress: SearchProgress) -> ResumableSe
 def reachable_states_during(
     model: Model, ops: Sequence[Operation], last_op: Operation, max_slices: int
 ) -> list[Any] | None:
-    """Return a superset of the model states reachable while `last_op` is open.
+    """Return a superset of the model states that `ops` can reach while `last_op` is in progress.
 
-    The history must be non-linearizable. Returns None if this takes more than `max_slices` slices
-    of work.
+    `ops` must be non-linearizable. Returns None if the search visits more than `max_slices *
+    CONFIGS_PER_SLICE` partial linearizations.
     """
     scan = EventScan(model, ops, prune=False)
     first_step = sum(scan.ops[i].ret < last_op.call for i in scan.returns)

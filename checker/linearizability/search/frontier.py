@@ -110,6 +110,9 @@ def _split_frontier(
 ) -> tuple[Frontier, list[tuple[int, int, int, int]]]:
     """Split partial linearizations by whether they include the operation that returns next.
 
+    `view` identifies that operation, and `kind` says whether it is read-only (OBSERVER), an
+    overwrite (BLIND) or another UPDATE.
+
     Returns:
         Those that do, and those that must be extended, as `(state, done, good, used)` tuples (see
             `Frontier`). One in which the operation is a write that may have been overwritten
@@ -144,8 +147,16 @@ def _retire_bit(frontier: Frontier, bit: int) -> Frontier:
 def _insert_config(frontier: Frontier, key: tuple[int, int], good: int, used: int) -> bool:
     """Add a partial linearization to `frontier` unless another makes it redundant.
 
-    Returns whether it was added. An entry with the same `key` is better if it has all the `good`
-    bits and no additional `used` bits. Entries worse than the new one are removed.
+    Entries with the same `key` that the new one makes redundant are removed.
+
+    Args:
+        frontier: The partial linearizations found so far.
+        key: The model state ID, and the bit mask of finished updates.
+        good: The bit mask of operations that need no further step. More is better.
+        used: The bit mask of writes that have been used up. Fewer is better.
+
+    Returns:
+        Whether it was added.
     """
     pairs = frontier.get(key)
     if pairs is None:
@@ -202,7 +213,12 @@ class _StepMoves:
     """The operations that can be linearized at one step, and what each satisfies or enables."""
 
     def __init__(self, scan: EventScan, view: StepView) -> None:
-        """Precompute the blind writes that are worth trying at this step."""
+        """Precompute which of the overwrites in progress at one return are worth linearizing.
+
+        `view` lists the operations in progress, and `scan` supplies the model's transitions. An
+        overwrite qualifies if it is identical to the returning operation, or makes a read or
+        conditional update legal.
+        """
         table = scan.table
         self._next_state = table.next
         self._view = view
@@ -253,8 +269,15 @@ class _StepMoves:
     ) -> list[tuple[int, int, int, int, bool]]:
         """Return the ways to extend a partial linearization by one in-progress operation.
 
-        Each is a model state ID, the three operation masks (see `Frontier`), and a flag that says
-        whether the operation that returns next is now included.
+        Args:
+            state: The ID of its model state.
+            done: The bit mask of its finished updates.
+            good: The bit mask of its satisfied reads, and of writes that may have been overwritten.
+            used: The bit mask of the writes that it has used up.
+
+        Returns:
+            For each extension, the same four values and a flag that says whether the operation that
+                returns next is now included.
         """
         view, bit = self._view, self._view.bit
         seeks_observer = self._kind == OBSERVER

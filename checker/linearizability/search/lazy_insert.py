@@ -98,10 +98,10 @@ class LazyInsertScan(EventScan):
     """A scan over the takes and reads with known results, and the moves available at each step."""
 
     def __init__(self, model: Model, ops: Sequence[Operation]) -> None:
-        """Separate the puts from the scan, and count those called before each step.
+        """Index the operations on a queue, stack or list for `lazy_insert_search`.
 
-        Only takes and reads with known results become steps. Puts and indeterminate takes are kept
-        in separate lists, so that the search can apply them when a step needs them.
+        The search orders only removals and reads with known results. Insertions and indeterminate
+        removals are kept in separate lists, and are applied when a result requires them.
         """
         self._model_type = type(model)
         put = PUT_OPERATIONS[self._model_type]
@@ -176,9 +176,10 @@ class LazyInsertScan(EventScan):
     def _take_choices(
         self, config: LazyInsertConfig, value: Hashable, t: int
     ) -> Iterator[_TakeResult]:
-        """Yield the outcomes of removing `value` at event `t` or later, one per useful insertion.
+        """Yield the outcomes of removing `value` from the search state `config`, at or after `t`.
 
-        Each is `(time, insertions still unplaced, indeterminate removals used)`.
+        `t` is an event number. There is one outcome per candidate insertion of the value, as
+        `(time, insertions still unplaced, indeterminate removals used)`.
 
         Of two insertions of the value, the one that ends first is preferred. The other is only
         tried if it was called earlier, and so saves time or has fewer elements ahead of it. A stack
@@ -252,8 +253,12 @@ class LazyInsertScan(EventScan):
     ) -> LazyInsertConfig:
         """Build a search state, skipping from the `k`-th return past those already linearized.
 
-        `done` is the bit mask of linearized operations. Insertions called during the skipped part
-        are added to `pending`.
+        Args:
+            k: The index of the next return.
+            done: The bit mask of the linearized operations that are still in progress.
+            pending: The insertions not yet placed. Those called during the skipped part are added.
+            used: The number of indeterminate removals used so far.
+            prefix: For a list, the elements placed so far.
         """
         start_step, last = k, len(self.returns)
         while k < last and done & (bit := self.bits[self.returns[k]]):

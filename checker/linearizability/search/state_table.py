@@ -35,6 +35,11 @@ class TransitionCache:
     """A memoized transition function of a model. States are numbered in order of discovery."""
 
     def __init__(self, model: Model, classes: Sequence[OpClass]) -> None:
+        """Create an empty cache of `model`'s transitions.
+
+        `classes` lists the distinct `(f, argument, result)` tuples, which are later identified by
+        index.
+        """
         self._model = model
         self.classes = list(classes)  # `classes` may build its items on every access.
         self.states: list[Any] = []
@@ -70,6 +75,12 @@ class StateTable(TransitionCache):
     """
 
     def __init__(self, model: Model, classes: Sequence[OpClass]) -> None:
+        """Create a transition table whose state 0 is the model's initial state.
+
+        `classes` lists the distinct `(f, argument, result)` tuples. Each is classified as
+        read-only, overwrite or other update. If the model does not define `kind`, this explores its
+        states.
+        """
         super().__init__(model, classes)
         self.intern_state(model.initial())
         if model.overrides(Model.kind):

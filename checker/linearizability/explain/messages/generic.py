@@ -81,10 +81,17 @@ def explain_counterexample(
     related_op: Operation | None,
     states: Sequence[Any],
 ) -> ViolationExplanation:
-    """Explain a counterexample that ends with `last_op`.
+    """Build the message and plot edges for a counterexample that ends with `last_op`.
 
-    `related_op` is an operation with the same result, or the transaction that `last_op` read from,
-    if any. `states` are the states in which `last_op` could have found the object.
+    Args:
+        history: The full history, used to describe operations.
+        model: The model that the operations violate.
+        prefix: All of the key's operations up to the return of `last_op`.
+        example: The counterexample.
+        last_op: The operation whose return revealed the violation.
+        related_op: An operation with the same result, or the transaction that `last_op` read from,
+            if any.
+        states: The states in which `last_op` could have found the object; empty if unknown.
     """
     required = example.required_ops
     predecessor = max(
@@ -195,9 +202,10 @@ def _describe_self_contradiction(op: Operation) -> str:
 def _unique_write_read_edges(
     model: Model, prefix: Sequence[Operation], shown_ops: Sequence[Operation]
 ) -> tuple[DependencyEdge, ...]:
-    """Return an edge to each shown read from the only operation that wrote its value.
+    """Return a plot edge to each read in `shown_ops` from the only operation that wrote its value.
 
-    Reads of the initial value, and writers that are not shown, get no edge.
+    Writers are looked up in `prefix`, the key's history up to the violation. Reads of the initial
+    value, and writers outside `shown_ops`, get no edge.
     """
     edges = []
     for read in shown_ops:
@@ -227,7 +235,8 @@ def find_duplicate_result(
 ) -> Operation | None:
     """Find another operation that returned the same fencing token or counter value as `last_op`.
 
-    Counter values are compared only if all increments are positive.
+    `prefix` is the key's history up to the return of `last_op`. Counter values are compared only if
+    all increments are positive. Returns None if there is no such operation.
     """
     if (
         isinstance(model, FencedLockModel)
@@ -254,10 +263,11 @@ def find_duplicate_result(
 def find_source_txn(
     model: Model, prefix: Sequence[Operation], example: Counterexample, last_op: Operation
 ) -> Operation | None:
-    """Find a transaction outside the counterexample that would explain the result of `last_op`.
+    """Find a transaction in `prefix` whose writes would explain the result of `last_op`.
 
-    It is added so that the reader can see where the result came from. Returns None if the start
-    state explains the result, or if no single transaction outside the counterexample does.
+    `prefix` is the key's history up to the violation. The caller adds the transaction to the
+    counterexample `example`, to show where the result came from. Returns None if the start state
+    explains the result, or if no single transaction outside `example` does.
     """
     if last_op.f != "txn" or _is_legal_in_any(model, example.start_states, last_op):
         return None
@@ -274,7 +284,11 @@ def find_source_txn(
 def source_edges(
     model: Model, example: Counterexample, source: Operation | None, last_op: Operation
 ) -> tuple[DependencyEdge, ...]:
-    """Return a write-read edge from `source` to `last_op`, and one back if each saw the other."""
+    """Return a plot edge stating that the transaction `last_op` read from the transaction `source`.
+
+    A reverse edge is added if, from a start state of `example`, `source` could also have read from
+    `last_op`. There are no edges if `source` is None.
+    """
     if source is None:
         return ()
     edges = [DependencyEdge(source.op_id, last_op.op_id, "wr", "")]
@@ -308,10 +322,10 @@ def describe_illegal_op(model: Model, state: Any, op: Operation) -> str:
             return f"was rejected, but {fact}, which is what it expected"
         return f"was rejected after seeing {formatting.format_value(response)}, but {fact}"
     if f == "cas" and isinstance(argument, tuple) and len(argument) == 2:
-        return f"it compares with {formatting.format_value(argument[0])}, but {fact}"
+        return f"compares with {formatting.format_value(argument[0])}, but {fact}"
     next_state = None if result is UNKNOWN else step_ignoring_result(model, state, f, value)
     if next_state is None:
-        return f"not possible: {fact}"
+        return f"is not possible, because {fact}"
     if type(next_state) in (int, float) and not strict_equal(next_state, state):
         fact += f" and would be {model.format_state(next_state)}"
     return f"returned {formatting.format_value(response)}, but {fact}"

@@ -255,6 +255,7 @@ class _RegisterConflictExplainer:
     """
 
     def __init__(self, history: History, conflict: RegisterConflict, last_op: Operation) -> None:
+        """Prepare to explain `conflict`, which became evident when `last_op` returned."""
         self._history, self._conflict, self._last_op = history, conflict, last_op
         self._register: UniqueValueRegister = conflict.values
         self._involved = [*conflict.witnesses, *conflict.ops]
@@ -315,7 +316,11 @@ class _RegisterConflictExplainer:
         return next((i for i, new in enumerate(self._register.new) if new == value_id), None)
 
     def _unwritten_suffix(self, wanted: Any, already_stated: bool) -> str:
-        """Return a suffix stating that no other operation wrote the value `wanted`."""
+        """Return a message suffix stating that no other operation wrote the value `wanted`.
+
+        If the message covers that (`already_stated`), the suffix usually only points out a
+        similar value, or is empty.
+        """
         op_id, call = self._last_op.op_id, phrases.get_call(self._history, self._last_op.op_id)
         if call.is_failed and phrases.writes_value(call, wanted):
             return ", which no other operation tried to write"

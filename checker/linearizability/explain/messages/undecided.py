@@ -55,7 +55,10 @@ def summarize_undecided_key(
 def format_undecided(
     reason: str, history: History, key_count: int, undecided_keys: Sequence[UndecidedKey]
 ) -> str:
-    """Describe in one sentence why the check stopped, and its progress on the keys."""
+    """Describe in one sentence why the check stopped, and how far it got on each undecided key.
+
+    `reason` names the limit that was reached. `key_count` includes the keys that were decided.
+    """
     decided_count = key_count - len(undecided_keys)
     if key_count == 1:
         progress = _format_progress(history, undecided_keys[0])

@@ -68,8 +68,10 @@ def beam_search(
 ) -> ResumableSearch:
     """Decide linearizability by alternately seeking a linearization and a proof that none exists.
 
-    Periodically yields its memory use. Returns None if the history is linearizable, and otherwise
-    the event number of a return that no linearization gets past, not necessarily the first.
+    `steps` holds one key's operations and transitions as arrays. The generator periodically yields
+    its memory use, which `meter` limits, and updates `progress`. It returns None if the history is
+    linearizable, and otherwise the event number of a return that no linearization gets past, not
+    necessarily the first.
     """
     dfs = None
     if steps.tables.bits <= depth_first.MAX_OPEN_OPS:
@@ -94,6 +96,11 @@ class _BeamSearch:
     def __init__(
         self, model: Model, steps: TabulatedSteps, meter: MemoryMeter, progress: SearchProgress
     ) -> None:
+        """Prepare a beam search over one key, whose operations and transitions are in `steps`.
+
+        `meter` limits its memory, and `progress` records how much of the history it proves
+        linearizable.
+        """
         self._model, self._steps = model, steps
         self._meter, self._progress, self._pacer = meter, progress, SearchPacer(meter)
         self._search = NativeFrontierSearch(steps.tables)

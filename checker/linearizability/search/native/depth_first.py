@@ -127,6 +127,7 @@ class NativeDepthFirstSearch:
     """A resumable depth-first search over a key with at most MAX_OPEN_OPS open operations."""
 
     def __init__(self, tables: SearchTables) -> None:
+        """Prepare a search from the start of a key's history, given as arrays in `tables`."""
         self._tables = tables
         self._workspace = make_workspace(tables)
         self._regs = self._workspace.regs
@@ -176,7 +177,10 @@ class NativeDepthFirstSearch:
         return [self._make_checkpoint(saved[firsts[i]]) for i in reversed(indices)]
 
     def _make_checkpoint(self, choice: Any) -> FrontierCheckpoint:
-        """Convert a saved branching point to a checkpoint from which a beam search can resume."""
+        """Convert a saved branching point to a checkpoint from which a beam search can resume.
+
+        `choice` is a row of `DepthFirstWorkspace.choices`.
+        """
         k, state, linearized, settled = map(int, choice[:TRIED])
         tables = self._tables
         done = good = used = 0
@@ -203,9 +207,14 @@ def _lowest_set_bit(bits: Any) -> Any:
 
 
 def _mark_visited(visited: Any, k: int, state: int, linearized: Any, settled: Any) -> Any:
-    """Record a search state in the `visited` cache, and return whether it was new.
+    """Record a search state in the hash table `visited`, and return whether it was new.
 
-    The cache is a fixed-size hash table, so an evicted state counts as new again.
+    Args:
+        visited: A fixed-size uint64 array. An evicted state counts as new again.
+        k: The index of the next return.
+        state: The ID of the model state.
+        linearized: The bit mask of the in-progress operations that have taken effect.
+        settled: The bit mask of the in-progress writes that may have been overwritten unobserved.
     """
     packed = np.uint64(k + 1) | np.uint64(state) << _STATE_SHIFT
     h = (packed ^ linearized * HASH_GOLDEN ^ (settled + ONE) * HASH_MIX) * HASH_GOLDEN
@@ -259,11 +268,22 @@ def _choose_next_op(
     tried: Any,
     returning_slot: int,
 ) -> Any:
-    """Choose the best operation to linearize next, from the bit mask `pending` minus `tried`.
+    """Choose the best operation to linearize next in a depth-first search.
 
-    Returns `score << 6 | bit position`, or -1 if no operation is useful. The score rewards
-    satisfying reads and the operation that returns next, whose bit position is `returning_slot`.
-    Ties go to the operation that returns first.
+    The score rewards satisfying reads and the operation that returns next. Ties go to the operation
+    that returns first. An overwrite that scores nothing is never chosen.
+
+    Args:
+        tables: The key's operations and transitions.
+        ws: The search's arrays.
+        state: The ID of the current model state.
+        pending: The bit mask of the in-progress operations that are not linearized yet.
+        settled: The bit mask of the writes that may have been overwritten unobserved.
+        tried: The bit mask of the operations already tried from this point.
+        returning_slot: The bit position of the operation that returns next.
+
+    Returns:
+        `score << 6 | bit position`, or -1 if there is no candidate.
     """
     observers, blinds = ws.bits[OBSERVERS] & pending, ws.bits[BLIND_WRITES] & pending
     returning_bit = ONE << np.uint64(returning_slot)

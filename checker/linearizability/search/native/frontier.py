@@ -138,6 +138,7 @@ class SearchPacer:
     """Divides a search's work into slices, and tracks how much memory it may use."""
 
     def __init__(self, meter: MemoryMeter) -> None:
+        """Start the first time slice of a search whose memory is limited by `meter`."""
         self.work_left = CONFIGS_PER_SLICE  # in the current slice
         self._meter, self._used = meter, 0
 
@@ -162,6 +163,7 @@ class NativeFrontierSearch:
     """A resumable frontier search over one key, which can be restarted from checkpoints."""
 
     def __init__(self, tables: SearchTables) -> None:
+        """Prepare a search from the start of a key's history, given as arrays in `tables`."""
         self.step_count = len(tables.returns)
         self.work = 0  # configurations explored by the last `advance`
         self._tables = tables
@@ -257,8 +259,17 @@ class NativeFrontierSearch:
     ) -> int:
         """Run `frontier_kernel` for up to `limit` units of work, growing its arrays as needed.
 
-        Returns the kernel's status: DONE, EXHAUSTED, PAUSED, or FULL if growing would exceed
-        `max_bytes`.
+        Args:
+            limit: The work limit, roughly in partial linearizations explored.
+            until: The index of the return at which to stop.
+            max_rows: The maximum number of partial linearizations kept after each return.
+            mode: Whether any excess is dropped (TRUNCATE) or merged (MERGE).
+            max_bytes: The memory limit for the arrays.
+            interval: The number of returns between checkpoints, or 0 for none.
+
+        Returns:
+            DONE on reaching `until`, EXHAUSTED if no linearization is left, PAUSED at `limit`, or
+                FULL if growing would exceed `max_bytes`.
         """
         while True:
             status: int = compile_kernel(frontier_kernel)(
@@ -279,9 +290,17 @@ class NativeFrontierSearch:
     ) -> Generator[int, None, int]:
         """Search up to return number `until`, yielding periodically, and return the final status.
 
-        The status is DONE, EXHAUSTED (no linearization is left), FULL (out of memory) or PAUSED
-        (`budget` is spent). Partial linearizations beyond `max_rows` are dropped or merged,
-        according to `mode`. A checkpoint is saved every `interval` returns, unless that is 0.
+        Args:
+            until: The index of the return at which to stop.
+            max_rows: The maximum number of partial linearizations kept after each return.
+            mode: Whether any excess is dropped (TRUNCATE) or merged (MERGE).
+            pacer: Decides when to yield, and limits memory.
+            budget: The work limit, roughly in partial linearizations explored.
+            interval: The number of returns between checkpoints, or 0 for none.
+
+        Returns:
+            DONE, EXHAUSTED (no linearization is left), FULL (out of memory) or PAUSED (`budget` is
+                spent).
         """
         self.work = self._regs[CHECKPOINTS] = 0
         status = PAUSED
@@ -489,9 +508,11 @@ def _toggle_masks(op: Any, tables: SearchTables, masks: Any) -> Any:
 def _open_op(
     op: Any, regs: Any, tables: SearchTables, masks: Any, groups: Any, active: Any, slots: Any
 ) -> None:
-    """Register the newly called operation `op` as in progress in the search's arrays.
+    """Register the newly called operation with index `op` as in progress.
 
-    It is added to `masks`, and to the linked list of identical operations, in return order.
+    It is added to `masks`, and to the linked list of identical operations, in return order. `regs`,
+    `masks`, `groups`, `active` and `slots` are arrays of the search's FrontierWorkspace, and are
+    updated in place.
     """
     group = _toggle_masks(op, tables, masks)
     if group < 0:
@@ -516,9 +537,10 @@ def _open_op(
 def _close_op(
     op: Any, regs: Any, tables: SearchTables, masks: Any, groups: Any, active: Any, slots: Any
 ) -> None:
-    """Unregister the returned operation `op` from the search's arrays of in-progress operations.
+    """Unregister the operation with index `op`, which has returned and is no longer in progress.
 
-    It must be the first in its linked list of identical operations.
+    It must be the first in its linked list of identical operations. `regs`, `masks`, `groups`,
+    `active` and `slots` are arrays of the search's FrontierWorkspace, and are updated in place.
     """
     group = _toggle_masks(op, tables, masks)
     if group < 0:
@@ -534,7 +556,8 @@ def _close_op(
 def _satisfy_observer(slot: int, configs: Any, rows: int, masks: Any) -> None:
     """Mark a newly called read as done in each partial linearization whose state it matches.
 
-    `slot` is the read's bit position, and `configs[:rows]` are the partial linearizations.
+    `slot` is the read's bit position, and `configs[:rows]` are the partial linearizations. `masks`
+    says which in-progress operations are legal in each state.
     """
     word, bit = slot >> 6, ONE << np.uint64(slot & 63)
     for j in range(rows):
@@ -567,6 +590,10 @@ def _begin_step(
 
     Those that include the returning operation go to `kept`, and the others go to `queue` to be
     extended. One in which it is a write that may have been overwritten unobserved goes to both.
+
+    Each row has three bit masks. `field` selects the one that marks the returning operation as
+    linearized, and `word` and `bit` locate the operation in it. The other arguments are the
+    FrontierWorkspace arrays of the same names.
     """
     width = masks.shape[2]
     regs[GENERATION] += 1
@@ -586,7 +613,8 @@ def _begin_step(
 def _enqueue(regs: Any, queue: Any, heap: Any, masks: Any) -> None:
     """Schedule the newest partial linearization in `queue` for expansion, via `heap`.
 
-    Those with more satisfied reads come first, and then those that have consumed fewer writes.
+    Those with more satisfied reads come first, and then those that have consumed fewer writes. All
+    arguments are the FrontierWorkspace arrays of the same names.
     """
     j, priority, width = regs[QUEUED], _PRIORITY_OFFSET, masks.shape[2]
     for w in range(width):
@@ -612,6 +640,7 @@ def _can_update(state: Any, configs: Any, j: int, masks: Any) -> bool:
     """Return whether the partial linearization `configs[j]` can apply an update in `state`.
 
     Only in-progress conditional updates, such as compare-and-sets, that it has not used yet count.
+    `state` is a state ID, and `masks` says which in-progress operations are legal in each state.
     """
     width = masks.shape[2]
     for w in range(width):
@@ -621,9 +650,10 @@ def _can_update(state: Any, configs: Any, j: int, masks: Any) -> bool:
 
 
 def _is_useful(state: Any, configs: Any, j: int, masks: Any) -> bool:
-    """Return whether overwriting with `state` helps the partial linearization `configs[j]`.
+    """Return whether an overwrite would make a waiting read or conditional update legal.
 
-    It helps if it makes a waiting read or conditional update legal.
+    `state` is the ID of the state after the overwrite, and `configs[j]` is the partial
+    linearization to extend. `masks` says which in-progress operations are legal in each state.
     """
     width = masks.shape[2]
     for w in range(width):
@@ -650,11 +680,13 @@ def _end_step(
     regs: Any, field: int, word: int, bit: Any, max_rows: int, mode: int, counts: Any, front: Any,
     kept: Any, heads: Any,
 ) -> None:  # fmt: skip
-    """Finish processing a return: copy the surviving partial linearizations to `front`.
+    """Finish processing a return: copy the surviving partial linearizations from `kept` to `front`.
 
-    They come from `kept`. Any beyond `max_rows` are dropped or merged, according to `mode`. The
-    returned operation's bit is cleared for reuse. Rows can only differ in that bit if it is an
-    optional or overwritten write, so only then is redundancy checked again.
+    Any beyond `max_rows` are dropped or merged, according to `mode`. The returned operation's bit,
+    located by `word` and `bit`, is cleared for reuse. `field` says which of a row's three masks
+    marked it; only for an optional or overwritten write (2) can rows become redundant, so only then
+    are they compared again. `regs`, `counts` and `heads` are the search's scalar variables, scratch
+    histogram and hash table.
     """
     regs[GENERATION] += 1
     rows: Any = np.int64(0)  # With a literal, Numba would compile each callee a second time.
@@ -683,9 +715,10 @@ def _end_step(
 
 
 def _keep_best_rows(configs: Any, rows: int, max_rows: int, counts: Any) -> Any:
-    """Move the `max_rows` most promising partial linearizations to the start of `configs`.
+    """Move the `max_rows` most promising of `configs[:rows]` to the start of that array.
 
-    Returns their count. `counts` is scratch space for a histogram of scores.
+    Each row is a partial linearization. Returns the number kept. `counts` is scratch space for a
+    histogram of scores.
     """
     for score in range(len(counts)):
         counts[score] = 0
@@ -720,9 +753,11 @@ def _score_row(configs: Any, j: int) -> Any:
 
 
 def _save_checkpoint(regs: Any, configs: Any, saved_info: Any, saved_rows: Any) -> None:
-    """Copy the current partial linearizations to `saved_rows`, for later backtracking.
+    """Copy the current partial linearizations, `configs`, to `saved_rows` for later backtracking.
 
-    Does nothing if they do not fit, or if a checkpoint for the current return exists already.
+    `regs` holds the search's scalar variables, and `saved_info` receives the return index, row
+    count and lossy flag. Does nothing if the rows do not fit, or if a checkpoint for the current
+    return exists already.
     """
     n, rows = regs[CHECKPOINTS], regs[FRONT]
     if (

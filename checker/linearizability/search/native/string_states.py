@@ -135,7 +135,10 @@ def string_table_kernel(
 
 
 def _string_span(offsets: Any, code: int) -> tuple[int, int]:
-    """Return the start and end offsets of the string with the given value code."""
+    """Return the start and end offsets, in the packed string buffer, of the value with `code`.
+
+    `offsets` has the start offset of each string in that buffer.
+    """
     index = ABSENT - 1 - code
     return offsets[index], offsets[index + 1] - 1
 
@@ -152,7 +155,11 @@ def _bytes_equal(chars: Any, a: int, b: int, size: int) -> bool:
 
 
 def _find_state(chars: Any, spans: Any, n: int, begin: int, end: int) -> int:
-    """Return the state among the first `n` whose string is `chars[begin:end]`, or else `n`."""
+    """Return the ID of the state whose string is `chars[begin:end]`, or `n` if there is none.
+
+    `spans` has the start and end, in the byte array `chars`, of the strings of the `n` known
+    states.
+    """
     for state in range(n):
         is_as_long = spans[state, 1] - spans[state, 0] == end - begin
         if is_as_long and _bytes_equal(chars, spans[state, 0], begin, end - begin):
@@ -161,7 +168,11 @@ def _find_state(chars: Any, spans: Any, n: int, begin: int, end: int) -> int:
 
 
 def _add_state(spans: Any, table: Any, state: int, begin: int, end: int) -> None:
-    """Assign the string at `begin:end` to `state`, with all its transitions leading to MERGED."""
+    """Initialize state ID `state` for the string at offsets `begin:end` of the string buffer.
+
+    The offsets are stored in `spans`. Its row in the transition `table` leads to MERGED, the state
+    for all strings that no operation tells apart.
+    """
     spans[state, 0], spans[state, 1] = begin, end
     for c in range(table.shape[1]):
         table[state, c] = MERGED
@@ -170,7 +181,8 @@ def _add_state(spans: Any, table: Any, state: int, begin: int, end: int) -> None
 def _intern_state(chars: Any, spans: Any, table: Any, n: int, begin: int, end: int) -> int:
     """Return the state ID of the string `chars[begin:end]`, adding it as state `n` if it is new.
 
-    If the transition table is full, returns the last state ID.
+    `spans` locates the string of each of the `n` known states, and `table` has their transitions.
+    If those arrays are full, the last state ID is returned.
     """
     state = min(_find_state(chars, spans, n, begin, end), len(spans) - 1)
     if state == n:
@@ -179,7 +191,11 @@ def _intern_state(chars: Any, spans: Any, table: Any, n: int, begin: int, end: i
 
 
 def _state_for_value(chars: Any, offsets: Any, spans: Any, n: int, code: int) -> int:
-    """Return the state after writing the value `code`, or ILLEGAL unless it is a string or null."""
+    """Return the ID of a string key's state after writing the value with the integer `code`.
+
+    The result is ILLEGAL unless the value is a string or null. The byte array `chars` holds all
+    strings; `offsets` locates them by code, and `spans` by state ID for the `n` known states.
+    """
     if code == NULL or code >= ABSENT:
         return EMPTY if code == NULL else ILLEGAL
     begin, end = _string_span(offsets, code)

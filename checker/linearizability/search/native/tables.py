@@ -70,6 +70,10 @@ class TabulatedSteps:
     """A key's `SearchTables`, with the mapping from their steps back to the history."""
 
     def __init__(self, states: StateArrays, ops: OperationTable) -> None:
+        """Lay out one key's operations as arrays for the compiled searches.
+
+        `states` is the model's transition table for those operations.
+        """
         call, ret, ranks = ops.dense_ranks()
         columns = as_array(call), as_array(ret), as_array(ops.columns[2], "int32")
         self.tables, self._kept = compile_kernel(layout_kernel)(*columns, len(ranks), states)
@@ -99,7 +103,8 @@ def tabulate_steps(
 ) -> TabulatedSteps | None:
     """Convert a key's operations and transitions to arrays for the compiled searches.
 
-    Returns None if the object has too many states.
+    Returns None if the object has too many states, or if computing the transitions would take more
+    than `max_model_calls` calls to the model.
     """
     states = build_state_table(model, ops, max_model_calls)
     return None if states is None else TabulatedSteps(states, ops)
@@ -171,8 +176,15 @@ def layout_kernel(
 ) -> tuple[SearchTables, Any]:
     """Build a key's `SearchTables`, dropping operations that cannot affect the verdict.
 
-    All return ranks must be below `event_count`, or FOREVER. Returns the tables, and the original
-    index of each operation in them.
+    Args:
+        call: For each operation, the event number of its call.
+        ret: For each operation, the event number of its return, or FOREVER.
+        class_of: For each operation, its column in the transition table.
+        event_count: An exclusive upper bound on the event numbers.
+        states: The transition table.
+
+    Returns:
+        The tables, and the original index of each operation in them.
     """
     kinds, size = states.kinds, len(call)
     completed, indeterminate = np.zeros(len(kinds), np.int32), np.zeros(len(kinds), np.int32)

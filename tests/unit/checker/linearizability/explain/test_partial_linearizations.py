@@ -70,11 +70,12 @@ def test_long_read_lists_every_position_where_it_is_illegal() -> None:
 @pytest.mark.parametrize(
     ("model", "rows", "reason"),
     [
-        (MutexModel, [("acquire", None), ("acquire", None)], "not possible: the lock is held"),
+        (MutexModel, [("acquire", None), ("acquire", None)],
+         "is not possible, because the lock is held"),
         (KvAppendModel, [("put", "a"), ("append", "b"), ("get", "a")],
          'returned "a", but the value is "ab"'),
         (CasRegisterModel, [("write", 1), ("cas", [2, 3])],
-         "it compares with 2, but the value is 1"),
+         "compares with 2, but the value is 1"),
     ],
 )  # fmt: skip
 def test_rejection_reason_is_model_specific(model: Any, rows: list[Any], reason: str) -> None:
@@ -169,7 +170,7 @@ def sequential_history(*rows: Any) -> History:
     ("name", "rows", "reason"),
     [
         ("versioned-register", [("write", 4, 1), ("cas", [2, 5], 2)],
-         "it compares with 2, but the value is 4 at version 1"),
+         "compares with 2, but the value is 4 at version 1"),
         ("multi-register",
          [("write", 4, 4, 0, "x"), ("txn", [["r", "x", None]], [["r", "x", 5]])],
          'returned [["r", "x", 5]], but the keys are {"x" = 4}'),
@@ -188,14 +189,14 @@ def sequential_history(*rows: Any) -> History:
         ("unique-ids", [("generate", None, 7), ("generate", None, 7)],
          "returned 7, but the ids are given out: 7"),
         ("owner-mutex", [("acquire", None), ("release", None)],
-         "not possible: the lock is held by 0"),
+         "is not possible, because the lock is held by 0"),
         ("fenced-lock", [("acquire", None, 3, 0), ("release", None, None, 0),
                          ("acquire", None, 2, 1)],
          "returned 2, but the lock is free, after token 3"),
         ("leased-lock", [("acquire", None, 3, 0), ("acquire", None, 3, 1)],
          "returned 3, but the lock is held by 0, after token 3"),
         ("semaphore", [("acquire", None), ("acquire", None)],
-         "not possible: the number of permits taken is 1"),
+         "is not possible, because the number of permits taken is 1"),
     ],
 )  # fmt: skip
 def test_every_model_describes_its_state_and_rejection_reason(
@@ -213,7 +214,7 @@ def test_reentrant_lock_reports_hold_count() -> None:
         "reentrant-mutex",
     )
     assert [partial.illegal_next_ops[0].reason for partial in partials] == [
-        "not possible: the lock is held by 0, 2 times"
+        "is not possible, because the lock is held by 0, 2 times"
     ]
 
 
