@@ -151,11 +151,7 @@ def run_catching_errors(runnable: Plan | BuiltPlan, options: RunOptions) -> RunR
         if run_dir is not None:
             with suppress(UserError):
                 outcome = replace(outcome, ops=len(load_run(run_dir).history.calls))
-        if log_path:
-            outcome = replace(
-                outcome,
-                notes=(RunNote(NoteCode.TRACEBACK_SAVED, f"the traceback is in {log_path}"),),
-            )
+        outcome = replace(outcome, notes=_point_to_log(info, log_path))
         # Save the plan of a new failure, so that later campaigns can retry it.
         if run_dir is None and outcome.signature not in known_signatures:
             with suppress(UserError):
@@ -166,6 +162,18 @@ def run_catching_errors(runnable: Plan | BuiltPlan, options: RunOptions) -> RunR
             if outcome.signature not in known_signatures:
                 _write_failure_report(run_dir, plan, outcome)
         return outcome
+
+
+def _point_to_log(error: ErrorInfo, traceback_path: Path | None) -> tuple[RunNote, ...]:
+    """Return a note that names the log file that explains an error, if there is such a file.
+
+    If another program failed, Weaklink's own traceback in `traceback_path` does not say why.
+    """
+    if program_log := error.fields.get("log_path"):
+        return (RunNote(NoteCode.TRACEBACK_SAVED, f"the program's full log is in {program_log}"),)
+    if traceback_path is None or "log_tail" in error.fields:
+        return ()
+    return (RunNote(NoteCode.TRACEBACK_SAVED, f"the traceback is in {traceback_path}"),)
 
 
 def _write_failure_report(run_dir: Path, plan: Plan, outcome: RunResult) -> None:

@@ -30,12 +30,18 @@ from weaklink.harness.report.warnings import (
     describe_seeded_bugs,
     explain_outcome,
     has_invariant_violation,
-    order_invariants_first,
+    order_failures_first,
 )
 from weaklink.harness.runner.plan_info import describe_system
 from weaklink.harness.runner.repro_command import executable_name, format_replay_command
+from weaklink.harness.store.error_findings import find_crash_cause
 from weaklink.harness.store.run_directory import FAILURE_REPORT_FILE, find_first_plot
-from weaklink.harness.store.run_result import CheckOutcome, RunResult, capitalize_sentence
+from weaklink.harness.store.run_result import (
+    CheckOutcome,
+    RunResult,
+    append_cause,
+    capitalize_sentence,
+)
 
 # These checks are listed even if they are valid, because they are the purpose of the run.
 CONSISTENCY_CHECKS = frozenset({"linearizable", "zookeeper", "transactions", "bounded-staleness"})
@@ -119,12 +125,26 @@ def format_rows(rows: Mapping[str, Sequence[str]]) -> list[str]:
 
 def _format_error(error: ErrorInfo, *, has_verdicts: bool) -> list[str]:
     """Format the error that ended a run, with a debugging hint if no check reached a verdict."""
-    lines = f"{error} [{error.code}]".split("\n")
+    lines = _split_message(str(error), find_crash_cause(error.fields))
+    lines[0] += f" [{error.code}]"
     if has_verdicts:
         return lines
     is_worker_lost = error.code in (ErrorCode.WORKER_TIMEOUT, ErrorCode.WORKER_CRASHED)
     flags = "--jobs 1 -v" if is_worker_lost else "-v"
     return [*lines, f"No verdict was reached. To investigate, run the same seed with {flags}."]
+
+
+def _split_message(message: str, crash_cause: str) -> list[str]:
+    """Split a message into printable lines, keeping the indentation of quoted log lines.
+
+    If there is a `crash_cause`, the first line is the message's first clause and that cause.
+    """
+    first, *rest = strip_control_chars(message).strip().split("\n")
+    lines = [sanitize_line(first)]
+    if crash_cause:
+        clause, _, remainder = lines[0].partition("; ")
+        lines = [sanitize_line(append_cause(clause, crash_cause)), remainder]
+    return [line.rstrip() for line in (*lines, *rest) if line.strip()] or [""]
 
 
 def _uses_variables(plan: Plan) -> bool:
@@ -141,7 +161,7 @@ def format_checks(results: Mapping[str, CheckOutcome]) -> list[str]:
     """
     rows = {
         sanitize_line(name): _describe_check(name, check, results)
-        for name, check in order_invariants_first(results).items()
+        for name, check in order_failures_first(results).items()
         if name in CONSISTENCY_CHECKS
         or "statement" in check.data
         or not check.verdict == check.expected == Verdict.VALID
@@ -187,6 +207,8 @@ def _list_reasons(check: CheckOutcome, results: Mapping[str, CheckOutcome]) -> l
     headline = sanitize_line(check.summary)
     if check.anomalies:  # The report has the full descriptions.
         return [headline or sanitize_line(check.anomalies[0])]
+    if check.crash_cause or any("log_tail" in finding.details for finding in check.findings):
+        return _split_message(explain_outcome(check, results), check.crash_cause)
     message = sanitize_line(explain_outcome(check, results))
     if all(clause in message.lower() for clause in headline.lower().rstrip(".").split("; ")):
         return [message] if message else []

@@ -115,13 +115,20 @@ def attribute_error(error: ErrorInfo) -> FailureAttribution:
 
 def attribute_verdict(
     check_name: str,
-    outcome: CheckOutcome,
+    outcomes: Mapping[str, CheckOutcome],
     anomaly: Anomaly | None,
     history: History,
     notes: Sequence[RunNote],
 ) -> FailureAttribution:
     """Guess whether the system, plan, harness or machine caused a check's unexpected verdict."""
+    outcome = outcomes[check_name]
     if outcome.verdict == Verdict.VALID:
+        if (faults := outcomes.get("faults-applied")) and faults.verdict != Verdict.VALID:
+            return FailureAttribution(
+                PLAN,
+                "The plan expects a failure that did not happen, but not all of its faults took "
+                f"effect: {faults.message}.",
+            )
         return FailureAttribution(
             PLAN,
             "The plan expects a failure that did not happen. Either the bug is fixed, or this "
@@ -278,7 +285,7 @@ def find_ruled_out_causes(
     passed_checks = [
         check_name
         for check_name, verdict in verdicts.items()
-        if verdict == Verdict.VALID
+        if verdict == outcomes[check_name].expected == Verdict.VALID
         and check_name not in ("faults-applied", "node-crashes", "stats")
     ]
     if passed_checks:

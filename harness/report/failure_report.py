@@ -55,7 +55,11 @@ from weaklink.harness.report.plots.swimlanes import (
     index_calls,
     select_counterexample_ops,
 )
-from weaklink.harness.report.warnings import INVARIANTS_CHECK, describe_seeded_bugs
+from weaklink.harness.report.warnings import (
+    INVARIANTS_CHECK,
+    describe_seeded_bugs,
+    has_invariant_violation,
+)
 from weaklink.harness.store.causal_trace import TraceStep, load_causal_trace
 from weaklink.harness.store.file_ownership import (
     check_failure_report_files,
@@ -72,6 +76,7 @@ from weaklink.harness.store.run_directory import (
 )
 from weaklink.harness.store.run_result import (
     CheckOutcome,
+    describe_outcome,
     format_error_headline,
     format_headline,
     primary_failures,
@@ -229,11 +234,11 @@ def write_failure_report(
         driver=system.driver,
         attribution=blame.attribute_error(error)
         if error
-        else blame.attribute_verdict(check, failures[check], anomaly, history, notes),
+        else blame.attribute_verdict(check, outcomes, anomaly, history, notes),
         reproduce=command or shlex.join(["weaklink", "replay", str(run_dir)]),
         plan=dump_plan(plan, compact=True),
         plot=plot_path.with_suffix(".png").relative_to(run_dir).as_posix() if plot_path else "",
-        other_failures=_describe_other_failures(check, failures),
+        other_failures=() if error else _describe_other_failures(check, outcomes),
         operations=_describe_operations(anomaly, calls, history, faults) if anomaly else (),
         conflict_edges=_describe_conflict(anomaly, calls, history) if anomaly else (),
         cluster_state=None
@@ -327,14 +332,21 @@ def _find_failure_time(
     return max(times, default=history.end_time)
 
 
-def _describe_other_failures(check: str, failures: Mapping[str, CheckOutcome]) -> tuple[str, ...]:
-    """Return a line for each other failed check, and one for further anomalies of `check`."""
+def _describe_other_failures(check: str, outcomes: Mapping[str, CheckOutcome]) -> tuple[str, ...]:
+    """Return a line for further anomalies of `check`, and for each other unexpected verdict.
+
+    The other verdicts are omitted if a violated invariant stopped the run.
+    """
+    failures = primary_failures(outcomes)
+    if not has_invariant_violation(outcomes):
+        failures |= {name: outcome for name, outcome in outcomes.items() if outcome.exit_code}
     lines = [
-        f"{name}: {sanitize_line(outcome.message or outcome.verdict)[: 2 * MAX_LINE_CHARS]}"
+        f"{name}: {'unknown: ' * (outcome.verdict == Verdict.UNKNOWN)}"
+        + sanitize_line(outcome.message or describe_outcome(name, outcome))[: 2 * MAX_LINE_CHARS]
         for name, outcome in failures.items()
         if name != check
     ]
-    other_anomalies = failures[check].anomalies[1:] if failures else ()
+    other_anomalies = failures[check].anomalies[1:]
     if other_anomalies:
         lines.insert(
             0,

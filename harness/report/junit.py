@@ -10,7 +10,7 @@ from xml.etree import ElementTree as xml
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_FAILED, EXIT_OK
-from weaklink.harness.report.warnings import explain_outcome, order_invariants_first
+from weaklink.harness.report.warnings import explain_outcome, order_failures_first
 from weaklink.harness.store.file_ownership import JUNIT_REPORT, check_replaceable
 from weaklink.harness.store.run_result import RunResult
 
@@ -94,7 +94,7 @@ def _list_failure_reasons(run: RunResult) -> list[str]:
     reasons = [
         f"{name}: {outcome.verdict} (expected {outcome.expected}): "
         f"{explain_outcome(outcome, run.results)}"
-        for name, outcome in order_invariants_first(run.results).items()
+        for name, outcome in order_failures_first(run.results).items()
         if outcome.exit_code
     ]
     return reasons + [str(remark) for remark in (run.error, *run.notes) if remark]

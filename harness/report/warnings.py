@@ -17,7 +17,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op
 from weaklink.harness.plan.schema import Plan
-from weaklink.harness.store.run_result import CheckOutcome
+from weaklink.harness.store.run_result import CheckOutcome, primary_failures
 
 INVARIANTS_CHECK = "invariants"
 NODE_REPORT_CHECKS = ("single-leader", "logs", "assertions")  # Checks of what the nodes report.
@@ -73,11 +73,18 @@ def has_invariant_violation(outcomes: Mapping[str, CheckOutcome]) -> bool:
     return outcome is not None and outcome.verdict == Verdict.INVALID
 
 
-def order_invariants_first(outcomes: Mapping[str, CheckOutcome]) -> dict[str, CheckOutcome]:
-    """Return a copy of `outcomes` in which a violated invariant comes first."""
-    if not has_invariant_violation(outcomes):
-        return dict(outcomes)
-    return {INVARIANTS_CHECK: outcomes[INVARIANTS_CHECK], **outcomes}
+def order_failures_first(outcomes: Mapping[str, CheckOutcome]) -> dict[str, CheckOutcome]:
+    """Return a copy of `outcomes` that starts with the failures, most important first.
+
+    A violated invariant comes first even if the plan expects it, because it ended the run.
+    """
+    first = [INVARIANTS_CHECK] if has_invariant_violation(outcomes) else []
+    first += [
+        name
+        for name, check in primary_failures(outcomes).items()
+        if check.verdict != Verdict.UNKNOWN
+    ]
+    return {name: outcomes[name] for name in (*first, *outcomes)}
 
 
 def is_unknown_from_early_stop(outcome: CheckOutcome, outcomes: Mapping[str, CheckOutcome]) -> bool:

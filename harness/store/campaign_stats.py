@@ -167,6 +167,7 @@ class RunTally(Struct, omit_defaults=True):
 
     def _add_failure_stats(self, signature: str, stats: FailureStats) -> None:
         """Add `stats` to the statistics of the failure that `signature` identifies."""
+        # The earlier run remains the example, because it is the one that a campaign plots.
         self.failures[signature] = (
             _merge_failure_stats(self.failures[signature], stats)
             if signature in self.failures
@@ -311,7 +312,10 @@ def _tally_single_run(run: SavedRunSummary) -> RunTally:
 
 
 def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
-    """Sum the run statistics of several campaigns, given oldest first."""
+    """Sum the run statistics of several campaigns or single runs, given oldest first.
+
+    A failure's example comes from the newest of them, unless an older one has a better example.
+    """
     exits: Counter[int] = Counter()
     passed: Counter[str] = Counter()
     session = RunTally(tallies[0].started, max(tally.ended for tally in tallies), exits, passed)
@@ -324,7 +328,7 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
         session.campaigns += tally.campaigns
         for name, stats in tally.failures.items():
             session.failures[name] = (
-                _merge_failure_stats(session.failures[name], stats)
+                _merge_failure_stats(stats, session.failures[name])
                 if name in session.failures
                 else stats
             )
@@ -333,23 +337,23 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
     return session
 
 
-def _merge_failure_stats(earlier: FailureStats, later: FailureStats) -> FailureStats:
+def _merge_failure_stats(preferred: FailureStats, other: FailureStats) -> FailureStats:
     """Add up two sets of statistics for the same failure, keeping the better example run.
 
     The preferred example is a run whose directory still exists, then a run of a shrunk plan, and
-    then the earlier run, which is the one that a campaign plots.
+    then that of `preferred`.
     """
     best = max(
-        earlier,
-        later,
+        preferred,
+        other,
         key=lambda stats: (bool(stats.directory), is_replay_command(stats.reproduce)),
     )
     return replace(
         best,
-        runs=earlier.runs + later.runs,
-        configurations=dict(Counter(earlier.configurations) + Counter(later.configurations)),
-        first=min(earlier.first, later.first),
-        last=max(earlier.last, later.last),
+        runs=preferred.runs + other.runs,
+        configurations=dict(Counter(preferred.configurations) + Counter(other.configurations)),
+        first=min(preferred.first, other.first),
+        last=max(preferred.last, other.last),
     )
 
 

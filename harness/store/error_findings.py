@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import PurePath
+from typing import Any
 
 from weaklink.harness.base.crash_log_parser import find_fatal_error
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorFields, ErrorInfo, is_internal_name
+from weaklink.harness.base.errors import ErrorInfo, is_internal_name
 from weaklink.harness.contracts.findings import Finding, IdentityValue
 from weaklink.harness.store.signature import normalize_message
 
@@ -42,27 +43,31 @@ def _select_identity(error: ErrorInfo) -> dict[str, IdentityValue]:
     # Weaklink's own functions may be renamed, and their messages reworded.
     if error.code == ErrorCode.INTERNAL_ERROR or is_internal_name(identity["function"]):
         del identity["function"], identity["output"]
-    if fatal := _find_fatal_error(fields):
-        identity["output"] = fatal
+    cause = find_crash_cause(fields)
+    if " " in cause:
+        cause = normalize_message(cause)
+    elif is_internal_name(cause):
+        cause = ""
+    if cause:
+        identity["output"] = cause
     if error.code == ErrorCode.INVARIANT_VIOLATED:  # The user wrote the message, and gave no code.
         identity["output"] = normalize_message(error.message)
     return {name: value for name, value in identity.items() if value}
 
 
-def _find_fatal_error(fields: ErrorFields) -> str:
-    """Return the exception type or panic message with which a process crashed.
+def find_crash_cause(fields: Mapping[str, Any]) -> str:
+    """Return the exception type or panic message with which a process crashed, or "" if none.
 
-    The result is "" if there is none, or if the exception class is one of Weaklink's.
+    Args:
+        fields: The `ErrorFields` of an error, or the details of the finding that was made from it.
     """
     signal_number = -(fields.get("exit_status") or 0)
     if signal_number > 0 and signal_number not in (_SIGABRT, _SIGINT):
         return ""  # No runtime ends with this signal after a report, so the report was handled.
-    fatal = fields.get("fatal_error")
+    fatal: str | None = fields.get("fatal_error")
     if fatal is None:
-        fatal = find_fatal_error(fields.get("log_tail", "").replace("\n  ", "\n"))
-    if " " in fatal:
-        return normalize_message(fatal)
-    return "" if is_internal_name(fatal) else fatal
+        return find_fatal_error(fields.get("log_tail", "").replace("\n  ", "\n"))
+    return fatal
 
 
 def _service_name(node: str) -> str:

@@ -24,6 +24,7 @@ from weaklink.harness.contracts.checker import (
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage
+from weaklink.harness.store.error_findings import find_crash_cause
 from weaklink.harness.store.signature import MAX_SCANNED, FailureSignature, normalize_summary
 
 if TYPE_CHECKING:
@@ -34,6 +35,7 @@ ALWAYS_EXPECTED_VALID = frozenset({"faults-applied"})
 # Checks that are meaningful only if the run reached its end.
 END_OF_RUN_CHECKS = frozenset({"convergence", "availability"})
 
+_ERROR_CODES = frozenset(ErrorCode)  # The findings whose details are `ErrorFields`.
 _MAX_HEADLINE_LENGTH = 160  # In characters.
 
 
@@ -58,6 +60,13 @@ class CheckOutcome(Struct, frozen=True):
     def has_code(self, *codes: str) -> bool:
         """Return whether any finding has one of these codes."""
         return any(finding.code in codes for finding in self.findings)
+
+    @property
+    def crash_cause(self) -> str:
+        """The exception type or panic message if the first finding is a crash, or else ""."""
+        if self.findings and self.findings[0].code in _ERROR_CODES:
+            return find_crash_cause(self.findings[0].details)
+        return ""
 
     @property
     def exit_code(self) -> int:
@@ -188,7 +197,17 @@ def format_headline(outcomes: Mapping[str, CheckOutcome]) -> str:
 
 def format_error_headline(error: ErrorInfo) -> str:
     """Return the one-sentence summary of a run that ended in an error."""
-    return f"The run could not be finished: {first_clause(error.message)}"
+    headline = append_cause(first_clause(error.message), find_crash_cause(error.fields))
+    return f"The run could not be finished: {headline}"
+
+
+def append_cause(headline: str, cause: str) -> str:
+    """Append a crash's exception type or panic message to a headline that does not name it.
+
+    >>> append_cause("n1 exited", "KeyError"), append_cause("n1 exited", "")
+    ('n1 exited: KeyError', 'n1 exited')
+    """
+    return headline if cause in headline else f"{headline}: {_truncate_headline(cause)}"
 
 
 def describe_outcome(name: str, outcome: CheckOutcome) -> str:
@@ -205,11 +224,12 @@ def describe_outcome(name: str, outcome: CheckOutcome) -> str:
     if outcome.verdict == Verdict.VALID:
         return f"{check} was expected to fail, but no violation was found"
     if outcome.verdict == Verdict.UNKNOWN:
-        return f"no verdict from {check}: {first_clause(outcome.message or 'it gave no reason')}"
+        reason = first_clause(outcome.message or "it gave no reason")
+        return f"no verdict from {check}: {append_cause(reason, outcome.crash_cause)}"
     summary = first_clause(outcome.message or f"{check} failed")
     if name == "invariants" and not outcome.has_code(ErrorCode.NODE_CRASHED):
         summary = f"an invariant was violated: {summary}"
-    return _truncate_headline(outcome.summary) or summary
+    return append_cause(_truncate_headline(outcome.summary) or summary, outcome.crash_cause)
 
 
 def describe_check(name: str, *, is_property: bool) -> str:

@@ -198,7 +198,7 @@ def _summarize(history: Any, results: Any, outcomes: Any, notes: Any) -> dict[st
     return {
         "signatures": [str(signature) for signature in failure_signatures(outcomes)],
         "attribution": attribution.attribute_verdict(
-            check, first, anomaly, history, notes
+            check, outcomes, anomaly, history, notes
         ).component,
         "text": f"{format_headline(outcomes)} {first.message}",
     }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import asdict
@@ -224,6 +225,8 @@ def replay_run(
     )
     convert_signatures(overrides.results_dir, partial(has_same_components, others=[plan]))
     command = format_replay_command(run_dir, plan)
+    if results_dir is not None:
+        command += f" --results-dir {shlex.quote(str(results_dir))}"
     outcome = run_in_user_namespace(partial(_run_with_progress, overrides, command), plan)
     comparison_code, comparison = (
         _compare_histories(run_dir, outcome) if plan.driver.deterministic else (EXIT_OK, "")

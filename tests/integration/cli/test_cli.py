@@ -568,6 +568,8 @@ def test_latest_resolves_in_the_given_results_directory(
     passing_run.parent.parent.rename("others")
     assert main(["replay", "latest"]) == 254
     assert main(["replay", "latest", "--results-dir", "others"]) == 0
+    replayed = json.loads(Path("others/latest/results.json").read_text())
+    assert replayed["reproduce"].endswith(" --results-dir others")
     assert not Path("results").exists()
 
 

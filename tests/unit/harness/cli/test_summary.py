@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorInfo
+from weaklink.harness.base.errors import ErrorInfo, InfrastructureError
+from weaklink.harness.cli import execution
 from weaklink.harness.cli.execution import error_result
 from weaklink.harness.cli.summary import format_checks, format_run_summary
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.runner.plan_loader import PlanOverrides, load_plans
+from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.store.error_findings import error_to_finding
 from weaklink.harness.store.run_result import CheckOutcome, format_headline
 
 COMMAND = "weaklink run demo-craq --seed 0"
@@ -100,3 +104,39 @@ def test_headline_that_overlaps_the_message_is_not_repeated(headline: str, messa
     check = CheckOutcome(Verdict.INVALID, Verdict.VALID, message, summary=headline)
     (line,) = format_checks({"availability": check})
     assert line.count("no add succeeded") == 1 and line.endswith(message)
+
+
+TRACEBACK = ["Traceback (most recent call last):", '  File "a.py", line 1, in f', "KeyError: 1"]
+CRASH = ErrorInfo(
+    ErrorCode.NODE_CRASHED,
+    "n1 exited",
+    {"log_path": "n1.log", "log_tail": "".join(f"\n  {line}" for line in TRACEBACK)},
+)
+
+
+def test_crash_comes_first_with_its_cause_and_separate_log_lines() -> None:
+    crash = CheckOutcome(
+        Verdict.INVALID, Verdict.VALID, str(CRASH), findings=(error_to_finding(CRASH),)
+    )
+    results = {"linearizable": UNKNOWN, "node-crashes": crash}
+    assert format_headline(results) == "n1 exited: KeyError"
+    first, _, *log, last = format_checks(results)
+    assert first == "node-crashes  invalid: n1 exited: KeyError"
+    assert log == [" " * 16 + line for line in TRACEBACK]
+    assert last.startswith("linearizable")
+
+
+@pytest.mark.parametrize("cause", ["ValueError", "panic: index 7 is out of range"])
+def test_failed_start_names_its_cause_and_the_log_of_the_program(
+    cause: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail_to_start(*_: object) -> None:
+        fields = CRASH.fields | {"fatal_error": cause}
+        raise InfrastructureError("n1 exited", code=ErrorCode.NODE_START_FAILED, **fields)
+
+    monkeypatch.setattr(execution, "run_plan", fail_to_start)
+    (plan,) = load_plans(["demo-craq"], PlanOverrides())
+    run = execution.run_catching_errors(plan, RunOptions(results_dir=tmp_path, command=COMMAND))
+    assert run.summary.endswith(f"n1 exited: {cause}")
+    assert format_run_summary(run, plan).split("\n")[1].startswith(f"  n1 exited: {cause}")
+    assert [str(note).split()[-1] for note in run.notes] == ["n1.log"]

@@ -329,3 +329,16 @@ def test_short_form_of_plan_round_trips(name: str) -> None:
     plan = load_plan(find_bundled_plan(name))
     reloaded = load_plan(yaml.safe_load(dump_plan(plan, compact=True)))
     assert replace(reloaded, title=plan.title, description=plan.description, path=plan.path) == plan
+
+
+def test_unexpected_pass_is_explained_by_a_fault_that_was_never_due(tmp_path: Path) -> None:
+    results = {
+        "linearizable": CheckResult(Verdict.VALID),
+        "convergence": CheckResult(Verdict.VALID),
+        "faults-applied": CheckResult(Verdict.UNKNOWN, "TOO EARLY"),
+    }
+    report = write_failure_report(tmp_path, results, expect={"linearizable": "invalid"})
+    assert report.check == "linearizable" and "TOO EARLY" in report.attribution.reason
+    assert report.other_failures == ("faults-applied: unknown: TOO EARLY",)
+    ruled_out = " ".join(report.ruled_out)
+    assert "convergence" in ruled_out and "linearizable" not in ruled_out

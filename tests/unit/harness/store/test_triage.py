@@ -282,3 +282,13 @@ def test_shrunk_plan_in_a_reproduce_command_is_not_pruned(tmp_path: Path) -> Non
     write_run(tmp_path, 24 * 6, reproduce=f"weaklink run {first}/shrunk.yaml")
     prune_old_results(tmp_path, hours_after_start(24 * 8))
     assert str(first) in find_group(tmp_path).reproduce and first.exists()
+
+
+@pytest.mark.parametrize("hours", [1, 48])
+def test_recurring_failure_is_described_by_its_newest_run(tmp_path: Path, hours: int) -> None:
+    write_run(tmp_path, 0, summary="old", reproduce="weaklink run a.yaml --results r")
+    command = "weaklink run a.yaml --results-dir r"
+    newest = write_run(tmp_path, hours, summary="new", reproduce=command)
+    group = find_group(tmp_path)
+    assert (group.summary, group.reproduce, group.run_dir) == ("new", command, newest)
+    assert (group.first_seen, group.runs) == (START, 2)
