@@ -263,7 +263,7 @@ def test_causes_are_ruled_out_only_with_evidence(tmp_path: Path) -> None:
 
     claims = (
         "confirmed to have taken effect",
-        "in isolation",
+        "without the rest of the history",
         "No node exited",
         "The harness shows no",
     )
