@@ -8,7 +8,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from weaklink.harness.analysis.fault_intervals import NemesisEvent, nemesis_events
+from weaklink.harness.analysis.fault_intervals import (
+    NemesisEvent,
+    find_fault_intervals,
+    nemesis_events,
+)
+from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.nemesis import find_fault_kind
@@ -46,12 +51,20 @@ class FaultsAppliedChecker:
     Args:
         expected_kinds: The kinds of fault that the nemesis must have tried to start.
         required: If false, only collect the metrics; the verdict is always valid.
+        requires_overlap: Whether an operation must have been in progress during some fault.
     """
 
     name = "faults-applied"
 
-    def __init__(self, expected_kinds: Sequence[str] = (), *, required: bool = True) -> None:
+    def __init__(
+        self,
+        expected_kinds: Sequence[str] = (),
+        *,
+        required: bool = True,
+        requires_overlap: bool = False,
+    ) -> None:
         self._expected_kinds, self._required = tuple(expected_kinds), required
+        self._requires_overlap = requires_overlap
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Check that each configured fault was applied at least once and had an effect.
@@ -68,10 +81,25 @@ class FaultsAppliedChecker:
         for (kind, package), fault_events in packages:
             data[f"{kind} {package}" if package else kind] = metrics = _count_effects(fault_events)
             problems += filter(None, [_check_package(kind, fault_events, Counter(metrics))])
+        if self._required and self._requires_overlap and not problems:
+            problems += filter(None, [_check_overlap(history)])
         if problems and self._required:
             cause = _describe_problems(problems)
             return CheckResult(Verdict.UNKNOWN, cause, data, findings=tuple(problems))
         return CheckResult(Verdict.VALID, None, data)
+
+
+def _check_overlap(history: History) -> Finding | None:
+    """Return a finding if there were faults, but no operation was in progress during any."""
+    faults = find_fault_intervals(history)
+    if not faults or any(
+        counts.attempted_during_faults for counts in count_operations(history, faults).values()
+    ):
+        return None
+    return FindingCode.NO_OPERATION_DURING_FAULTS.finding(
+        "no operation was attempted while a fault was active (lengthen the faults, schedule them "
+        "earlier or increase `rate`)"
+    )
 
 
 def _events_by_package(history: History) -> dict[tuple[str, str], list[NemesisEvent]]:

@@ -6,6 +6,8 @@ from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Sequence
 
+from msgspec import UNSET, UnsetType
+
 from weaklink.checker.base.intervals import Interval, merge_intervals
 from weaklink.checker.run.recovery import READ_OPS
 from weaklink.harness.analysis.fault_intervals import (
@@ -19,6 +21,10 @@ from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.plan.schema import Thresholds
+
+
+def _or_default(threshold: int | UnsetType, default: int) -> int:
+    return default if threshold is UNSET else threshold
 
 
 def _describe_timeouts(history: History) -> list[str]:
@@ -63,7 +69,9 @@ class ThresholdChecker:
     ) -> None:
         self.checker = checker
         self.name = checker.name
-        self._thresholds = thresholds
+        self._min_ok_ops = _or_default(thresholds.min_ok_ops, 10)
+        self._reads_per_node = _or_default(thresholds.reads_per_node, 1)
+        self._min_ok_ops_during_faults = _or_default(thresholds.min_ok_ops_during_faults, 1)
         self._required_ops = tuple(required_ops)
         self._nodes = tuple(nodes)
 
@@ -86,15 +94,14 @@ class ThresholdChecker:
         ok_ops = [call.last_op for call in history.calls if call.is_ok]
         by_f = Counter(op.f for op in ok_ops)
         by_node = Counter(op.node for op in ok_ops if op.f in READ_OPS)
-        limits = self._thresholds
         shortfalls = _describe_shortfall(
             [
                 f"{pluralize(by_f[f], f'`{f}` operation')} succeeded"
                 for f in sorted(self._required_ops)
-                if by_f[f] < limits.min_ok_ops
+                if by_f[f] < self._min_ok_ops
             ],
             "min_ok_ops",
-            limits.min_ok_ops,
+            self._min_ok_ops,
             "increase --time-limit or lower the threshold",
         )
         if any(f in READ_OPS for f in self._required_ops):
@@ -102,10 +109,10 @@ class ThresholdChecker:
                 [
                     f"{node} served {pluralize(by_node[node], 'read')}"
                     for node in self._nodes
-                    if by_node[node] < limits.reads_per_node
+                    if by_node[node] < self._reads_per_node
                 ],
                 "reads_per_node",
-                limits.reads_per_node,
+                self._reads_per_node,
                 "increase --time-limit, or set the threshold to 0 if some nodes serve no reads",
             )
         return shortfalls + self._find_fault_shortfalls(history)
@@ -114,7 +121,7 @@ class ThresholdChecker:
         """Describe the kinds of fault during which too few operations succeeded."""
         faults = find_fault_intervals(history)
         no_quorum = find_quorum_losses(faults, self._nodes)
-        min_ok = self._thresholds.min_ok_ops_during_faults
+        min_ok = self._min_ok_ops_during_faults
         ok_times = sorted(call.end_time for call in history.calls if call.is_ok)
         counts = []
         for kind in dict.fromkeys(fault.kind for fault in faults):

@@ -19,6 +19,7 @@ from weaklink.harness.base.exit_codes import (
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.checker import Verdict, format_log_excerpts
+from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.antithesis_assertions import (
     AssertionCoverage,
     find_uncovered_assertions,
@@ -26,6 +27,7 @@ from weaklink.harness.history.antithesis_assertions import (
 )
 from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
 from weaklink.harness.plan.schema import Plan, format_hosts
+from weaklink.harness.report.evidence import describe_caveats, describe_evidence
 from weaklink.harness.report.warnings import (
     describe_seeded_bugs,
     explain_outcome,
@@ -36,7 +38,9 @@ from weaklink.harness.runner.plan_info import describe_system
 from weaklink.harness.runner.repro_command import executable_name, format_replay_command
 from weaklink.harness.store.error_findings import find_crash_cause
 from weaklink.harness.store.run_directory import FAILURE_REPORT_FILE, find_first_plot
+from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import (
+    EVIDENCE_CHECK,
     CheckOutcome,
     RunResult,
     append_cause,
@@ -61,7 +65,7 @@ _LABEL_WIDTH = len("Reproduce:")
 def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str, str] = {}) -> str:
     """Format the summary of a run. It starts with the status and ends with `Reproduce:`.
 
-    If a plan runs several times, each passing run without notes takes only one line.
+    If a plan runs several times, each passing run without notes or warnings takes only one line.
 
     Args:
         outcome: The result of the run.
@@ -75,12 +79,20 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
     heading = format_status_line(
         outcome.exit_code, outcome.plan, [*details, f"{outcome.duration_s:.1f} s"]
     )
-    if plan.test_count > 1 and outcome.exit_code == EXIT_OK and not (outcome.notes or extra_fields):
+    evidence = outcome.evidence
+    has_remarks = outcome.notes or evidence.warnings or extra_fields
+    if plan.test_count > 1 and outcome.exit_code == EXIT_OK and not has_remarks:
         has_anomaly = any(check.verdict == Verdict.INVALID for check in outcome.results.values())
-        parts = (heading, "expected anomaly" * has_anomaly, str(outcome.directory or ""))
+        settings = sanitize_line(", ".join(check.setting for check in evidence.disabled))
+        parts = (
+            heading,
+            "expected anomaly" * has_anomaly,
+            settings and f"disabled: {settings}",
+            str(outcome.directory or ""),
+        )
         return "  ".join(filter(None, parts))
 
-    body = format_checks(outcome.results)
+    body = format_checks(outcome.results, evidence)
     if outcome.error:
         body += _format_error(outcome.error, has_verdicts=bool(outcome.results))
     system = describe_system(plan, outcome.driver)
@@ -154,21 +166,41 @@ def _uses_variables(plan: Plan) -> bool:
     return False
 
 
-def format_checks(results: Mapping[str, CheckOutcome]) -> list[str]:
-    """Format a table of the checks with their verdicts and reasons.
+def format_checks(
+    results: Mapping[str, CheckOutcome], evidence: RunEvidence | None = None
+) -> list[str]:
+    """Format a table of the checks with their verdicts and reasons, followed by the evidence.
 
-    Auxiliary checks that are valid as expected, and have nothing to report, are omitted.
+    Auxiliary checks that are valid as expected, and have nothing to report, are omitted. Unless the
+    run passed, only the warnings and disabled checks of the evidence are shown.
     """
+    repeated = _find_repeated_unknowns(results)
     rows = {
         sanitize_line(name): _describe_check(name, check, results)
         for name, check in order_failures_first(results).items()
+        if name not in repeated
         if name in CONSISTENCY_CHECKS
         or "statement" in check.data
         or not check.verdict == check.expected == Verdict.VALID
     }
-    if results and not rows:
-        rows = {"all checks": [Verdict.VALID]}
+    if evidence is not None:
+        has_passed = bool(results) and not any(check.exit_code for check in results.values())
+        more = describe_evidence(evidence, brief=True) if has_passed else describe_caveats(evidence)
+        for label, lines in more.items():
+            rows.setdefault(label, []).extend(lines)  # A check may have the same name.
     return format_rows(rows)
+
+
+def _find_repeated_unknowns(results: Mapping[str, CheckOutcome]) -> set[str]:
+    """Return the checks that only say that nothing succeeded, if the evidence check says why."""
+    code = FindingCode.NO_SUCCESSFUL_OPERATIONS
+    if EVIDENCE_CHECK not in results or not results[EVIDENCE_CHECK].has_code(code):
+        return set()
+    return {
+        name
+        for name in ("stats", "availability")
+        if name in results and results[name].has_code(code)
+    }
 
 
 def _describe_check(

@@ -83,6 +83,8 @@ class FindingCode(StrEnum):
     MISSING_FIELD = "missing-field", "field"
     TOO_FEW_OPERATIONS = "too-few-operations"
     NO_SUCCESSFUL_OPERATIONS = "no-successful-operations", "operation"
+    OPERATION_NEVER_INVOKED = "operation-never-invoked", "operation"
+    NOTHING_CHECKED = "nothing-checked"
     NO_FINAL_READ = "no-final-read"
 
     # Any checker: other results
@@ -94,6 +96,7 @@ class FindingCode(StrEnum):
     FAULT_NOT_APPLIED = "fault-not-applied", "fault"
     FAULT_NOT_HEALED = "fault-not-healed", "fault"
     FAULT_WITHOUT_EFFECT = "fault-without-effect", "fault"
+    NO_OPERATION_DURING_FAULTS = "no-operation-during-faults"
     OUTAGE_TOO_LONG = "outage-too-long"
     SERVICE_STOPPED = "service-stopped", "operations", "after_faults"
     NODE_STOPPED_SERVING = "node-stopped-serving", "operations", "after_faults"

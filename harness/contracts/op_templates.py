@@ -43,9 +43,12 @@ class OperationOptions(ServiceRequest):
 
     Attributes:
         weight: How often the operation is chosen, relative to the others.
+        min_ok_ops: How often the operation must succeed, instead of `thresholds.min_ok_ops`. Use 0
+            if it is rare, or meant to be rejected.
     """
 
     weight: Annotated[float, Meta(gt=0)] = 1.0
+    min_ok_ops: Annotated[int, Meta(ge=0)] | None = None
     key_order: KeyOrder = ()  # Values are named and generated in the order of the keys.
 
 

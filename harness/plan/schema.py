@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
-from msgspec import UNSET, Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import suggest_spelling
@@ -237,16 +237,20 @@ class Thresholds(Options, kw_only=False):
     """The minimum evidence for a valid verdict. With less, the verdict is unknown.
 
     Attributes:
-        min_ok_ops: Successful operations of each type that the workload uses.
-        reads_per_node: Successful reads that each node must have served.
+        min_ok_ops: Successful operations of each type that the workload uses. The default is 10,
+            or 1 for custom operations.
+        reads_per_node: Successful reads that each node must have served. The default is 1, or 0 for
+            custom operations.
         min_ok_ops_during_faults: Successful operations while each kind of fault was active. Use 0
-            if the faults are meant to stop the whole system.
-        all_faults_applied: Whether each fault of the plan must have been applied.
+            if the faults are meant to stop the whole system. The default is 1, or 0 for custom
+            operations.
+        all_faults_applied: Whether each fault of the plan must have been applied, and an operation
+            must have been in progress during a fault.
     """
 
-    min_ok_ops: _NonNegative = 10
-    reads_per_node: _NonNegative = 1
-    min_ok_ops_during_faults: _NonNegative = 1
+    min_ok_ops: _NonNegative | UnsetType = UNSET
+    reads_per_node: _NonNegative | UnsetType = UNSET
+    min_ok_ops_during_faults: _NonNegative | UnsetType = UNSET
     all_faults_applied: bool = True
 
 

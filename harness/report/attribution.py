@@ -27,7 +27,7 @@ from weaklink.harness.report.warnings import (
     warn_uniform_failures,
 )
 from weaklink.harness.store.causal_trace import CausalTrace
-from weaklink.harness.store.run_result import END_OF_RUN_CHECKS, CheckOutcome
+from weaklink.harness.store.run_result import END_OF_RUN_CHECKS, EVIDENCE_CHECK, CheckOutcome
 
 SYSTEM, PLAN, HARNESS, MACHINE = "system", "plan", "harness", "machine"
 
@@ -191,6 +191,8 @@ def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribu
             "The check ran out of time or memory. Give `weaklink check` a longer `--timeout`, or "
             "use fewer clients per key.",
         )
+    if outcome.has_code(FindingCode.NOTHING_CHECKED):
+        return FailureAttribution(PLAN, "The plan does not say which results are correct.")
     if check_name == "faults-applied":
         return FailureAttribution(
             PLAN, "A fault had no effect, so the run did not test what the plan describes."
@@ -242,7 +244,9 @@ def find_ruled_out_causes(
 
     Examples of such causes are clock skew, a crashed node and a bug in a checker.
     """
-    verdicts = {name: outcome.verdict for name, outcome in outcomes.items()}
+    verdicts = {
+        name: outcome.verdict for name, outcome in outcomes.items() if not outcome.is_disabled
+    }
     fault_starts = [
         e
         for e in nemesis_events(history)
@@ -286,7 +290,7 @@ def find_ruled_out_causes(
         check_name
         for check_name, verdict in verdicts.items()
         if verdict == outcomes[check_name].expected == Verdict.VALID
-        and check_name not in ("faults-applied", "node-crashes", "stats")
+        and check_name not in ("faults-applied", "node-crashes", "stats", EVIDENCE_CHECK)
     ]
     if passed_checks:
         until = (

@@ -48,6 +48,7 @@ from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.report import attribution as blame
 from weaklink.harness.report.ascii_timeline import describe_edges
 from weaklink.harness.report.attribution import FailureAttribution
+from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.html.run_page import create_jinja_env, format_evidence, read_stylesheet
 from weaklink.harness.report.markdown import escape_markdown, format_code_block, format_inline_code
 from weaklink.harness.report.plots.swimlanes import (
@@ -74,6 +75,7 @@ from weaklink.harness.store.run_directory import (
     write_atomic,
     write_json,
 )
+from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import (
     CheckOutcome,
     describe_outcome,
@@ -180,6 +182,7 @@ class FailureReport(Struct, frozen=True):
     ruled_out: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
     error: ErrorInfo | None = None
+    evidence: RunEvidence | None = None
 
 
 def write_failure_report(
@@ -264,6 +267,7 @@ def write_failure_report(
             *(sanitize_line(line)[:MAX_DETAILS_CHARS] for line in remarks[:MAX_NOTES]),
         ),
         error=error,
+        evidence=collect_evidence(plan, history, outcomes),
     )
     _save_report(run_dir, report)
 
@@ -578,6 +582,7 @@ def _render_markdown(run_dir: Path, report: FailureReport, link_filename: str) -
         other_link = f"../{other_run}/{link_filename}"
     text = _load_markdown_template().render(
         report=report,
+        evidence=describe_evidence(report.evidence, brief=True) if report.evidence else {},
         shrunk_command=shrunk_command,
         has_links=bool(link_filename),
         other_link=other_link if other_link and (run_dir / other_link).is_file() else "",

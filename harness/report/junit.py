@@ -10,6 +10,7 @@ from xml.etree import ElementTree as xml
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_FAILED, EXIT_OK
+from weaklink.harness.report.evidence import describe_evidence
 from weaklink.harness.report.warnings import explain_outcome, order_failures_first
 from weaklink.harness.store.file_ownership import JUNIT_REPORT, check_replaceable
 from weaklink.harness.store.run_result import RunResult
@@ -24,7 +25,8 @@ def write_junit_xml(
     """Write the results of runs as a JUnit XML file.
 
     An unexpected verdict is a failure. An unknown verdict and an error in the harness are errors of
-    different types. Runs whose exit code is in `skipped_exit_codes` are marked as skipped.
+    different types. Runs whose exit code is in `skipped_exit_codes` are marked as skipped. The
+    evidence of a run is its `system-out`, and each disabled check is also a property.
 
     Raises:
         UserError: If the file cannot be written, or exists and was not written by Weaklink.
@@ -71,15 +73,27 @@ def _count_results(
 def _build_test_case(run: RunResult, skipped_exit_codes: Collection[int]) -> xml.Element:
     name = f"seed {run.seed} ({run.driver})"
     case = xml.Element("testcase", classname=run.plan, name=name, time=f"{run.duration_s:.3f}")
-    if run.exit_code == EXIT_OK:
-        return case
+    if run.evidence.disabled:
+        properties = xml.SubElement(case, "properties")
+        for check in run.evidence.disabled:
+            xml.SubElement(properties, "property", name="disabled", value=_sanitize_xml(str(check)))
+    if run.exit_code != EXIT_OK:
+        case.append(_build_problem(run, skipped_exit_codes))
+    rows = describe_evidence(run.evidence)
+    if lines := [f"{label}: {line}" for label in rows for line in rows[label]]:
+        xml.SubElement(case, "system-out").text = _sanitize_xml("\n".join(lines))
+    return case
+
+
+def _build_problem(run: RunResult, skipped_exit_codes: Collection[int]) -> xml.Element:
+    """Build the `failure`, `error` or `skipped` element of a run that did not pass."""
     tag = "failure" if run.exit_code == EXIT_FAILED else "error"
     if run.exit_code in skipped_exit_codes:
         tag = "skipped"
     reasons = _list_failure_reasons(run)
     message = run.summary or EXIT_DESCRIPTIONS[run.exit_code]
-    problem = xml.SubElement(
-        case, tag, type=EXIT_DESCRIPTIONS[run.exit_code], message=_sanitize_xml(message)
+    problem = xml.Element(
+        tag, type=EXIT_DESCRIPTIONS[run.exit_code], message=_sanitize_xml(message)
     )
     lines = [
         *reasons,
@@ -87,7 +101,7 @@ def _build_test_case(run: RunResult, skipped_exit_codes: Collection[int]) -> xml
         f"Reproduce: {run.reproduce}",
     ]
     problem.text = _sanitize_xml("\n".join(lines))
-    return case
+    return problem
 
 
 def _list_failure_reasons(run: RunResult) -> list[str]:

@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from weaklink.checker import REGISTRY
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.backup_restore import RestoreAwareChecker
 from weaklink.checker.run.convergence import ConvergenceChecker
+from weaklink.checker.run.evidence import DeclaredOperation, EvidenceChecker
 from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 from weaklink.checker.run.properties import FunctionPropertyChecker, QueryPropertyChecker
 from weaklink.checker.run.recovery import ClientPlacement
 from weaklink.checker.run.thresholds import ThresholdChecker
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.contracts.checker import Checker, OnlineChecker
+from weaklink.harness.contracts.checker import Checker, OnlineChecker, Verdict
+from weaklink.harness.contracts.op_templates import parse_custom_operations
 from weaklink.harness.contracts.properties import PythonProperty
 from weaklink.harness.contracts.system import is_import_path, short_name
+from weaklink.harness.mutation.op_semantics import READ_OPS, find_custom_read_ops
+from weaklink.harness.plan.schema import OPERATIONS, Plan
 from weaklink.harness.runner.plan_builder import BuiltPlan, CheckablePlan
+from weaklink.harness.runner.system_config import log_rules
 from weaklink.harness.runner.validation import fault_kind
 
 
@@ -36,6 +43,13 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
         name: ThresholdChecker(item, plan.thresholds, required_ops, nodes)
         for name, item in workload_checkers.items()
     }
+    if not workload_checkers:
+        checkers[EvidenceChecker.name] = EvidenceChecker(
+            _list_declared_operations(plan, required_ops),
+            plan.thresholds,
+            nodes,
+            has_checks=_names_any_check(plan),
+        )
     if reports_state:
         checkers["convergence"] = ConvergenceChecker(nodes)
     for item in built.properties:
@@ -47,7 +61,7 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
             checkers[item.name] = QueryPropertyChecker(item)
     kinds = [fault_kind(fault.name) for fault in plan.nemesis]
     checkers["faults-applied"] = FaultsAppliedChecker(
-        kinds, required=plan.thresholds.all_faults_applied
+        kinds, required=plan.thresholds.all_faults_applied, requires_overlap=True
     )
     # After silent wipes, a majority may have lost its data. A correct system then stops serving.
     may_stop = any(fault.options.get("silent_wipe") for fault in plan.nemesis)
@@ -62,6 +76,28 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
         else:
             checkers.setdefault(name, import_object(REGISTRY[name])())
     return checkers
+
+
+def _list_declared_operations(plan: Plan, names: Sequence[str]) -> dict[str, DeclaredOperation]:
+    """Return what a plan says about the operations of its workload, which have these names."""
+    if plan.workload.name != OPERATIONS:
+        return {name: DeclaredOperation(is_read=name in READ_OPS) for name in names}
+    reads = find_custom_read_ops(plan.workload.options["operations"])
+    return {
+        name: DeclaredOperation(template.request.min_ok_ops, template.dependencies, name in reads)
+        for name, template in parse_custom_operations(plan.workload.options).items()
+    }
+
+
+def _names_any_check(plan: Plan) -> bool:
+    """Return whether a plan has a property, a checker, a log pattern or an expected violation."""
+    logs = log_rules(plan)
+    return bool(
+        plan.properties
+        or set(plan.checkers) - {"stats", "faults-applied"}  # These cannot find a violation.
+        or any(rules.forbid for rules in (logs, *logs.services.values()))
+        or Verdict.INVALID in plan.expect.values()
+    )
 
 
 def build_online_checker(built: BuiltPlan) -> OnlineChecker | None:

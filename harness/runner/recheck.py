@@ -19,7 +19,11 @@ from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import checkers_for_partial_run, run_checkers
 from weaklink.harness.store.run_directory import StoredRun, load_run
-from weaklink.harness.store.run_result import CheckOutcome, compare_all_with_expected
+from weaklink.harness.store.run_result import (
+    EVIDENCE_CHECK,
+    CheckOutcome,
+    compare_all_with_expected,
+)
 
 
 class RecheckedRun(Struct, frozen=True):
@@ -66,6 +70,9 @@ def recheck_run(
         or verdicts.get("node-crashes") == Verdict.UNKNOWN
     ):
         checkers = checkers_for_partial_run(checkers)
+    if saved_results and EVIDENCE_CHECK not in saved_results:
+        # Earlier versions saved default thresholds that they did not apply to custom operations.
+        checkers.pop(EVIDENCE_CHECK, None)
     # Add no check that the run did not have: older runs do not mark the epochs that are not terms.
     checkers = {
         name: checker

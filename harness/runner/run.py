@@ -37,6 +37,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.warnings import (
     warn_duplicate_deliveries,
     warn_lost_majority,
@@ -60,6 +61,7 @@ from weaklink.harness.store.run_directory import (
 )
 from weaklink.harness.store.run_result import (
     END_OF_RUN_CHECKS,
+    EVIDENCE_CHECK,
     CheckOutcome,
     RunResult,
     compare_all_with_expected,
@@ -254,8 +256,10 @@ def _drive_test(
     Forbidden log lines and assertion results are appended to the history. Without a `run_dir`, the
     nodes' files go to a temporary directory.
     """
+    # A custom operation may be meant to fail. The evidence check decides that after the run.
+    is_external = isinstance(test.driver_config.system, ExternalSystem)
     health_check = (
-        OperationHealthCheck() if isinstance(test.driver_config.system, ExternalSystem) else None
+        OperationHealthCheck() if is_external and EVIDENCE_CHECK not in test.checkers else None
     )
     path = run_dir.path if run_dir else None
     with ExitStack() as stack:
@@ -345,12 +349,15 @@ def _check_run(run: _FinishedRun) -> dict[str, CheckResult]:
 def checkers_for_partial_run(checkers: Mapping[str, Checker]) -> dict[str, Checker]:
     """Return the checkers that apply to a run that ended early or had an infrastructure error.
 
-    Such a run need not have applied all its faults, converged or recovered.
+    Such a run need not have applied all its faults, performed all its operations, converged or
+    recovered.
     """
     from weaklink.checker.run.faults_applied import FaultsAppliedChecker
 
     applicable = {
-        name: checker for name, checker in checkers.items() if name not in END_OF_RUN_CHECKS
+        name: checker
+        for name, checker in checkers.items()
+        if name not in END_OF_RUN_CHECKS and name != EVIDENCE_CHECK
     }
     return applicable | {"faults-applied": FaultsAppliedChecker()}
 
@@ -438,6 +445,7 @@ def _build_run_result(
         stop_reason=run.alarm.description if run.alarm else None,
         state_coverage=find_coverage_points(history),
         assertion_coverage=node_reports.assertion_coverage(history),
+        evidence=collect_evidence(plan, history, outcomes),
     )
 
 
@@ -462,7 +470,11 @@ def _collect_notes(
         yield _early_stop_note(run.alarm, check_results)
     yield from (
         *run.driver_result.notes,
-        *warn_uniform_failures(history),
+        *(
+            note
+            for note in warn_uniform_failures(history)
+            if note.code != NoteCode.OPERATION_ALWAYS_FAILED or EVIDENCE_CHECK not in check_results
+        ),
         *warn_unchecked_reads(history),
     )
     if not system.services:  # Each service may be available without a majority.

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from weaklink.harness.analysis.state_coverage import CoveragePoint
@@ -24,7 +24,9 @@ from weaklink.harness.contracts.checker import (
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage
+from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.store.error_findings import find_crash_cause
+from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.signature import MAX_SCANNED, FailureSignature, normalize_summary
 
 if TYPE_CHECKING:
@@ -34,6 +36,8 @@ if TYPE_CHECKING:
 ALWAYS_EXPECTED_VALID = frozenset({"faults-applied"})
 # Checks that are meaningful only if the run reached its end.
 END_OF_RUN_CHECKS = frozenset({"convergence", "availability"})
+# The check that a run of custom operations did enough for its other verdicts to mean something.
+EVIDENCE_CHECK = "evidence"
 
 _ERROR_CODES = frozenset(ErrorCode)  # The findings whose details are `ErrorFields`.
 _MAX_HEADLINE_LENGTH = 160  # In characters.
@@ -43,7 +47,8 @@ class CheckOutcome(Struct, frozen=True):
     """A checker's verdict and findings, together with the verdict that the plan expects.
 
     There is one tuple of partial linearizations per anomaly, or none at all. The one-line summary
-    is "" unless the checker supplied one.
+    is "" unless the checker supplied one. If `is_disabled`, the plan turned the check off, and
+    its valid verdict means nothing.
     """
 
     verdict: Verdict
@@ -56,6 +61,7 @@ class CheckOutcome(Struct, frozen=True):
     log_excerpts: tuple[LogExcerpt, ...] = ()
     findings: tuple[Finding, ...] = ()
     is_property: bool = False
+    is_disabled: bool = False
 
     def has_code(self, *codes: str) -> bool:
         """Return whether any finding has one of these codes."""
@@ -100,6 +106,7 @@ class RunResult(Struct, frozen=True):
         stop_reason: Why the run was stopped early, or None.
         state_coverage: The combinations of cluster state and fault that the run reached.
         assertion_coverage: The coverage of each of the nodes' assertions.
+        evidence: What the verdicts rest on, and which checks were disabled.
     """
 
     plan: str
@@ -121,6 +128,7 @@ class RunResult(Struct, frozen=True):
     stop_reason: str | None = None
     state_coverage: frozenset[CoveragePoint] = frozenset()
     assertion_coverage: Mapping[str, AssertionCoverage] = {}
+    evidence: RunEvidence = field(default_factory=RunEvidence)
 
 
 def get_expected_verdict(name: str, expect: Mapping[str, str]) -> Verdict:
@@ -134,10 +142,12 @@ def compare_all_with_expected(
     results: Mapping[str, CheckResult], plan: Plan
 ) -> dict[str, CheckOutcome]:
     """Compare each check's result with what the plan expects."""
+    disabled = {item.check for item in find_disabled_checks(plan, results) if not item.part}
     return {
         name: replace(
             compare_with_expected(name, result, plan.expect),
             is_property=name in plan.property_names,
+            is_disabled=name in disabled and result.verdict == Verdict.VALID,
         )
         for name, result in results.items()
     }
@@ -268,10 +278,11 @@ def primary_failures(outcomes: Mapping[str, CheckOutcome]) -> dict[str, CheckOut
     if no other verdict is unexpected.
     """
 
-    def priority(name: str) -> tuple[bool, bool, bool, str]:
+    def priority(name: str) -> tuple[bool, bool, bool, bool, str]:
         outcome = outcomes[name]  # Checks with anomalies say most about the data.
         return (
             outcome.verdict != Verdict.INVALID,
+            name != EVIDENCE_CHECK,  # Missing evidence explains the other unknown verdicts.
             name in END_OF_RUN_CHECKS,
             not outcome.anomalies,
             name,

@@ -12,6 +12,7 @@ from weaklink.harness.cli import summary
 from weaklink.harness.cli.commands.run import serialize_run, write_index
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.html.anomaly_index import ANOMALIES_DIR, OUTPUT_SUFFIXES
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind, system_name
@@ -90,6 +91,7 @@ def check_saved_run(name: str, time_limit: Nanos, *, as_json: bool) -> int:
     exit_code = combine_check_exit_codes(
         [outcome.exit_code for outcome in rechecked.outcomes.values()]
     )
+    evidence = collect_evidence(rechecked.run.plan, rechecked.run.history, rechecked.outcomes)
     if as_json:
         echo_json(
             serialize_run(
@@ -97,6 +99,7 @@ def check_saved_run(name: str, time_limit: Nanos, *, as_json: bool) -> int:
                 _saved_driver_kind(rechecked.run),
                 run_dir,
                 rechecked.outcomes,
+                evidence,
                 exit_code,
             )
         )
@@ -105,7 +108,7 @@ def check_saved_run(name: str, time_limit: Nanos, *, as_json: bool) -> int:
         return exit_code
     plan = rechecked.run.plan
     heading = summary.format_status_line(exit_code, str(run_dir), [system_name(plan)])
-    lines = summary.format_checks(rechecked.outcomes)
+    lines = summary.format_checks(rechecked.outcomes, evidence)
     lines += [f"Note: {note}" for note in rechecked.notes]
     lines += ["", *summary.format_fields({"Reproduce": format_replay_command(run_dir, plan)})]
     echo(summary.format_block(heading, lines), color=summary.STATUS_COLORS[exit_code])

@@ -48,6 +48,7 @@ from weaklink.harness.runner.repro_command import (
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.runner.subprocess_run import run_in_user_namespace, run_timeout
 from weaklink.harness.store.run_directory import HISTORY_FILE, safe_read_bytes
+from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import CheckOutcome, RunResult
 
 
@@ -173,7 +174,12 @@ def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool, more_follow
         error = {"error": asdict(outcome.error)} if outcome.error else {}
         echo_json(
             serialize_run(
-                plan, outcome.driver, outcome.directory, outcome.results, outcome.exit_code
+                plan,
+                outcome.driver,
+                outcome.directory,
+                outcome.results,
+                outcome.evidence,
+                outcome.exit_code,
             )
             | error
         )
@@ -313,6 +319,7 @@ def serialize_run(
     driver: DriverKind,
     run_dir: Path | None,
     results: Mapping[str, CheckOutcome],
+    evidence: RunEvidence,
     exit_code: int,
 ) -> dict[str, Any]:
     """Return the dictionary that `--json` prints for a run."""
@@ -327,8 +334,10 @@ def serialize_run(
                 "expected": check.expected,
                 "message": check.message,
                 "findings": check.findings,
+                "is_disabled": check.is_disabled,
             }
             for name, check in results.items()
         },
+        "evidence": evidence,
         "exit_code": exit_code,
     }

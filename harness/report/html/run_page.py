@@ -27,6 +27,7 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, format_hosts
+from weaklink.harness.report.evidence import collect_evidence, describe_evidence
 from weaklink.harness.report.plots.palette import get_fault_color
 from weaklink.harness.report.plots.panels import list_display_events, list_fault_bands
 from weaklink.harness.report.plots.swimlanes import count_observations, list_observations
@@ -41,6 +42,7 @@ from weaklink.harness.report.warnings import (
 from weaklink.harness.store.message_log import MESSAGES_FILE as MESSAGES
 from weaklink.harness.store.run_directory import FAILURE_REPORT_FILE, write_atomic
 from weaklink.harness.store.run_result import (
+    EVIDENCE_CHECK,
     CheckOutcome,
     describe_check,
     describe_outcome,
@@ -57,6 +59,7 @@ MAX_OUTAGES_PER_FAULT = 4  # Operation types listed in a fault's row.
 # Checks of the run itself. The summary mentions them only if their verdict is unexpected.
 AUXILIARY_CHECKS = (
     "stats",
+    EVIDENCE_CHECK,
     "availability",
     "faults-applied",
     "invariants",
@@ -73,6 +76,7 @@ _VERDICT_PHRASES = {
     ("zookeeper", Verdict.UNKNOWN): "unknown whether ZooKeeper's guarantees hold",
 }
 ALL_PASSED_MESSAGE = "All checks passed"
+ENABLED_PASSED_MESSAGE = "All enabled checks passed"
 _SVG_ID_PATTERN = re.compile(r'(\bid="|href="#|url\(#)')
 
 
@@ -85,6 +89,7 @@ class VerdictRow(Struct, frozen=True):
     message: str
     data: Any
     is_property: bool = False
+    is_disabled: bool = False
 
     @property
     def css_class(self) -> str:
@@ -125,7 +130,15 @@ def build_verdict_rows(outcomes: Mapping[str, CheckOutcome]) -> list[VerdictRow]
         )
         data = humanize_metrics(_to_builtins(outcome.data))
         rows.append(
-            VerdictRow(name, outcome.verdict, outcome.expected, message, data, outcome.is_property)
+            VerdictRow(
+                name,
+                outcome.verdict,
+                outcome.expected,
+                message,
+                data,
+                outcome.is_property,
+                outcome.is_disabled,
+            )
         )
     severity_order, stopped = {"bad": 0, "unsure": 1, "good": 2}, has_invariant_violation(outcomes)
     return sorted(
@@ -199,9 +212,14 @@ def summarize_verdicts(outcomes: Mapping[str, CheckOutcome]) -> tuple[str, str]:
         else describe_verdict_row(r)
         for r in shown
     ]
-    text = "; ".join(parts) or ALL_PASSED_MESSAGE
+    text = "; ".join(parts) or _describe_pass(outcomes)
     css_classes = {row.css_class for row in rows}
     return text[:1].upper() + text[1:], "bad" if "bad" in css_classes else max(css_classes)
+
+
+def _describe_pass(outcomes: Mapping[str, CheckOutcome]) -> str:
+    has_disabled = any(outcome.is_disabled for outcome in outcomes.values())
+    return ENABLED_PASSED_MESSAGE if has_disabled else ALL_PASSED_MESSAGE
 
 
 def create_jinja_env() -> Environment:
@@ -305,7 +323,7 @@ def write_run_page(
     outages = describe_outages(history)
     verdict, css_class = summarize_verdicts(outcomes)
     page_heading = sanitize_line(format_heading(outcomes)) or (
-        ALL_PASSED_MESSAGE if css_class == "good" else verdict
+        _describe_pass(outcomes) if css_class == "good" else verdict
     )
     template = create_jinja_env().get_template("report.html.j2")
     html = template.render(
@@ -335,6 +353,7 @@ def write_run_page(
         ],
         log_excerpts=[excerpt for outcome in outcomes.values() for excerpt in outcome.log_excerpts],
         checkers=rows,
+        evidence=describe_evidence(collect_evidence(plan, history, outcomes)),
         faults=[_build_fault_row(event, outages) for event in faults[:MAX_FAULTS]],
         recovery_times=describe_recovery_times(outcomes),
         omitted_faults=max(len(faults) - MAX_FAULTS, 0),

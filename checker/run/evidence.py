@@ -1,0 +1,188 @@
+"""Check that a run of custom operations exercised the system, and that its results were checked.
+
+A built-in workload has its own checkers, to which `ThresholdChecker` applies the plan's thresholds.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from msgspec import UNSET, Struct
+
+from weaklink.checker.base.op_queries import group_by
+from weaklink.checker.run.node_reports import ASSERTION_F
+from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.harness.analysis.operation_counts import count_operations
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.history.formatting import join_with_conjunction, pluralize, truncate_end
+from weaklink.harness.history.history import Call, History
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.plan.schema import Thresholds
+
+MAX_ERRORS_SHOWN, MAX_ERROR_DETAIL_CHARS = 3, 60
+
+
+class DeclaredOperation(Struct, frozen=True):
+    """What a plan says about one of its operations.
+
+    Attributes:
+        min_ok_ops: How often it must succeed. None means as often as the plan's thresholds say.
+        dependencies: The operations that must succeed before it can be invoked.
+        is_read: Whether it counts towards `thresholds.reads_per_node`. If no operation is a read,
+            all of them count.
+    """
+
+    min_ok_ops: int | None = None
+    dependencies: frozenset[str] = frozenset()
+    is_read: bool = False
+
+
+class EvidenceChecker:
+    """Gives the verdict unknown if a workload without checkers of its own proved too little.
+
+    By default, each operation must succeed once. The defaults of the built-in workloads do not
+    apply, because a correct application may sell out, or stop while its only database is down.
+
+    Args:
+        operations: The workload's operations, by name.
+        thresholds: The plan's thresholds. Only those that the plan sets apply.
+        nodes: The nodes that clients send requests to.
+        has_checks: Whether the plan has a property, or names any other check.
+    """
+
+    name = "evidence"
+
+    def __init__(
+        self,
+        operations: Mapping[str, DeclaredOperation],
+        thresholds: Thresholds,
+        nodes: Sequence[NodeId],
+        *,
+        has_checks: bool,
+    ) -> None:
+        self._operations, self._thresholds = operations, thresholds
+        self._nodes, self._has_checks = nodes, has_checks
+
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+        """Check the history. An unknown result has a finding for each thing to change."""
+        findings = (
+            *self._check_operations(history),
+            *self._check_reads(history),
+            *self._check_faults(history),
+        )
+        if not self._has_checks and not history.observations(ASSERTION_F):
+            message = (
+                "nothing checks the results of the operations (add `properties`, or write "
+                "`checkers: [availability]` to test only for crashes and recovery)"
+            )
+            findings += (FindingCode.NOTHING_CHECKED.finding(message),)
+        if not findings:
+            return CheckResult(Verdict.VALID)
+        return CheckResult(Verdict.UNKNOWN, "; ".join(map(str, findings)), findings=findings)
+
+    def _check_operations(self, history: History) -> Iterator[Finding]:
+        """Yield a finding for each operation that succeeded too rarely, causes before effects."""
+        calls = group_by(history.calls, lambda call: call.invoke.f)
+        succeeded = Counter(call.invoke.f for call in history.calls if call.is_ok)
+        default = 1 if self._thresholds.min_ok_ops is UNSET else self._thresholds.min_ok_ops
+        for name in sorted(self._operations, key=lambda name: name not in calls):
+            operation = self._operations[name]
+            minimum = default if operation.min_ok_ops is None else operation.min_ok_ops
+            if succeeded[name] >= minimum:
+                continue
+            if succeeded[name]:
+                owner = "`thresholds." if operation.min_ok_ops is None else "its `"
+                yield FindingCode.TOO_FEW_OPERATIONS.finding(
+                    f"{pluralize(succeeded[name], f'`{name}` operation')} succeeded, but "
+                    f"{owner}min_ok_ops` requires {minimum:,} (increase --time-limit or lower the "
+                    "threshold)",
+                    operation=name,
+                    threshold="min_ok_ops",
+                )
+            elif name in calls:
+                yield _explain_failures(name, calls[name])
+            else:
+                blocked_by = sorted(
+                    other for other in operation.dependencies if not succeeded[other]
+                )
+                yield _explain_never_invoked(name, blocked_by)
+
+    def _check_reads(self, history: History) -> Iterator[Finding]:
+        """Yield a finding for each node that served fewer reads than the plan requires."""
+        minimum = self._thresholds.reads_per_node
+        if minimum is UNSET:
+            return
+        reads = [name for name, op in self._operations.items() if op.is_read] or self._operations
+        served = Counter(c.served_by for c in history.calls if c.is_ok and c.invoke.f in reads)
+        uses_other_service = served and served.keys().isdisjoint(self._nodes)
+        for node in sorted(served) if uses_other_service else self._nodes:
+            if served[node] < minimum:
+                yield FindingCode.TOO_FEW_OPERATIONS.finding(
+                    f"{node} served {pluralize(served[node], 'read')}, but "
+                    f"`thresholds.reads_per_node` requires {minimum:,} (increase --time-limit or "
+                    "lower the threshold)",
+                    node=node,
+                    threshold="reads_per_node",
+                )
+
+    def _check_faults(self, history: History) -> Iterator[Finding]:
+        """Yield a finding for each kind of fault during which too few operations succeeded."""
+        minimum = self._thresholds.min_ok_ops_during_faults
+        if minimum is UNSET or not minimum:
+            return
+        for kind, faults in group_by(find_fault_intervals(history), lambda f: f.kind).items():
+            count = sum(c.ok_during_faults for c in count_operations(history, faults).values())
+            if count < minimum:
+                yield FindingCode.TOO_FEW_OPERATIONS.finding(
+                    f"{pluralize(count, 'operation')} succeeded during `{kind}` faults, but "
+                    f"`thresholds.min_ok_ops_during_faults` requires {minimum:,} (lengthen the "
+                    "faults or lower the threshold)",
+                    fault=kind,
+                    threshold="min_ok_ops_during_faults",
+                )
+
+
+def _explain_failures(name: str, calls: Sequence[Call]) -> Finding:
+    """Return the finding for an operation whose `calls` all failed, with its most common errors."""
+    by_code = group_by(
+        calls, lambda call: str(call.last_op.code or "no-error") if call.completion else "open"
+    )
+    codes = sorted(by_code, key=lambda code: -len(by_code[code]))
+    errors = ", ".join(
+        f"{len(by_code[code]):,} x {code}{_quote_error_detail(by_code[code][0])}"
+        for code in codes[:MAX_ERRORS_SHOWN]
+    )
+    return FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
+        f"`{name}` never succeeded: {errors} (correct the request, or set `min_ok_ops: 0` on the "
+        "operation if it is meant to be rejected)",
+        operation=name,
+        errors={code: len(by_code[code]) for code in codes},
+    )
+
+
+def _quote_error_detail(call: Call) -> str:
+    """Return a space and the quoted text that accompanies a call's error code, or ""."""
+    error = call.last_op.error
+    parts = error[1:] if isinstance(error, (list, tuple)) else ()
+    detail = " ".join(" ".join(map(str, parts)).split())
+    return f" '{truncate_end(detail, MAX_ERROR_DETAIL_CHARS)}'" if detail else ""
+
+
+def _explain_never_invoked(name: str, blocked_by: Collection[str]) -> Finding:
+    """Return the finding for an operation that was never invoked.
+
+    `blocked_by` are the operations that it depends on, and that never succeeded.
+    """
+    if blocked_by:
+        others = join_with_conjunction([f"`{other}`" for other in blocked_by], "and")
+        reason = f", because it needs a value from {others}, which never succeeded"
+    else:
+        reason = (
+            " (increase --time-limit or its `weight`, or set `min_ok_ops: 0` on the operation if "
+            "it is meant to be rare)"
+        )
+    return FindingCode.OPERATION_NEVER_INVOKED.finding(
+        f"`{name}` was never invoked{reason}", operation=name, blocked_by=list(blocked_by)
+    )

@@ -1,0 +1,121 @@
+"""Find the settings of a plan that turn a check off, or make it accept more."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any
+
+from msgspec import Struct
+
+from weaklink.harness.base.options import dump_options
+from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.contracts.system import is_import_path
+from weaklink.harness.plan.schema import OPERATIONS, Plan
+
+
+class DisabledCheck(Struct, frozen=True):
+    """A check, or a part of one, that a plan has turned off.
+
+    Attributes:
+        check: The name of the check or property, or "" if the setting applies to all checks of the
+            workload.
+        setting: The path of the responsible key in the plan.
+        part: What is not checked, as a noun phrase. It is "" if the whole check is off.
+    """
+
+    check: str
+    setting: str
+    part: str = ""
+
+    def __str__(self) -> str:
+        return f"{': '.join(filter(None, [self.check, self.part]))} ({self.setting})"
+
+
+def find_disabled_checks(plan: Plan, checks: Collection[str]) -> tuple[DisabledCheck, ...]:
+    """Return what a plan has turned off. `checks` are the names of the checks of its run."""
+    return (
+        *(item for item in _find_run_settings(plan) if item.check in checks),
+        *_find_zero_thresholds(plan),
+        *_find_workload_settings(plan),
+        *_find_property_settings(plan),
+        *_find_log_settings(plan),
+    )
+
+
+def _find_run_settings(plan: Plan) -> Iterator[DisabledCheck]:
+    if plan.driver_options.get("invariants") is False:
+        yield DisabledCheck("invariants", "driver_options.invariants")
+    if plan.nemesis and not plan.thresholds.all_faults_applied:
+        yield DisabledCheck("faults-applied", "thresholds.all_faults_applied")
+    for index, fault in enumerate(plan.nemesis):
+        if fault.options.get("silent_wipe"):
+            yield DisabledCheck("availability", f"nemesis.{index}.silent_wipe")
+    for name, verdict in plan.expect.items():
+        if verdict == Verdict.INVALID:
+            yield DisabledCheck(name, f"expect.{name}", "failing the run on a violation")
+
+
+def _find_zero_thresholds(plan: Plan) -> Iterator[DisabledCheck]:
+    thresholds = plan.thresholds
+    if thresholds.min_ok_ops == 0:
+        yield DisabledCheck("", "thresholds.min_ok_ops", "minimum of successful operations")
+    if thresholds.reads_per_node == 0:
+        yield DisabledCheck("", "thresholds.reads_per_node", "minimum of reads on each node")
+    if thresholds.min_ok_ops_during_faults == 0 and plan.nemesis:
+        setting = "thresholds.min_ok_ops_during_faults"
+        yield DisabledCheck("", setting, "minimum of successes during faults")
+
+
+def _find_workload_settings(plan: Plan) -> Iterator[DisabledCheck]:
+    if is_import_path(plan.workload.name):  # Its options can mean anything.
+        return
+    options = plan.workload.options
+    if allowed := options.get("allow"):
+        names = allowed if isinstance(allowed, str) else ", ".join(map(str, allowed))
+        yield DisabledCheck("", "workload.allow", f"detection of {names}")
+    if options.get("duplicates"):
+        yield DisabledCheck("", "workload.duplicates", "detection of duplicates")
+    if plan.workload.name == OPERATIONS:
+        for name, operation in _as_mapping(options.get("operations")).items():
+            if _as_mapping(operation).get("min_ok_ops") == 0:
+                setting = f"workload.operations.{name}.min_ok_ops"
+                yield DisabledCheck("", setting, f"minimum of successful `{name}` operations")
+
+
+def _find_property_settings(plan: Plan) -> Iterator[DisabledCheck]:
+    for index, entry in enumerate(plan.properties):
+        for timing in ("always", "eventually"):
+            name, query = str(entry.get("name")), _as_mapping(entry.get(timing))
+            path = f"properties.{index}.{timing}"
+            if query.get("ignore_others"):
+                part = "detection of rejected and invented values"
+                yield DisabledCheck(name, f"{path}.ignore_others", part)
+            if query.get("distinct"):
+                yield DisabledCheck(name, f"{path}.distinct", "counting of repeated values")
+            if query.get("settle") in (0, "0", "0s", "0ms"):
+                yield DisabledCheck(name, f"{path}.settle", "the settling period")
+
+
+def _find_log_settings(plan: Plan) -> Iterator[DisabledCheck]:
+    system = {} if is_import_path(plan.system.name) else plan.system.options
+    sections = [("logs", dump_options(plan.logs)), ("system.logs", system.get("logs"))]
+    sections += [
+        (f"system.services.{name}.logs", _as_mapping(service).get("logs"))
+        for name, service in _as_mapping(system.get("services")).items()
+    ]
+    for path, section in sections:
+        yield from _find_log_exceptions(path, _as_mapping(section))
+
+
+def _find_log_exceptions(path: str, rules: Mapping[str, Any]) -> Iterator[DisabledCheck]:
+    if rules.get("builtin_patterns") is False:
+        yield DisabledCheck("logs", f"{path}.builtin_patterns", "the built-in patterns")
+    if rules.get("allow"):  # The patterns are not quoted, because they may contain secrets.
+        yield DisabledCheck("logs", f"{path}.allow", "lines that match an exception")
+    for name, nested in _as_mapping(rules.get("services")).items():
+        yield from _find_log_exceptions(f"{path}.services.{name}", _as_mapping(nested))
+
+
+def _as_mapping(value: Any) -> Mapping[str, Any]:
+    """Return `value` if it is a mapping, and otherwise an empty one."""
+    return value if isinstance(value, Mapping) else {}

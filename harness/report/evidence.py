@@ -1,0 +1,139 @@
+"""Collect the evidence of a run, and describe it for the terminal and the reports."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import astuple
+
+from weaklink.harness.analysis.fault_intervals import FaultInterval, find_fault_intervals
+from weaklink.harness.analysis.operation_counts import OperationCounts, count_operations
+from weaklink.harness.contracts.checker import Verdict
+from weaklink.harness.history.formatting import sanitize_line
+from weaklink.harness.history.history import History
+from weaklink.harness.plan.disabled_checks import find_disabled_checks
+from weaklink.harness.plan.schema import SERVICES, Plan, list_package_names
+from weaklink.harness.store.run_evidence import FaultCount, RunEvidence
+from weaklink.harness.store.run_result import CheckOutcome
+
+# A brief description adds up the operations, or omits the faults' targets, if there are more.
+MAX_BRIEF_OPERATIONS, MAX_BRIEF_FAULTS = 5, 4
+
+
+def collect_evidence(
+    plan: Plan, history: History, outcomes: Mapping[str, CheckOutcome]
+) -> RunEvidence:
+    """Collect the evidence of a run from its history and from the `data` of its checks."""
+    faults = find_fault_intervals(history)
+    valid = {
+        name: outcome
+        for name, outcome in outcomes.items()
+        if outcome.verdict == Verdict.VALID and not outcome.is_disabled
+    }
+    availability = valid.pop("availability").data if "availability" in valid else {}
+    return RunEvidence(
+        operations=count_operations(history, faults),
+        faults=_count_faults(plan, faults),
+        properties={
+            name: str(outcome.data.get("evidence") or "holds")
+            for name, outcome in valid.items()
+            if outcome.is_property
+        },
+        checks={
+            name: str(outcome.data["evidence"])
+            for name, outcome in valid.items()
+            if outcome.data.get("evidence") and not outcome.is_property
+        },
+        recovery=str(availability.get("evidence") or ""),
+        recovery_ns=availability.get("recovery_ns"),
+        warnings={
+            name: str(outcome.data["warning"])
+            for name, outcome in outcomes.items()
+            if outcome.data.get("warning")
+        },
+        disabled=find_disabled_checks(plan, outcomes),
+    )
+
+
+def _count_faults(plan: Plan, faults: Sequence[FaultInterval]) -> tuple[FaultCount, ...]:
+    """Count the faults by name and target, in the order of their first occurrence."""
+    links = {
+        package: " ".join(f"{source}->{target}" for source, target in spec.options["links"])
+        for package, spec in zip(list_package_names(plan), plan.nemesis, strict=True)
+        if spec.name in ("partition", "packet", "slow") and spec.options.get("links")
+    }
+    services = plan.system.options.get("services", ()) if plan.system.name == SERVICES else ()
+
+    def describe_target(fault: FaultInterval) -> str:
+        if fault.package in links:
+            return links[fault.package]
+        if services and fault.nodes:
+            return "+".join(sorted({_find_service(node, services) for node in fault.nodes}))
+        return fault.target
+
+    counts = Counter((fault.name, describe_target(fault)) for fault in faults)
+    return tuple(FaultCount(name, target, count) for (name, target), count in counts.items())
+
+
+def _find_service(node: str, services: Sequence[str]) -> str:
+    """Return the service that a node is named after, or the node if there is none.
+
+    >>> _find_service("api-v2-1", ["api", "api-v2"]), _find_service("db1", ["api", "db"])
+    ('api-v2', 'db')
+    """
+    return max(filter(node.startswith, services), key=len, default=node)
+
+
+def describe_evidence(evidence: RunEvidence, *, brief: bool = False) -> dict[str, list[str]]:
+    """Describe a run's evidence as lines of text by label, omitting labels without lines.
+
+    A `brief` description summarizes long lists of operations and faults.
+    """
+    operations, faults = evidence.operations, evidence.faults
+    if brief and len(operations) > MAX_BRIEF_OPERATIONS:
+        totals = map(sum, zip(*map(astuple, operations.values()), strict=True))
+        operations = {f"{len(operations)} types": OperationCounts(*totals)}
+    fault_counts: Counter[str] = Counter()
+    for fault in faults:
+        target = "" if brief and len(faults) > MAX_BRIEF_FAULTS else fault.target
+        fault_counts[f"{fault.fault} {target}".strip()] += fault.count
+    fault_text = ", ".join(f"{name} x{count:,}" for name, count in fault_counts.items())
+    rows = {
+        "operations": [
+            f"{name}: {_describe_counts(counts, has_faults=bool(faults))}"
+            for name, counts in operations.items()
+        ],
+        "faults": [fault_text or "none"] if faults or operations else [],
+        "properties": [f"{name}: {text}" for name, text in evidence.properties.items()],
+        "checks": [f"{name}: {text}" for name, text in evidence.checks.items()],
+        "recovery": [evidence.recovery] if evidence.recovery else [],
+    }
+    return _clean_rows(rows) | describe_caveats(evidence)
+
+
+def describe_caveats(evidence: RunEvidence) -> dict[str, list[str]]:
+    """Describe only a run's warnings and disabled checks, in the format of `describe_evidence`."""
+    return _clean_rows(
+        {
+            "warning": [f"{name}: {text}" for name, text in evidence.warnings.items()],
+            "disabled": [str(check) for check in evidence.disabled],
+        }
+    )
+
+
+def _clean_rows(rows: Mapping[str, Sequence[str]]) -> dict[str, list[str]]:
+    return {label: list(map(sanitize_line, lines)) for label, lines in rows.items() if lines}
+
+
+def _describe_counts(counts: OperationCounts, *, has_faults: bool) -> str:
+    """Describe an operation's outcomes.
+
+    >>> _describe_counts(OperationCounts(96, 3, 0, 31, 34), has_faults=True)
+    '96 ok (31 during faults), 3 failed'
+    """
+    during = f" ({counts.ok_during_faults:,} during faults)" if has_faults else ""
+    others = {"failed": counts.failed, "unknown": counts.unknown}
+    return ", ".join(
+        [f"{counts.ok:,} ok{during}", *(f"{n:,} {label}" for label, n in others.items() if n)]
+    )

@@ -1,0 +1,43 @@
+"""The evidence on which the verdicts of a run rest, as it is saved in results.json."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import Struct
+
+from weaklink.harness.analysis.operation_counts import OperationCounts
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.plan.disabled_checks import DisabledCheck
+
+
+class FaultCount(Struct, frozen=True):
+    """How often a fault was applied to a target: a service, a link or a target of the plan."""
+
+    fault: str
+    target: str
+    count: int
+
+
+class RunEvidence(Struct, frozen=True):
+    """What a run exercised and checked, and what it did not check.
+
+    Attributes:
+        operations: The outcomes of each operation, by name.
+        faults: The faults that were applied.
+        properties: What each property that holds rests on, by name.
+        checks: The same for the other valid checks that state their evidence.
+        recovery: A description of the recovery from the last fault, or "".
+        recovery_ns: The time that this recovery took, if it was measured.
+        warnings: The warning of each check that has one, by name.
+        disabled: The checks, and parts of checks, that the plan turned off.
+    """
+
+    operations: Mapping[str, OperationCounts] = {}
+    faults: tuple[FaultCount, ...] = ()
+    properties: Mapping[str, str] = {}
+    checks: Mapping[str, str] = {}
+    recovery: str = ""
+    recovery_ns: Nanos | None = None
+    warnings: Mapping[str, str] = {}
+    disabled: tuple[DisabledCheck, ...] = ()
