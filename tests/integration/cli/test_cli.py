@@ -289,7 +289,15 @@ def test_validate_confirms_valid_plan(capsys: Output) -> None:
 def test_run_prints_one_json_object_per_run(capsys: Output) -> None:
     assert main(["run", "toy", "--seed", "5", "--test-count", "2", "--json"]) == 0
     first, second = read_json_lines(capsys)
-    assert list(first) == ["plan", "seed", "driver", "directory", "results", "exit_code"]
+    assert list(first) == [
+        "plan",
+        "seed",
+        "driver",
+        "directory",
+        "results",
+        "evidence",
+        "exit_code",
+    ]
     assert (first["plan"], first["seed"], first["driver"], first["exit_code"]) == (
         "toy",
         5,
@@ -301,6 +309,7 @@ def test_run_prints_one_json_object_per_run(capsys: Output) -> None:
         "expected": "valid",
         "message": None,
         "findings": [],
+        "is_disabled": False,
     }
     assert second["seed"] == 6
     assert Path("results/latest").resolve() == Path(second["directory"]).resolve()
@@ -507,7 +516,11 @@ def test_junit_distinguishes_failure_from_unknown_verdict(
     assert main(["run", "toy", "split", "unknown", "--seed", "1", "--junit-xml", "out/ci.xml"]) == 2
     root = xml.parse("out/ci.xml").getroot()
     problems = [
-        [problem.tag + ": " + problem.get("type", "") for problem in case]
+        [
+            problem.tag + ": " + problem.get("type", "")
+            for problem in case
+            if problem.tag != "system-out"
+        ]
         for case in root.iter("testcase")
     ]
     assert problems == [[], ["failure: failed"], ["error: unknown"]]

@@ -76,8 +76,8 @@ def test_worker_timeout_says_how_to_investigate() -> None:
     assert "[worker-timeout]" in text and "--jobs 1 -v" in text
 
 
-def test_valid_auxiliary_checks_are_summarized() -> None:
-    assert format_checks({"stats": VALID, "lost-writes": VALID}) == ["all checks  valid"]
+def test_valid_auxiliary_checks_are_omitted() -> None:
+    assert format_checks({"stats": VALID, "lost-writes": VALID}) == []
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,171 @@
+"""The evidence of a run, and the checks that its plan disabled."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+from xml.etree import ElementTree
+
+import pytest
+from msgspec.structs import replace
+
+from tests.support.builders.histories import build_history, fault_op, ok_op, pending_op
+from tests.unit.checker.run.test_evidence import ORDER, PROPERTY, make_plan
+from tests.unit.checker.run.test_faults_applied import partition_events
+from tests.unit.checker.run.test_thresholds import failed_op
+from weaklink.harness.analysis.operation_counts import OperationCounts
+from weaklink.harness.cli.summary import format_checks, format_run_summary
+from weaklink.harness.contracts.checker import CheckResult, Verdict
+from weaklink.harness.plan.disabled_checks import find_disabled_checks
+from weaklink.harness.plan.schema import ComponentSpec, LogRules, Plan, Thresholds
+from weaklink.harness.report.evidence import collect_evidence
+from weaklink.harness.report.junit import write_junit_xml
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.recheck import recheck_run
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.store.run_evidence import FaultCount
+from weaklink.harness.store.run_result import compare_all_with_expected
+
+PLAN = Plan("plain", ComponentSpec("raft"), ComponentSpec("set"), nemesis=(ComponentSpec("kill"),))
+CHECKS = ("invariants", "faults-applied", "availability", "lost-writes")
+
+
+def test_evidence_counts_operations_and_faults_and_quotes_the_checks() -> None:
+    plan = make_plan(
+        nemesis=[
+            {"fault": "kill", "targets": "api.one"},
+            {"fault": "partition", "links": [["api1", "api2"]]},
+        ]
+    )
+    kills = [
+        fault_op(time, f, fault="kill", package="kill", state=state, targets=[node])
+        for start, node in ((30, "api1"), (50, "api2"))
+        for time, f, state in ((start, "kill", "installed"), (start + 10, "start", "healed"))
+    ]
+    history = build_history(
+        partition_events(10, 20, "partition", dropped=1),
+        *kills,
+        ok_op(0, 1, 0, "order", {}),
+        ok_op(5, 12, 0, "order", {}),
+        ok_op(15, 25, 0, "order", {}),
+        failed_op(44, 45, 0, "order", "status-409"),
+        pending_op(70, 0, "order", {}),
+    )
+    recovery = {"evidence": "after 7 s", "recovery_ns": 7, "warning": "late"}
+    results = {
+        PROPERTY["name"]: CheckResult(Verdict.VALID, data={"evidence": "evaluated 14 times"}),
+        "availability": CheckResult(Verdict.VALID, data=recovery),
+    }
+    outcomes = compare_all_with_expected(results, plan)
+    evidence = collect_evidence(plan, history, outcomes)
+    assert evidence.operations == {"order": OperationCounts(3, 1, 1, 1, 2)}
+    assert evidence.faults == (
+        FaultCount("partition", "api1->api2", 1),
+        FaultCount("kill", "api", 2),
+    )
+    assert (evidence.recovery_ns, evidence.warnings) == (7, {"availability": "late"})
+    assert format_checks(outcomes, evidence) == [
+        "operations  order: 3 ok (1 during faults), 1 failed, 1 unknown",
+        "faults      partition api1->api2 x1, kill api x2",
+        "properties  no debt: evaluated 14 times",
+        "recovery    after 7 s",
+        "warning     availability: late",
+    ]
+
+
+def test_default_plan_disables_nothing() -> None:
+    assert find_disabled_checks(PLAN, CHECKS) == ()
+
+
+@pytest.mark.parametrize(
+    ("changes", "setting", "check_turned_off"),
+    [
+        ({"driver_options": {"invariants": False}}, "driver_options.invariants", "invariants"),
+        (
+            {"thresholds": Thresholds(all_faults_applied=False)},
+            "thresholds.all_faults_applied",
+            "faults-applied",
+        ),
+        (
+            {"nemesis": (ComponentSpec("corrupt", {"silent_wipe": True}),)},
+            "nemesis.0.silent_wipe",
+            "availability",
+        ),
+        ({"thresholds": Thresholds(min_ok_ops=0)}, "thresholds.min_ok_ops", None),
+        ({"thresholds": Thresholds(reads_per_node=0)}, "thresholds.reads_per_node", None),
+        (
+            {"thresholds": Thresholds(min_ok_ops_during_faults=0)},
+            "thresholds.min_ok_ops_during_faults",
+            None,
+        ),
+        ({"expect": {"lost-writes": Verdict.INVALID}}, "expect.lost-writes", None),
+        ({"workload": ComponentSpec("set", {"duplicates": True})}, "workload.duplicates", None),
+        ({"workload": ComponentSpec("append", {"allow": ["G1a"]})}, "workload.allow", None),
+        (
+            {
+                "workload": ComponentSpec(
+                    "operations", {"operations": {"a": ORDER | {"min_ok_ops": 0}}}
+                )
+            },
+            "workload.operations.a.min_ok_ops",
+            None,
+        ),
+        (
+            {"properties": ({"name": "p", "eventually": {"ignore_others": True}},)},
+            "properties.0.eventually.ignore_others",
+            None,
+        ),
+        ({"logs": LogRules(builtin_patterns=False)}, "logs.builtin_patterns", None),
+        (
+            {"system": ComponentSpec("services", {"services": {"db": {"logs": {"allow": "x"}}}})},
+            "system.services.db.logs.allow",
+            None,
+        ),
+    ],
+)
+def test_setting_that_weakens_a_check_is_listed(
+    changes: dict[str, Any], setting: str, check_turned_off: str | None
+) -> None:
+    plan = replace(PLAN, **changes)
+    assert [item.setting for item in find_disabled_checks(plan, CHECKS)] == [setting]
+    outcomes = compare_all_with_expected(dict.fromkeys(CHECKS, CheckResult(Verdict.VALID)), plan)
+    turned_off = next((name for name in CHECKS if outcomes[name].is_disabled), None)
+    assert turned_off == check_turned_off
+
+
+def test_disabled_check_is_shown_as_disabled_in_every_output(tmp_path: Path) -> None:
+    setting = "driver_options.invariants"
+    plan = load_plan(
+        {
+            "name": "unchecked",
+            "system": "raft",
+            "workload": "register",
+            "time_limit": "1s",
+            "rate": 100,
+            "driver_options": {"invariants": False},
+            "expect": {"linearizable": "invalid"},  # So that the run has a failure report.
+        }
+    )
+    run = run_plan(plan, RunOptions(results_dir=tmp_path))
+    assert run.directory and setting in format_run_summary(run, plan)
+    saved = json.loads((run.directory / "results.json").read_text())
+    assert saved["results"]["invariants"]["is_disabled"]
+    assert saved["evidence"]["disabled"][0] == {
+        "check": "invariants",
+        "setting": setting,
+        "part": "",
+    }
+    assert recheck_run(run.directory).outcomes["invariants"].is_disabled
+    failure = json.loads((run.directory / "failure.json").read_text())
+    assert failure["evidence"] == saved["evidence"]
+    assert not any("invariants" in line for line in failure["ruled_out"])
+    for page in ("report.html", "failure.html"):
+        assert setting in (run.directory / page).read_text()
+    assert ">disabled</span>" in (run.directory / "report.html").read_text()
+    write_junit_xml(tmp_path / "junit.xml", [run])
+    listed = ElementTree.parse(tmp_path / "junit.xml").findall(".//property[@name='disabled']")
+    assert setting in listed[0].attrib["value"]
+    one_line = format_run_summary(replace(run, exit_code=0, notes=()), replace(plan, test_count=2))
+    assert setting in one_line and "\n" not in one_line
