@@ -59,7 +59,7 @@ class NodeFaultNemesis:
         )
 
     def _describe(self, applied: Sequence[Action]) -> str:
-        """Return the report's description of the actions that injected this fault."""
+        """Describe the `applied` actions for a report: their nodes, then the fault's fixed text."""
         return " ".join(filter(None, (*get_action_nodes(applied), self._description)))
 
 

@@ -60,6 +60,7 @@ class ClockNemesis(NodeFaultNemesis):
     """Bumps or strobes clocks, and resets them on `reset-clock`."""
 
     def __init__(self, change: ClockJump | ClockStrobe) -> None:
+        """Create a nemesis that applies `change` to the wall clock of each targeted node."""
         is_jump = isinstance(change, ClockJump)
         required_actions = frozenset({BumpClock if is_jump else StrobeClock, ResetClock})
         super().__init__("clock", "bump-clock" if is_jump else "strobe-clock", required_actions)

@@ -72,6 +72,13 @@ class CustomNemesis:
     def __init__(
         self, fault_fn: FaultFunction, name: str, required_actions: frozenset[type]
     ) -> None:
+        """Create a nemesis from a user's fault function.
+
+        Args:
+            fault_fn: Returns the actions that inject the fault.
+            name: The fault's name in reports.
+            required_actions: The action types that the driver must prepare for before the run.
+        """
         self.required_actions = frozenset(required_actions)
         self._fault_fn, self._name = fault_fn, name
         self._undo_actions: list[Action] = []  # In reverse order of application.
@@ -129,10 +136,16 @@ def build_custom_package(
     interval: Nanos,
     name: str,
 ) -> NemesisPackage:
-    """Build and schedule a user-defined fault. See `package.build_package` for the arguments.
+    """Build a user-defined fault, and combine it with its schedule.
 
-    The parameters of `fault_fn` after `view` and `rng` are the fault's own options. If it has a
-    parameter `options` that is annotated with an Options struct, it receives that instead.
+    Args:
+        fault_fn: Returns the actions that inject the fault. Its parameters after `view` and `rng`
+            are the fault's own options. If it has a parameter `options` that is annotated with an
+            Options struct, it receives that instead.
+        entry: The fault's entry in the plan, with its schedule and its own options.
+        rng: The source of the schedule's randomness.
+        interval: The mean time between injections, unless `entry` sets one.
+        name: The name of this fault in the history.
 
     Raises:
         OptionErrors: If options are invalid.

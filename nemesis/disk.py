@@ -140,6 +140,14 @@ class CorruptionNemesis:
     """
 
     def __init__(self, *, reconfigure: bool = True, last_record: bool = False) -> None:
+        """Create a nemesis that corrupts one stored record on each targeted node.
+
+        Args:
+            reconfigure: Whether healing removes the node from the cluster before wiping its disk,
+                and adds it back afterwards.
+            last_record: Corrupt the last record instead of a random one. Healing then restarts the
+                node without a wipe.
+        """
         self._last_record = last_record
         kill_nemesis = ProcessNemesis("disk", "corrupt", KillNode, StartNode)
         self._wipe_nemesis = KillAndWipeNemesis(

@@ -84,8 +84,14 @@ def complete_stop(
 ) -> Op:
     """Return the history record that reports the result of `op`, which stops a fault.
 
-    The reported state is "healed", or "skipped" with `skip_reason` if `results` is empty.
-    `evidence` holds counts that show the fault's effect; the default is the sum over `results`.
+    Args:
+        op: The nemesis operation.
+        fault: The fault's name in reports.
+        results: The results of the operation's actions. The reported state is "skipped" if there
+            are none, and "healed" otherwise.
+        targets: The nodes that were healed.
+        skip_reason: The reason to report if the state is "skipped".
+        evidence: Counts that show the fault's effect. The default is the sum over `results`.
     """
     reasons = [result.reason for result in results if result.reason]
     return _make_completion(

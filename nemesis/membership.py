@@ -69,6 +69,7 @@ class MembershipNemesis:
     required_operations = MEMBERSHIP_OPS
 
     def __init__(self, *, min_members: int = 2) -> None:
+        """Create a nemesis that removes members, but never leaves fewer than `min_members`."""
         self._min_members = min_members
         self._removed: tuple[NodeId, ...] = ()
         self._skip_reason = ""
@@ -100,7 +101,10 @@ class MembershipNemesis:
         remaining: Sequence[NodeId],
         view: ClusterView,
     ) -> str:
-        """Return why `node` must not be removed now, or "" if it may be."""
+        """Return why `node` must not be removed from the cluster now, or "" if it may be.
+
+        `members` are the cluster's members before the removal, and `remaining` those after it.
+        """
         if node not in members:
             return f"{node} is not a member"
         if len(remaining) < self._min_members:
@@ -184,6 +188,12 @@ class KillAndWipeNemesis:
         kill_nemesis: ProcessNemesis | None = None,
         max_attempts: int = 1,
     ) -> None:
+        """Create a nemesis that kills nodes and restarts them with empty disks.
+
+        With `reconfigure`, each node is removed from the cluster before its wipe, in up to
+        `max_attempts` tries, and added back afterwards. `kill_nemesis` replaces the default nemesis
+        that kills and starts the nodes.
+        """
         self._reconfigure = reconfigure
         self._max_attempts = max_attempts
         if not reconfigure:
@@ -264,6 +274,10 @@ class ShardMoveNemesis:
     required_operations = frozenset({BEGIN_MOVE, FINISH_MOVE})
 
     def __init__(self, *, shards: int = 2, min_slots: int = 8) -> None:
+        """Create a nemesis that moves at least `min_slots` hash slots at a time.
+
+        The destination is chosen at random among the shards numbered 0 to `shards - 1`.
+        """
         self._shards = shards
         self._min_slots = min_slots
         self._moving: tuple[int, int, int] | None = None  # (first slot, last slot, target shard)

@@ -82,7 +82,10 @@ class _LinkNemesis:
 
 
 def _explain_no_links(spec: Any, view: ClusterView) -> str:
-    """Return why the valid target `spec` currently selects no link."""
+    """Return why a network fault is skipped when its target selects no link.
+
+    `spec` is one target from the plan, such as "leader" or "bridge".
+    """
     if spec in ROLE_TARGETS or spec == "primaries" or target.is_symbolic_group(spec):
         return target.explain_no_match(spec)
     n = len(view.nodes)
@@ -100,6 +103,12 @@ class PartitionNemesis(_LinkNemesis):
     disturbs = frozenset({CUT})
 
     def __init__(self, *, clients: bool = False, links: Sequence[DirectedLink] = ()) -> None:
+        """Create a nemesis that partitions the network.
+
+        Args:
+            clients: Whether the isolated nodes are also cut off from the clients.
+            links: The exact links to cut. If empty, each operation's target determines them.
+        """
         super().__init__()
         self._clients, self._links = clients, tuple(links)
 
@@ -195,6 +204,14 @@ class PacketNemesis(_LinkNemesis):
         links: Sequence[DirectedLink] = (),
         clients: bool = True,
     ) -> None:
+        """Create a nemesis that delays, drops, duplicates or reorders messages.
+
+        Args:
+            effects: The keyword arguments of the `ShapeLinks` action, such as `{"loss": 0.1}`.
+            links: The exact links to affect. If empty, all links of each operation's target nodes
+                are affected.
+            clients: Whether that includes the links between the target nodes and the clients.
+        """
         super().__init__()
         self._effects, self._links, self._clients = effects, tuple(links), clients
         effect_names = {
@@ -301,7 +318,10 @@ class PartitionOptions(LinkFaultOptions):
             yield from target.find_errors(self.targets, PARTITION_SHAPES)
 
     def effective_targets(self) -> Any:
-        """Return the `links` option as text if it is set, or else `targets` or its default."""
+        """Return what the partition targets: its `links` as text, or else its `targets` option.
+
+        If neither is set, the target is the node that fired the trigger, or one random node.
+        """
         return self._links_or_targets(self.targets)
 
 
@@ -348,11 +368,17 @@ class PacketOptions(LinkFaultOptions):
             yield OptionError((name,), "expected at least 1ms", OptionCode.OUT_OF_RANGE)
 
     def effective_targets(self) -> Any:
-        """Return the `links` option as text if it is set, or else `targets` or its default."""
+        """Return what the fault targets: its `links` as text, or else its `targets` option.
+
+        If neither is set, the target is the node that fired the trigger, or one random node.
+        """
         return self._links_or_targets(self.targets)
 
     def link_shape(self) -> dict[str, float]:
-        """Return the keyword arguments of the `ShapeLinks` action."""
+        """Return the configured packet effects, as keyword arguments for `ShapeLinks`.
+
+        If none is configured, return a delay of 50 ms with 10 ms of jitter.
+        """
         fields = {
             "delay": self.delay,
             "jitter": self.jitter,

@@ -99,9 +99,15 @@ def schedule_fault(
 ) -> NemesisPackage:
     """Combine `fault` with a generator that starts and stops it according to `schedule`.
 
-    Each injection picks one of `targets`. `interval` is the default mean time between injections. A
-    nemesis may define `fault_cycle`, which returns the operations of one injection, and
-    `default_duration`, which applies if the plan gives none.
+    Args:
+        fault: The nemesis, and the names of its start and stop operations. The nemesis may define
+            `fault_cycle`, which returns the operations of one injection, and `default_duration`,
+            which applies if the plan gives none.
+        schedule: When to inject the fault, and for how long.
+        targets: The plan's `targets` option. Each injection picks one of its alternatives.
+        rng: The source of the schedule's randomness.
+        interval: The mean time between injections, unless `schedule` sets one.
+        name: The name of this fault in the history.
 
     Raises:
         OptionError: If the schedule lacks an option that this fault needs.
@@ -165,10 +171,11 @@ def _schedule_on_trigger(
     rng: Random,
     cycle: FaultCycle,
 ) -> Iterator[Any]:
-    """Yield a schedule that injects the fault for `duration` after each trigger.
+    """Yield a schedule that injects a fault for `duration` after each trigger in `schedule`.
 
-    Triggers that occur while the fault is active are ignored. The start op records the trigger and
-    its time.
+    For each injection, `cycle` builds the operations from the next of `start_ops`, the duration and
+    `stop_op`. The start op records the trigger and its time. Triggers that occur while the fault is
+    active are ignored.
     """
     triggers, not_before = schedule.trigger_names(), schedule.not_before
 
@@ -212,7 +219,11 @@ def _schedule_at_fixed_times(
     every: Nanos | None,
     cycle: FaultCycle,
 ) -> Iterator[Any]:
-    """Yield a schedule that injects the fault at `at`, and repeats it if `every` is set."""
+    """Yield a schedule that injects a fault at time `at`, and then at intervals of `every`.
+
+    If `every` is None, there is one injection. For each injection, `cycle` builds the operations
+    from the next of `start_ops`, `duration` and `stop_op`.
+    """
     for start_op in start_ops:
         yield from (gen.until(at), *cycle(start_op, duration, stop_op))
         if every is None:
@@ -230,7 +241,8 @@ def _schedule_randomly(
 ) -> Iterator[Any]:
     """Yield an endless schedule whose gaps and fault durations are random around `mean_gap`.
 
-    Durations are capped at `max_duration`.
+    Durations are capped at `max_duration`. For each injection, `cycle` builds the operations from
+    the next of `start_ops`, the duration and `stop_op`.
     """
     for start_op in start_ops:
         gap, duration = (round(mean_gap * rng.uniform(0.5, 1.5)) for _ in range(2))
@@ -259,6 +271,7 @@ class CompositeNemesis:
     """
 
     def __init__(self, nemeses: Mapping[str, Nemesis]) -> None:
+        """Combine `nemeses`, keyed by the package name that their operations carry."""
         self._nemeses = nemeses
         self.required_actions = frozenset(
             action for nemesis in nemeses.values() for action in nemesis.required_actions

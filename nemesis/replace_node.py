@@ -42,6 +42,7 @@ class ReplaceNemesis:
     required_operations = frozenset({REPLACE_NODE})
 
     def __init__(self, grace_period: Nanos) -> None:
+        """Create the nemesis. A node has `grace_period` to exit on SIGTERM before it is killed."""
         self._restart = make_restart_nemesis(grace_period, "replace")
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:

@@ -123,7 +123,8 @@ class RollingNemesis:
 def make_restart_nemesis(grace_period: Nanos, start_f: str = "restart") -> ProcessNemesis:
     """Return a nemesis that stops nodes with SIGTERM, restarts them, and waits until ready.
 
-    A node that has not exited after `grace_period` is killed.
+    A node that has not exited after `grace_period` is killed. `start_f` names the operation that
+    starts the fault, and the fault itself in reports.
     """
     return ProcessNemesis(
         start_f,
@@ -146,6 +147,13 @@ class UpgradeNemesis:
     def __init__(
         self, new_options: Mapping[str, Any], grace_period: Nanos, *, is_permanent: bool
     ) -> None:
+        """Create a nemesis that restarts nodes with a different configuration.
+
+        Args:
+            new_options: The system options to override on an upgraded node.
+            grace_period: How long a node may take to exit on SIGTERM before it is killed.
+            is_permanent: Whether upgraded nodes are never rolled back.
+        """
         self._new_options, self._grace_period, self._is_permanent = (
             new_options,
             grace_period,
@@ -170,9 +178,10 @@ class UpgradeNemesis:
         return self._restart(self.rollback_nodes[:1] if is_single_node else self.rollback_nodes, {})
 
     def _restart(self, nodes: Sequence[NodeId], options: Mapping[str, Any]) -> ActionGenerator:
-        """Restart `nodes` with `options`.
+        """Yield the actions that restart each of `nodes` with the option overrides `options`.
 
-        A node that another fault keeps down gets the options when that fault restarts it.
+        If a node fails to start, it gets its previous options back, and the remaining nodes are
+        skipped. A node that another fault keeps down gets the options when that fault restarts it.
         """
         for node in self._down:
             yield from self._start(node)

@@ -84,7 +84,10 @@ def find_errors(targets: Any, shapes: Sequence[str] = ()) -> Iterator[OptionErro
 def _check_keyword(
     path: OptionPath, keyword: str, keywords: Sequence[str]
 ) -> Iterator[OptionError]:
-    """Yield an error if the target `keyword` is neither in `keywords` nor a node name."""
+    """Yield an error if the target `keyword` is neither in `keywords` nor a node name.
+
+    `path` is the target's location in the fault's options, for the error.
+    """
     if keyword not in keywords and not is_node_name(keyword):
         hint = (
             f"did you mean {ROLE_SYNONYMS[keyword]!r}?"
@@ -198,7 +201,9 @@ def expand_services(
 
 
 def names_with_paths(targets: Any, path: OptionPath = ()) -> Iterator[tuple[OptionPath, str]]:
-    """Yield each name in `targets` or `links` with its path.
+    """Yield `(path, name)` for each string in the value of a `targets` or `links` option.
+
+    The path is the argument `path`, followed by the list indices and keys that lead to the string.
 
     >>> list(names_with_paths(["one", {"n2": ["n1"]}]))
     [((0,), 'one'), ((1, 'n2'), 'n2'), ((1, 'n2', 0), 'n1')]
@@ -234,7 +239,11 @@ def list_alternatives(targets: Any) -> list[Any]:
 
 
 def find_first_node(options: Mapping[str, Any], system: System) -> NodeId:
-    """Return the first node of the service that a fault targets, or "" if it is unknown."""
+    """Return the first node of the service that the fault with these `options` targets.
+
+    If the target names no service, return the system's first node. If it names an unknown service,
+    return "".
+    """
     service, _ = split_service(list_alternatives(get_targets(options))[0])
     nodes = system.services.get(service, ()) if service else system.nodes
     return next(iter(nodes), "")
@@ -312,7 +321,8 @@ def _resolve_group(
 ) -> tuple[NodeId, ...]:
     """Return the nodes for a list of targets that are hit together, such as `[leader, one]`.
 
-    Each entry selects different nodes. The result is empty if any entry matches no node.
+    Each entry selects different nodes. Counts such as `one` are sampled from `eligible`, or from
+    all replicas if it is None. The result is empty if any entry matches no node.
     """
     selected: set[NodeId] = {*filter(is_node_name, group)}
     symbolic = [split_service(target) for target in group if not is_node_name(target)]

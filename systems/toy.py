@@ -129,6 +129,7 @@ class ToySystem(StateMachineSystem):
     )
 
     def __init__(self, nodes: int = 1, options: ToyOptions = ToyOptions()) -> None:
+        """Configure a primary-backup store with the given number of `nodes`."""
         if nodes < 1:
             raise ValueError("nodes: must be at least 1")
         self.nodes = node_names(nodes)
@@ -213,7 +214,11 @@ class ToyNode:
     # -- choice of primary --
 
     def _update_primary(self, now: Nanos, *, is_startup: bool = False) -> list[Effect]:
-        """Choose the live node with the smallest name as the primary; it may be this node."""
+        """Choose the live node with the smallest name as the primary; it may be this node.
+
+        This node reports its role if the primary changed, or if `is_startup` is true. Writes that
+        waited only for backups that are now dead get their replies.
+        """
         alive = [peer for peer in self.peers if now - self.last_contact[peer] < FAILURE_TIMEOUT]
         previous, self.primary = self.primary, min([self.node_id, *alive])
         effects: list[Effect] = []
@@ -372,6 +377,11 @@ class _ToyClient:
     def __init__(
         self, client_id: NodeId, home_node: NodeId, nodes: tuple[NodeId, ...], timeout: Nanos
     ) -> None:
+        """Create a client that first contacts `home_node`, one of the cluster's `nodes`.
+
+        `timeout` is the time limit of a whole operation. After a quarter of it without a reply, the
+        client tries the next node.
+        """
         self.client_id, self.nodes, self.attempt_timeout = client_id, nodes, timeout // 4
         self.node_index = nodes.index(home_node)
         self.request_id = 0

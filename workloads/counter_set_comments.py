@@ -88,9 +88,10 @@ class LedgerClient(OpAdapter):
 def _make_ledger_factory(
     name: str, checker: Checker, settings: LedgerSettings
 ) -> Callable[..., Workload]:
-    """Return a function that builds a workload which adds entries to keys and reads them back.
+    """Return a function that builds the workload `name`, which adds and reads back entries.
 
-    `settings` determines how entries are stored, and how a read combines them.
+    `checker` checks its history. `settings` determines how entries are stored, and how a read
+    combines them.
     """
 
     def build_workload(options: LedgerOptions, *, nodes: Sequence[NodeId], rng: Random) -> Workload:

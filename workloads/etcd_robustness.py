@@ -60,6 +60,14 @@ class EtcdOpGenerator:
     def __init__(
         self, keys: Sequence[int], rng: Random, progress_notify: bool, watch_compacted: bool
     ):
+        """Create a generator of random etcd requests.
+
+        Args:
+            keys: The numbers of the keys to use, which are named key1, key2, and so on.
+            rng: The source of randomness.
+            progress_notify: Whether watches ask etcd for progress notifications.
+            watch_compacted: Whether watches start at the last compacted revision.
+        """
         self._keys, self._rng = [f"key{key}" for key in keys], rng
         self._progress_notify, self._watch_compacted = progress_notify, watch_compacted
         self._ids = count(1)  # Unique values and lease IDs.
@@ -135,6 +143,7 @@ class EtcdOpGenerator:
         return invoke(etcd_report.WATCH_F, to_builtins(request), key="all")
 
     def _random_watch(self) -> Op:
+        """Return an operation that watches one random key, or all keys, from a past revision."""
         revision = max(self._random_revision(), self._compacted_revision + 1)
         if self._watch_compacted:
             revision = max(self._compacted_revision, 1)
@@ -149,6 +158,7 @@ class EtcdOpGenerator:
         return max(1, self._revision - self._rng.randrange(RECENT_REVISIONS))
 
     def _random_range(self) -> RangeRequest:
+        """Return a read of one random key or of a key range, at the current or a past revision."""
         rng = self._rng
         revision = rng.choice(
             (0, 0, self._random_revision(), max(self._compacted_revision - rng.randrange(2), 0))
@@ -159,6 +169,7 @@ class EtcdOpGenerator:
         return RangeRequest(start, FULL_RANGE.end, rng.choice((0, 0, 2)), revision)
 
     def _random_txn(self) -> TxnRequest:
+        """Return a random etcd transaction; half of them depend on a key's last seen state."""
         if self._rng.random() < 0.5:
             return TxnRequest(success=self._random_steps())
         key = self._rng.choice(self._keys)

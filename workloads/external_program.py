@@ -163,6 +163,7 @@ def build_cas_register_workload(
 
 
 def _replace_null_cas_with_write(op: Op) -> Op:
+    """Turn a compare-and-set that expects None into a plain write; keep other operations."""
     if op.f != "cas" or op.value[0] is not None:
         return op
     return replace(op, f="write", value=op.value[1])

@@ -117,6 +117,11 @@ class MaelstromWorkloadClient(RecipeClient):
         rng: Random,
         rpcs: RpcSpecs | None = None,
     ) -> None:
+        """Wrap `inner`, the client that sends raw Maelstrom requests.
+
+        `rpcs` maps each operation's name to a function that builds the request's fields, and to the
+        response field that holds the result. `client_id` and `rng` are unused.
+        """
         super().__init__(inner, 600 * SECOND)  # The inner client times out first.
         self._rpcs = rpcs or {}
 
@@ -137,11 +142,17 @@ class MaelstromWorkloadClient(RecipeClient):
     def call_rpc(
         self, op: Op, rpc_type: str, fields: Mapping[str, Any], response_field: ResponseField | None
     ) -> Generator[RecipeStep, Any, Op]:
-        """Send one RPC on behalf of `op`, and validate the response.
+        """Send one Maelstrom request on behalf of `op`, and validate the response.
+
+        Args:
+            op: The workload operation that needs the request.
+            rpc_type: The request's `type`, such as "read".
+            fields: The other fields of the request.
+            response_field: The field that the response must have, or None if there is none.
 
         Returns:
-            On success, an ok completion whose value is the whole response body, which contains
-                `response_field`. Otherwise, the fail or info completion of `op`.
+            On success, an ok completion whose value is the whole response body. Otherwise, the fail
+                or info completion of `op`.
         """
         response: Op = yield SubOp("rpc", {"type": rpc_type, **fields}, op.node or None)
         error, is_indeterminate = response.error, response.type == INFO
@@ -242,7 +253,11 @@ def _build_workload(
     op_names: Collection[str],
     **overrides: Any,
 ) -> Workload:
-    """Build a Maelstrom workload. `overrides` replace the default fields of the `Workload`."""
+    """Build the Maelstrom workload `name` from its operation `generator` and main `checker`.
+
+    Checks of response format and, if `options` asks for it, availability are added. `op_names` are
+    the names of the workload's operations. `overrides` replace default fields of the `Workload`.
+    """
     checkers: dict[str, Checker] = {checker.name: checker, "answers": WellFormedResponseChecker()}
     if options.availability:
         min_ok_fraction = 1.0 if options.availability == "total" else options.availability
@@ -317,9 +332,10 @@ def _build_add_read_workload(
     rng: Random,
     **overrides: Any,
 ) -> Workload:
-    """Build a workload that adds values from `next_value` and reads the accumulated state.
+    """Build the Maelstrom workload `name`, which adds values and reads the accumulated state.
 
-    At the end of the run, it reads from every node.
+    `add_f` names the operation that adds a value from `next_value`. At the end of the run, the
+    workload reads from each of `nodes`. `overrides` replace default fields of the `Workload`.
     """
     return _build_workload(
         name,
@@ -386,6 +402,7 @@ class MaelstromTxnGenerator:
     """Generates transactions of reads and `write_f` micro-operations (`append` or `w`)."""
 
     def __init__(self, options: MaelstromTransactionsOptions, rng: Random, write_f: str) -> None:
+        """Create a generator of transactions, whose writes are `write_f` ("append" or "w")."""
         self._rng, self._write_f = rng, write_f
         self._max_txn_length = options.max_txn_length
         self._max_writes_per_key = options.max_writes_per_key
@@ -440,6 +457,7 @@ class MaelstromKafkaClient(MaelstromWorkloadClient):
     """A client that sends messages to logs, and polls the logs that are assigned to it."""
 
     def __init__(self, inner: ClientStateMachine, client_id: NodeId, rng: Random) -> None:
+        """Wrap `inner`, which sends raw Maelstrom requests, as a consumer with no logs yet."""
         super().__init__(inner, client_id, rng)
         self._next_offsets: dict[str, int] = {}  # The next offset to poll, by log.
 

@@ -70,6 +70,11 @@ class ZnodeOpGenerator:
     def __init__(
         self, leaf_names: Sequence[str], nodes: Sequence[NodeId], options: TreeOptions, rng: Random
     ) -> None:
+        """Create a generator of random operations on a small tree of znodes.
+
+        Each top-level znode can have children named `leaf_names`. Some reads are sent to a random
+        one of `nodes`.
+        """
         self.tree = ZnodeTreeEstimate(PARENTS, leaf_names)
         self._nodes, self._options, self._rng = nodes, options, rng
         self._values = count(1)
@@ -110,7 +115,11 @@ class ZnodeOpGenerator:
     # --- reads
 
     def _random_read(self, process: Any, node: Any) -> Op:
-        """Return a random `exists`, `getData` or `getChildren` for `process` to send to `node`."""
+        """Return a random `exists`, `getData` or `getChildren` for `process` to send to `node`.
+
+        A `process` of -1 means any free client, and a `node` of UNSET means the client's own
+        server.
+        """
         rng, tree = self._rng, self.tree
         f = rng.choice(READ_OPS)
         if f == "getChildren":
@@ -263,6 +272,7 @@ class _FinalTreeReads:
     """
 
     def __init__(self, tree: ZnodeTreeEstimate, nodes: Sequence[NodeId]) -> None:
+        """Prepare to read each znode in `tree` through every one of `nodes`."""
         self._tree, self._nodes = tree, nodes
         self._done = False
 
@@ -298,6 +308,10 @@ class ZnodeTreeEstimate:
     """
 
     def __init__(self, parents: Sequence[str], leaf_names: Sequence[str]) -> None:
+        """Start with no znode known to exist.
+
+        `parents` are the paths of the top-level znodes. Each can have children named `leaf_names`.
+        """
         self.parents = tuple(parents)
         self.leaves = tuple(f"{parent}/{name}" for parent in parents for name in leaf_names)
         self.versions: dict[str, int] = {}

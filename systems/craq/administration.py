@@ -48,9 +48,13 @@ class AdminDecision(Struct, frozen=True):
 def decide_admin_request(
     layout: ClusterLayout, initial_layout: ClusterLayout, f: str, value: Any
 ) -> AdminDecision:
-    """Decide how to handle the admin operation `f` with argument `value`.
+    """Decide the chain manager's next step for the admin operation named `f`.
 
-    `layout` is the current layout. `initial_layout` provides the original chain lengths.
+    Args:
+        layout: The current cluster layout.
+        initial_layout: The first layout, which provides the original chain lengths.
+        f: "remove-node", "add-node", "begin-move" or "move-range".
+        value: A node's name or, for a move, `[first slot, last slot, target chain]`.
     """
     decision = (
         _ADMIN_HANDLERS[f](layout, initial_layout, value)
@@ -88,7 +92,10 @@ def _remove_node(
 
 
 def _add_node(layout: ClusterLayout, initial_layout: ClusterLayout, node: NodeId) -> AdminDecision:
-    """Decide the next step of adding `node` back: make it a spare, then wait for it to join."""
+    """Decide the next step of adding `node` back: make it a spare, then wait for it to join.
+
+    A chain that an earlier removal shortened grows by one, up to its length in `initial_layout`.
+    """
     chain_id = layout.chain_id_for_node(node)
     if node not in layout.removed:
         if chain_id is not None:
@@ -228,6 +235,7 @@ class CraqAdminRouter:
     """
 
     def __init__(self, client: ClientStateMachine, admin_client: CoroutineClient) -> None:
+        """Combine `client`, which runs data operations, with a client for admin operations."""
         self._client = client
         self._admin_client = admin_client
         self._active = client

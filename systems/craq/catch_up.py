@@ -37,6 +37,10 @@ class ReplicaCatchUp:
     """The part of a node that fetches missing log entries and supplies them to other nodes."""
 
     def __init__(self, node: ChainReplica, read_path: CraqReadPath) -> None:
+        """Create the component that fetches missing log entries for `node`.
+
+        It resets the staleness tracking of `read_path` when the log is truncated or has caught up.
+        """
         self.node = node
         self.read_path = read_path
         self.target_seq = 0  # A joining node is synced once its log reaches this.

@@ -60,6 +60,10 @@ class SuccessorLink:
     resend_timeout: Nanos = 150 * MS  # Retransmit after this time without an Ack.
 
     def __init__(self, successor: NodeId, epoch: int) -> None:
+        """Create the link on which a node sends log entries to `successor` during `epoch`.
+
+        No entries are sent until `open` is called.
+        """
         self.successor = successor
         self.epoch = epoch
         self.next_seq = 0  # The next entry to send; 0 until the link is open.
@@ -102,7 +106,11 @@ class SuccessorLink:
         return self.send_backlog(log)
 
     def tick(self, log: Sequence[ChainEntry], committed_seq: int, now: Nanos) -> list[Effect]:
-        """Retransmit unacknowledged entries after a timeout, or probe for a lost Ack."""
+        """Retransmit unacknowledged entries of `log` after a timeout, or probe for a lost Ack.
+
+        `committed_seq` is the last entry that the sender knows to be committed. An open link sends
+        nothing once that is the end of the log.
+        """
         if not self.next_seq:
             return [Send(self.successor, Update(self.epoch, ()))]
         if committed_seq == len(log) or now - self._last_activity_at < self.resend_timeout:
@@ -124,6 +132,10 @@ class ChainReplica:
     link_type: type[SuccessorLink] = SuccessorLink
 
     def __init__(self, node_id: NodeId, timeouts: CraqTimeouts, rng: Random) -> None:
+        """Create a replica with an empty log, which belongs to no chain yet.
+
+        `rng` supplies the ID that distinguishes this start of the node from earlier ones.
+        """
         self.node_id = node_id
         self.timeouts = timeouts
         # Distinguishes this incarnation's messages from those of earlier ones.
@@ -164,7 +176,7 @@ class ChainReplica:
         raise NotImplementedError
 
     def _after_commit(self, committed: Sequence[ChainEntry], now: Nanos) -> list[Effect]:
-        """Resume the work that was waiting for these entries to commit."""
+        """Resume the work that was waiting for the log entries `committed` to commit."""
         raise NotImplementedError
 
     # -- the head orders updates --
@@ -182,7 +194,11 @@ class ChainReplica:
         now: Nanos,
         txn_phase: TxnPhase | None,
     ) -> list[Effect]:
-        """Append the entry for one phase of a multi-chain transaction."""
+        """As head, append the log entry for one phase of a multi-chain transaction.
+
+        `client` and `request_id` identify the transaction. `outcome` holds the entry's writes and
+        reply. The returned effects persist the entry and send it down the chain.
+        """
         return self.append_entry(self._make_entry(client, request_id, outcome, txn_phase), now)
 
     def _request_to_entry(self, request: Request) -> ChainEntry:
@@ -267,7 +283,10 @@ class ChainReplica:
         return new_entries, False
 
     def persist(self, entries: tuple[ChainEntry, ...], now: Nanos) -> list[Effect]:
-        """Write entries to disk. This must precede any message that mentions them."""
+        """Return the effect that writes log entries to disk.
+
+        It must precede any message that mentions these entries.
+        """
         return [Persist(AppendRecord(entries, self.store.committed_seq))]
 
     def _propagate(self, entries: Sequence[ChainEntry], now: Nanos) -> list[Effect]:

@@ -129,7 +129,10 @@ class ClusterLayout(Struct, frozen=True, tag=str.lower, array_like=True):
     def with_new_epoch(
         self, chain_id: int, nodes: Sequence[NodeId], joining: NodeId = ""
     ) -> ClusterLayout:
-        """Return the next layout, in which a chain starts a new epoch with the given nodes."""
+        """Return the next layout, in which a chain starts a new epoch with `nodes`, head first.
+
+        `joining` is the member that may still lack committed entries, or "" if there is none.
+        """
         version = self.version + 1
         config = ChainConfig(version, tuple(nodes), joining)
         return replace(self, version=version, chains=_replace_chain(self.chains, chain_id, config))
@@ -254,6 +257,11 @@ class ChainPosition:
     def __init__(
         self, node_id: NodeId, layout: ClusterLayout, all_nodes: Iterable[NodeId] = ()
     ) -> None:
+        """Compute the role and the neighbors of `node_id` in `layout`.
+
+        `all_nodes` lists all replicas. It is needed only for a spare, to choose the chain that it
+        joins.
+        """
         self.chain_id = layout.assigned_chain_id(node_id, all_nodes)
         config = layout.chains[self.chain_id] if self.chain_id != NO_CHAIN else ChainConfig()
         chain = config.nodes

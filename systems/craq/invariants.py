@@ -109,7 +109,8 @@ class ChainInvariants:
             known = self.epochs.setdefault(config.epoch, (chain_id, config.nodes))
             if known != (chain_id, config.nodes):
                 raise InvariantViolationError(
-                    f"epoch {config.epoch} has two chains: {known[1]}, {config.nodes}",
+                    f"epoch {config.epoch} has two different member lists: {known[1]} and "
+                    f"{config.nodes}",
                     code="craq-epoch-conflict",
                 )
 
@@ -240,9 +241,10 @@ class ChainInvariants:
 
 
 def _log_divergence(index: int, detail: str) -> InvariantViolationError:
-    """Return the error for logs that differ at the 0-based `index`.
+    """Return the error for two logs that differ at the 0-based `index`, as `detail` describes.
 
-    All checks use this error, so the signature does not depend on which one runs first.
+    All log comparisons raise this same error, so that a failure's identity does not depend on which
+    comparison runs first.
     """
     return InvariantViolationError(
         f"the logs of a chain differ at entry {index + 1}; {detail}", code="craq-log-divergence"
@@ -285,6 +287,7 @@ class SlotOwnershipChecker:
     """
 
     def __init__(self, num_chains: int) -> None:
+        """Start with the hash slots divided evenly among `num_chains` chains."""
         self._owned_slots = [
             {slot for slot in range(NUM_SLOTS) if initial_slot_owner(slot, num_chains) == chain_id}
             for chain_id in range(num_chains)

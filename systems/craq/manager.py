@@ -54,6 +54,11 @@ class ChainManager:
         initial_layout: ClusterLayout,
         timeouts: CraqTimeouts,
     ) -> None:
+        """Create the manager `node_id`, which decides the membership of each chain.
+
+        `nodes` lists all replicas, including spares. `initial_layout` is published if the manager
+        starts with an empty disk.
+        """
         self.node_id = node_id
         self.nodes = tuple(nodes)
         self.initial_layout = initial_layout
@@ -67,7 +72,7 @@ class ChainManager:
         self.last_tick_at: Nanos = 0
 
     def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
-        """Recover the last persisted layout, or publish the initial layout."""
+        """Recover the last layout in the persisted `records`, or publish the initial layout."""
         self.last_tick_at = now
         self.last_granted_at = dict.fromkeys(self.nodes, now)
         self.last_healthy_at = dict.fromkeys(self.nodes, now)
@@ -179,9 +184,10 @@ class ChainManager:
     def _next_layout(
         self, chain_id: int, survivors: tuple[NodeId, ...], now: Nanos
     ) -> ClusterLayout | None:
-        """Return a layout that evicts failed nodes from a chain or admits a spare to it.
+        """Return a layout that shrinks a chain to `survivors`, or admits a spare if none failed.
 
-        Return None if no change is needed, or if an evicted node's lease may still be valid.
+        `survivors` are the members that stay in the chain. Return None if no change is needed, or
+        if an evicted node's lease may still be valid.
         """
         config = self.layout.chains[chain_id]
         if survivors == config.nodes:

@@ -99,6 +99,17 @@ class CraqNode(ChainReplica):
         apportioned: bool = True,
         staleness_bound: StalenessBound | None = None,
     ) -> None:
+        """Create a CRAQ replica with an empty log.
+
+        Args:
+            node_id: This replica's name.
+            all_nodes: All replicas, including this one and the spares.
+            managers: The chain managers from which it requests leases and layouts.
+            timeouts: The lease and heartbeat timing, which must match the managers'.
+            rng: Supplies the ID that distinguishes this start of the node from earlier ones.
+            apportioned: Whether every replica serves reads. If false, only the tail does.
+            staleness_bound: How stale a read may be, or None for strongly consistent reads.
+        """
         super().__init__(node_id, timeouts, rng)
         self.all_nodes = tuple(all_nodes)
         self.peers = tuple(node for node in all_nodes if node != node_id)
@@ -129,7 +140,10 @@ class CraqNode(ChainReplica):
     # -- the NodeStateMachine interface --
 
     def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
-        """Recover the log. The node learns its chain position later, from the manager."""
+        """Recover the log from the persisted `records`, and start the periodic timer.
+
+        The node learns its chain position later, from the manager.
+        """
         log: list[ChainEntry] = []
         committed_seq = 0
         for record in records:
@@ -241,7 +255,8 @@ class CraqNode(ChainReplica):
     def _on_duplicate_request(self, request: Request, last_request: ChainEntry) -> list[Effect]:
         """Resend the reply to a repeated request if its entry is committed; else do nothing.
 
-        The tail replies to an uncommitted request when it commits it.
+        `last_request` is the log entry of the client's most recent request. Older requests are
+        ignored. The tail replies to an uncommitted request when it commits it.
         """
         if (
             request.id == last_request.id
@@ -254,7 +269,7 @@ class CraqNode(ChainReplica):
     # -- extensions of the write path --
 
     def _on_update(self, source: NodeId, update: Update, now: Nanos) -> list[Effect]:
-        """Handle an update, and finish joining if it completes this node's log."""
+        """Append and forward the predecessor's log entries, which may complete this node's join."""
         effects = super()._on_update(source, update, now)
         return effects if self.is_synced else effects + self.catch_up.finish_if_caught_up(now)
 

@@ -63,6 +63,11 @@ class StalenessTracker:
     """
 
     def __init__(self, bound: StalenessBound, drift: float) -> None:
+        """Create a tracker that keeps reads within the staleness `bound`.
+
+        `drift` is the maximum relative difference between clock rates; a time bound is tightened by
+        it.
+        """
         self.is_bounded = bound != StalenessBound()
         self._max_versions = bound.versions
         self._max_age = None if bound.time is None else round(bound.time / (1 + drift))
@@ -82,7 +87,11 @@ class StalenessTracker:
         self._served_versions[key] = version
 
     def would_regress(self, key: Any, versions: KeyVersions | None) -> bool:
-        """Return whether the key's clean version is older than a version already served."""
+        """Return whether serving the key's committed version would go back behind an earlier read.
+
+        That is so if this node has already served a newer version. `versions` holds the key's
+        versions on this node, or is None if it was never written.
+        """
         version = self._served_versions.get(key)
         if version is None:
             return False
@@ -92,9 +101,10 @@ class StalenessTracker:
         return True
 
     def record_arrival(self, last_seq: int, committed_seq: int, now: Nanos) -> None:
-        """Record that the entries up to `last_seq` arrived at time `now`.
+        """Record that the log entries up to `last_seq` arrived at time `now`.
 
-        Pass NEVER as `now` if they may already have been committed elsewhere.
+        Pass NEVER as `now` if they may already have been committed elsewhere. The arrival times of
+        entries up to `committed_seq` are forgotten.
         """
         self._arrivals.append((last_seq, now))
         self._drop_committed(committed_seq)
@@ -147,6 +157,15 @@ class CraqReadPath:
         *,
         apportioned: bool,
     ) -> None:
+        """Create the component that serves the reads of `node`.
+
+        Args:
+            node: The replica.
+            migrator: Knows which keys the replica's chain owns.
+            staleness: Decides when a stale read is allowed, or None if all reads are strongly
+                consistent.
+            apportioned: Whether every replica serves reads. If false, only the tail does.
+        """
         self.node = node
         self.migrator = migrator
         self.staleness = staleness

@@ -189,7 +189,10 @@ class SlotMigrator:
     def make_chunk(
         self, migration: SlotMigration, state: HandoverState, chunk_number: int
     ) -> MigrationChunk:
-        """Build one chunk of the migrating state. Chunks are numbered from 1, with keys first."""
+        """Build one message of the keys and completed requests (`state`) that a migration moves.
+
+        Chunks are numbered from 1. The keys come before the requests.
+        """
         start, end, num_keys = (
             (chunk_number - 1) * self.chunk_size,
             chunk_number * self.chunk_size,

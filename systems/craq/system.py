@@ -162,6 +162,11 @@ class Craq(StateMachineSystem):
     record = CraqRecord | BundledZooKeeper.record
 
     def __init__(self, nodes: int = 3, options: CraqOptions = CraqOptions()) -> None:
+        """Configure a CRAQ cluster of `nodes` replicas, which includes the spares.
+
+        Raises:
+            OptionError: If there are too few replicas for the chains and spares in `options`.
+        """
         chains, spares, ensemble = options.chains, options.spares, options.ensemble
         if nodes - spares < chains:
             message = f"{nodes} nodes are too few for {chains} chains and {spares} spares"
@@ -228,7 +233,7 @@ class Craq(StateMachineSystem):
         )
 
     def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
-        """Create a client that supports both data and admin operations."""
+        """Create a client for data and admin operations, which prefers to read from `home`."""
         client = CraqClient(client_id, home, self.nodes, self.timeout, apportioned=self.apportioned)
         admin_client = CoroutineClient(
             CraqAdminClient(self.manager_nodes).run, timeout=ADMIN_TIMEOUT_FACTOR * self.timeout
@@ -264,6 +269,15 @@ class CraqClient:
         *,
         apportioned: bool,
     ) -> None:
+        """Create a client that does not know the cluster layout yet.
+
+        Args:
+            client_id: The client's name, by which nodes detect repeated requests.
+            home: The replica that it prefers to read from.
+            nodes: All replicas, in the order in which it tries them.
+            timeout: The time limit of a whole operation. Each attempt gets a quarter of it.
+            apportioned: Whether every replica serves reads. If false, reads go to the tail.
+        """
         self.client_id = client_id
         self.nodes = nodes
         self.home_index = nodes.index(home)

@@ -53,6 +53,10 @@ class TwoPhaseCommit:
     vote_timeout: Nanos = SECOND
 
     def __init__(self, node: ChainReplica, migrator: SlotMigrator) -> None:
+        """Create the two-phase commit logic of the replica `node`.
+
+        `migrator` knows which keys the replica's chain may currently write.
+        """
         self.node = node
         self.migrator = migrator
         self.votes: dict[TxnId, dict[int, Any]] = {}  # The results from each participant chain.
@@ -81,7 +85,10 @@ class TwoPhaseCommit:
         return tuple(chain_id_for_key(key) for _, key, _ in micro_ops)
 
     def begin(self, request: Request, chain_ids: tuple[int, ...], now: Nanos) -> list[Effect]:
-        """Begin a multi-chain transaction, with this chain as its coordinator."""
+        """Begin a multi-chain transaction, with this chain as its coordinator.
+
+        `chain_ids[i]` is the chain that owns the key of the request's i-th micro-operation.
+        """
         coordinator, micro_ops = self.node.position.chain_id, tuple(request.value)
         outcome = evaluate_txn(
             _micro_ops_for_chain(coordinator, micro_ops, chain_ids), self.node.latest_version
@@ -227,7 +234,10 @@ class TwoPhaseCommit:
     def _decide(
         self, entry: ChainEntry, txn_phase: TxnPhase, error: str, now: Nanos
     ) -> list[Effect]:
-        """Log the coordinator's decision: abort if `error` is set, and commit otherwise."""
+        """Log the coordinator's decision: abort if `error` is set, and commit otherwise.
+
+        `entry` is the transaction's BEGIN entry, and `txn_phase` is that entry's phase.
+        """
         txn_id = (entry.client, entry.id)
         if error:
             final_phase = TxnPhase(ABORT, txn_phase.coordinator, txn_phase.chains)
@@ -252,7 +262,10 @@ class TwoPhaseCommit:
         return effects
 
     def _send_prepares(self, entry: ChainEntry, txn_phase: TxnPhase) -> list[Effect]:
-        """Send TxnPrepare to each participant that has not voted yet."""
+        """Send TxnPrepare to each participant chain that has not voted yet.
+
+        `entry` is the transaction's BEGIN entry, and `txn_phase` is that entry's phase.
+        """
         votes = self.votes.get((entry.client, entry.id), {})
         effects: list[Effect] = []
         for chain in _remote_participants(txn_phase):

@@ -38,14 +38,22 @@ class UpdateRejectedError(Exception):
 
 
 def request_keys(f: str, key: Any, value: Any) -> tuple[Any, ...]:
-    """Return the distinct keys that a request reads or writes, in order."""
+    """Return the distinct keys that a request for the operation `f` accesses, in order.
+
+    For a transaction, they come from the micro-operations in `value`. Otherwise there is only
+    `key`.
+    """
     return tuple(dict.fromkeys(micro_op[1] for micro_op in value)) if f == TXN and value else (key,)
 
 
 def evaluate_update(
     f: str, key: Any, value: Any, latest_version: LatestVersionLookup
 ) -> UpdateOutcome:
-    """Evaluate an append or an increment against the key's newest version."""
+    """Compute the write and the reply of an append or increment (`f`) of `value` to `key`.
+
+    Nothing is applied. `latest_version` returns a key's newest `(version, value)`. If the stored
+    value has the wrong type, the outcome has an error and no write.
+    """
     version, old = latest_version(key)
     try:
         new = apply_update(f, old, value)
@@ -83,7 +91,10 @@ def evaluate_txn(micro_ops: Sequence[Any], latest_version: LatestVersionLookup) 
 
 
 def apply_update(f: str, old: Any, value: Any) -> Any:
-    """Return the result of applying the update `f` to `old`, which is not modified.
+    """Return a key's new value after the update `f` with the argument `value`.
+
+    `f` is "write" (or "w"), "append" or "increment". `old` is the key's current value, and is not
+    modified.
 
     Raises:
         UpdateRejectedError: If a value has the wrong type, or `f` is not supported.

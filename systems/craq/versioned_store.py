@@ -140,7 +140,8 @@ class VersionedStore:
     def apply_handover(self, entry: ChainEntry, handover: SlotHandover) -> None:
         """Give up the hash slots in `handover`, and save their keys for the target chain.
 
-        Each client's last request is saved too, so that the target can detect duplicates.
+        `entry` is the log entry that contains the handover. Each client's last request is saved
+        too, so that the target can detect duplicates.
         """
         writes = [
             VersionedWrite(
@@ -257,9 +258,10 @@ class VersionedStore:
             del self.versions_by_key[key]
 
     def restore(self, log: Sequence[ChainEntry], committed_seq: int) -> None:
-        """Load a log into this empty store, with the same result as appending each entry.
+        """Load `log`, whose first `committed_seq` entries are committed, into this empty store.
 
-        If the committed entries are all plain writes, only each key's last write is applied.
+        The result is the same as from appending each entry, but faster if the committed entries are
+        all plain writes.
         """
         assert not self.log and committed_seq <= len(log), f"{committed_seq} of {len(log)} restored"
         clean = log[:committed_seq]

@@ -71,6 +71,14 @@ class EmbeddedZkClient:
         session_timeout: Nanos,
         on_event: OpCallback,
     ) -> None:
+        """Prepare a ZooKeeper client for the node `node_id`. Call `start` before using it.
+
+        Args:
+            node_id: The manager or replica that embeds the client.
+            servers: The ZooKeeper servers.
+            session_timeout: The timeout of the session, and also of each operation.
+            on_event: Called with each watch or session event and the current time.
+        """
         self._node_id, self._servers, self._session_timeout = (
             node_id,
             tuple(servers),
@@ -97,7 +105,10 @@ class EmbeddedZkClient:
         )
 
     def submit(self, f: str, value: Any, callback: OpCallback, now: Nanos) -> list[Effect]:
-        """Start an operation. `callback` receives its completion, whether ok, fail or info."""
+        """Start the ZooKeeper operation `f` with the arguments `value`, and return its effects.
+
+        `callback` later receives the completion, whether ok, fail or info.
+        """
         process = next(self._process_ids)
         self._callbacks[process] = callback
         return self._translate_effects(
@@ -149,6 +160,11 @@ class RegisteredCraqNode(CraqNode):
     def __init__(
         self, *args: Any, servers: Sequence[NodeId], session_timeout: Nanos, **options: Any
     ) -> None:
+        """Create a replica that registers with the ZooKeeper `servers`.
+
+        `session_timeout` is the timeout of its ZooKeeper session. The other arguments are those of
+        `CraqNode`.
+        """
         super().__init__(*args, **options)
         self._zookeeper = EmbeddedZkClient(
             self.node_id, servers, session_timeout, self._on_zookeeper_event
@@ -219,6 +235,11 @@ class ElectedManager(ChainManager):
         servers: Sequence[NodeId],
         session_timeout: Nanos,
     ) -> None:
+        """Create a standby manager that runs for election through the ZooKeeper `servers`.
+
+        `nodes` lists all replicas. `initial_layout` is used if ZooKeeper has no layout yet.
+        `session_timeout` is the timeout of this manager's ZooKeeper session.
+        """
         super().__init__(node_id, nodes, initial_layout, timeouts)
         self.is_leader = False
         self.lease_expiry: Nanos = 0  # Of this manager's leadership.
@@ -326,9 +347,11 @@ class ElectedManager(ChainManager):
     def _become_leader(
         self, layout: ClusterLayout, znode_version: int, healthy_at: Nanos, now: Nanos
     ) -> list[Effect]:
-        """Start leading with `layout`, treating all nodes as healthy at time `healthy_at`.
+        """Become the leading manager, with `layout` as the current cluster layout.
 
-        The previous leader's grants are unknown, so every lease is assumed to start now.
+        `znode_version` is the version of the znode that stores the layout. All replicas count as
+        healthy at time `healthy_at`. The previous leader's grants are unknown, so every lease is
+        assumed to start now.
         """
         self.is_leader, self._is_writing = True, False
         self.evicting, self.lease_requests = frozenset(), {}

@@ -23,9 +23,10 @@ class BootstrapTasks:
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
     async def poll_task(self, name: str, action: Callable[[], Awaitable[object]]) -> bool:
-        """Start `action` unless it has already started, and return whether it has succeeded.
+        """Start `action` as the task `name` if necessary, and return whether it has succeeded.
 
-        Waits only briefly. The action continues in the background between calls.
+        Waits only briefly. The action continues in the background between calls with the same
+        `name`.
 
         Raises:
             InfrastructureError: If the action failed. The next call starts it again.

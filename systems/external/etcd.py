@@ -132,6 +132,7 @@ class EtcdSystem(ExternalSystem):
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: EtcdOptions = EtcdOptions()
     ) -> None:
+        """Configure an etcd cluster. `nodes` is the number of members, or their names."""
         super().__init__(nodes)
         self.options = options
         self.serializable_reads = options.read_mode in ("serializable", "plain")
@@ -237,7 +238,10 @@ class EtcdSystem(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """Create a client with a separate HTTP connection to `node`."""
+        """Create a client with a separate HTTP connection to `node`.
+
+        It never contacts another node, regardless of `pinned`, and reports no observations.
+        """
         return EtcdClient(self, node, addresses)
 
 
@@ -249,6 +253,10 @@ class EtcdClient:
     """A client of one etcd node. Each operation is performed by the method of the same name."""
 
     def __init__(self, etcd: EtcdSystem, node: NodeId, addresses: NodeAddresses) -> None:
+        """Create a client of the member `node`, whose address it looks up in `addresses`.
+
+        `etcd` supplies the cluster's options, such as the read mode.
+        """
         self._etcd, self._node, self._addresses = etcd, node, addresses
         self._http = NodeHttpConnection(addresses[node])
         self._held_locks: dict[Any, tuple[str, str, int]] = {}  # Lock -> (key, lease, token).
@@ -569,7 +577,11 @@ def _step_request(step: report.TxnOperation) -> dict[str, Any]:
 
 
 def _ok_with_output(op: Op, response: Mapping[str, Any], **fields: Any) -> Op:
-    """Return an ok completion whose value is an `EtcdResponse` with the given fields."""
+    """Return `op` completed as ok, with a result in etcd's robustness report format.
+
+    The revision and the member ID come from the header of etcd's JSON `response`. `fields` are the
+    other fields of the `EtcdResponse`.
+    """
     member = f"{int(response['header']['member_id']):x}"
     return ok(
         op,
@@ -587,6 +599,7 @@ def _ok_if_compacted(op: Op, error: EtcdServerError) -> Op:
 
 
 def _parse_range_result(response: Mapping[str, Any]) -> report.RangeResponse:
+    """Convert the JSON result of a range, put or delete to etcd's robustness report format."""
     kvs = tuple(map(_parse_key_value, response.get("kvs", ())))
     return report.RangeResponse(
         kvs or None, int(response.get("count", 0)), int(response.get("deleted", 0))
@@ -594,6 +607,7 @@ def _parse_range_result(response: Mapping[str, Any]) -> report.RangeResponse:
 
 
 def _parse_key_value(kv: Mapping[str, Any]) -> report.EtcdKeyValue:
+    """Convert a key-value pair from etcd's JSON API to etcd's robustness report format."""
     value = report.ValueOrHash(_decode_base64(kv.get("value", "")))
     numbers = (int(kv.get(name, 0)) for name in ("mod_revision", "version"))
     return report.EtcdKeyValue(_decode_base64(kv["key"]), value, *numbers)
@@ -625,7 +639,7 @@ def _initial_cluster_flags(node: NodeAddress, addresses: NodeAddresses) -> Seque
 
 
 async def _post_once(node: NodeAddress, path: str, request: Mapping[str, Any]) -> dict[str, Any]:
-    """Send one request to the JSON gateway on a new connection."""
+    """POST `request` to etcd's endpoint `/v3/<path>` on a new connection; return the response."""
     async with NodeHttpConnection(node, timeout_s=1.0) as http:
         return await _post_json(http, path, request)
 

@@ -94,6 +94,7 @@ class GaleraSystem(sql.SqlDatabase):
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: GaleraOptions = GaleraOptions()
     ) -> None:
+        """Configure a Galera cluster. `nodes` is the number of servers, or their names."""
         super().__init__(nodes, options)
         self._isolation = options.isolation
         self._initialized: set[NodeId] = set()
@@ -141,7 +142,7 @@ class GaleraSystem(sql.SqlDatabase):
         return f"mysql://weaklink:{self._password}@{node.endpoint('client')}/weaklink"
 
     def _first_start_files(self, name: NodeId) -> dict[str, str]:
-        """Return the contents, by path, of the files that initialize a node on its first start.
+        """Return the contents, by path, of the files for the first start of the node `name`.
 
         They create the database and its user. They also imitate the state after a cluster-wide
         power loss, so that the cluster forms without a bootstrap node.
@@ -160,7 +161,10 @@ class GaleraSystem(sql.SqlDatabase):
         }
 
     async def ready(self, node: NodeAddress) -> bool:
-        """Return whether `node` is in a cluster of all nodes, and has the workload's tables."""
+        """Return whether `node` is in a cluster of all nodes, and has the workload's tables.
+
+        On the first node, this also creates the tables and runs the plan's `setup` statements.
+        """
         with closing(await self.connect(node)) as session:
             state = dict(await session.execute("show status like 'wsrep%%'"))
             if state["wsrep_ready"] != "ON" or state["wsrep_cluster_size"] != str(len(self.nodes)):
@@ -178,7 +182,7 @@ class GaleraSystem(sql.SqlDatabase):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """Create a client of one node."""
+        """Create a SQL client that connects only to `node`, regardless of `pinned`."""
         return sql.SqlClient(node, MARIADB_DIALECT, lambda: self.connect(addresses[node]))
 
     async def connect(self, node: NodeAddress) -> MySqlSession:
@@ -190,6 +194,7 @@ class MySqlSession:
     """A connection to MariaDB, MySQL or a compatible server."""
 
     def __init__(self, node: NodeAddress, connection: Any) -> None:
+        """Wrap `connection`, an open asyncmy connection to `node`."""
         self.node, self._connection = node.name, connection
         self.rows_affected: int | None = None
         self.columns: Sequence[sql.SqlColumn] = ()
@@ -223,7 +228,11 @@ class MySqlSession:
         return cls(node, connection)
 
     async def execute(self, statement: str, *values: Any) -> Sequence[Any]:
-        """Execute a statement, and return its rows. Raise SqlStatementError on failure."""
+        """Execute a SQL statement with `values` for its `%s` parameters, and return its rows.
+
+        Raises:
+            SqlStatementError: If the statement fails.
+        """
         scalar_types = (str, int, float, type(None))
         parameters = [v if isinstance(v, scalar_types) else json.encode(v).decode() for v in values]
         with translate_errors():

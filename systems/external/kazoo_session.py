@@ -93,6 +93,15 @@ class SetWatchesRequest:
     type = 101
 
     def __init__(self, zxid: int, data: Sequence[str], exists: Sequence[str], child: Sequence[str]):
+        """Create a request that restores a session's watches on the given znode paths.
+
+        Args:
+            zxid: The last transaction that the client has seen. Later changes fire the watches
+                immediately.
+            data: The paths with a watch on their data.
+            exists: The paths with a watch for their creation.
+            child: The paths with a watch on their children.
+        """
         self._zxid, self._path_lists = zxid, (data, exists, child)
 
     def serialize(self) -> bytes:
@@ -161,6 +170,12 @@ class KazooSession:
     def __init__(
         self, hosts: Mapping[str, NodeId], timeout_s: float, on_observation: ObservationCallback
     ) -> None:
+        """Start connecting to the ZooKeeper servers in the background.
+
+        `hosts` maps "address:port" to the node's name, in the order in which to try them.
+        `timeout_s` is the requested session timeout. `on_observation` receives watch and session
+        events.
+        """
         self._loop = asyncio.get_running_loop()
         self._nodes, self._on_observation = hosts, on_observation
         self._connected = asyncio.Event()
@@ -189,7 +204,7 @@ class KazooSession:
         return self._connected.is_set()
 
     def send(self, request: Any) -> asyncio.Future[KazooReply]:
-        """Queue a request behind all earlier ones, and return a future for its reply.
+        """Queue a kazoo protocol request behind all earlier ones; return a future for its reply.
 
         If the connection is lost, the request's outcome is unknown.
         """
@@ -198,11 +213,17 @@ class KazooSession:
         return future
 
     def make_watcher(self, kind: str, path: str) -> Any:
-        """Return the callback for a watch of the given kind: "data", "exist" or "child"."""
+        """Return a kazoo callback that records the firing of a watch on the znode `path`.
+
+        `kind` is what is watched: "data", "exist" or "child".
+        """
         return partial(self._on_watch_event, kind, path)
 
     def register_watch(self, kind: str, path: str, watcher: Any) -> None:
-        """Remember a watch that the server has set, to restore it after a reconnect."""
+        """Remember a watch that the server has set on `path`, to restore it after a reconnect.
+
+        `kind` is "data", "exist" or "child". `watcher` is the callback from `make_watcher`.
+        """
         self._watches.setdefault((kind, path), watcher)
 
     async def close(self) -> KazooReply:
@@ -229,7 +250,10 @@ class KazooSession:
     def deliver_reply(
         self, future: asyncio.Future[KazooReply], value: Any, error: BaseException | None
     ) -> None:
-        """Resolve `future` in the event loop, with the current zxid, session and node."""
+        """Resolve `future` from kazoo's thread with a request's result (`value`) or `error`.
+
+        The reply also carries the last zxid seen, the session ID and the connected server.
+        """
         reply = KazooReply(value, error, self._kazoo.last_zxid, self._session_id, self._node)
         with contextlib.suppress(RuntimeError):  # The loop is closed because the run is over.
             self._loop.call_soon_threadsafe(_resolve_future, future, reply)

@@ -62,6 +62,7 @@ class NatsSystem(ExternalSystem):
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: NatsOptions = NatsOptions()
     ) -> None:
+        """Configure a NATS cluster. `nodes` is the number of servers, or their names."""
         super().__init__(nodes)
         self.client_settings = replace(self.client_settings, timeout=options.timeout)
         self._sync_interval = options.sync_interval
@@ -117,7 +118,7 @@ class NatsSystem(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """Connect to one server."""
+        """Return a client that is connected to the server `node`, regardless of `pinned`."""
         timeout_s = self.client_settings.timeout / SECOND
         return NatsClient(addresses[node], await _connect(addresses[node]), timeout_s)
 
@@ -126,6 +127,10 @@ class NatsClient:
     """A client of one NATS server."""
 
     def __init__(self, node: NodeAddress, connection: Any, timeout_s: float) -> None:
+        """Wrap `connection`, an open nats-py connection to `node`.
+
+        `timeout_s` is the time limit of each JetStream request.
+        """
         self._node, self._connection, self._timeout_s = node, connection, timeout_s
 
     async def invoke(self, op: Op) -> Op:
@@ -161,8 +166,8 @@ class NatsClient:
 async def _read_elements(stream: Any, prefix: str) -> list[Any]:
     """Return the elements of a set, which are stored as NATS subjects named `<prefix><element>`.
 
-    A missing stream is looked up several times, because a new leader may not know it yet. If it is
-    still missing, the set is empty.
+    `stream` is a nats-py JetStream context. A missing stream is looked up several times, because a
+    new leader may not know it yet. If it is still missing, the set is empty.
     """
     from nats.js.errors import NotFoundError
 

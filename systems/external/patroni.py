@@ -59,6 +59,7 @@ class PatroniSystem(PostgresSystem):
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: PatroniOptions = PatroniOptions()
     ) -> None:
+        """Configure a Patroni cluster. `nodes` is the number of servers, or their names."""
         super().__init__(nodes, options)
         self._dynamic_config = options.dynamic
 

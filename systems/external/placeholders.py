@@ -29,6 +29,11 @@ class NodePlaceholders:
     """
 
     def __init__(self, nodes: Sequence[NodeId], peer_format: str, separator: str) -> None:
+        """Create an empty table of placeholder values for a program's `nodes`.
+
+        In `{peers}` and `{members}`, each node is written with the template `peer_format`, and the
+        nodes are joined by `separator`.
+        """
         self._nodes, self._peer_format, self._separator = nodes, peer_format, separator
         self.by_node: dict[NodeId, PlaceholderValues] = {}
         self.service_placeholders: PlaceholderValues = {}

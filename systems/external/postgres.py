@@ -100,6 +100,10 @@ class PostgresSystem(sql.SqlDatabase):
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: PostgresOptions = PostgresOptions()
     ) -> None:
+        """Configure a PostgreSQL cluster whose first node is the primary.
+
+        `nodes` is the number of servers, or their names.
+        """
         super().__init__(nodes, options)
         self._isolation = options.isolation
         if len(self.nodes) == 1:
@@ -139,7 +143,10 @@ class PostgresSystem(sql.SqlDatabase):
         return f"postgresql://postgres:{self._password}@{node.endpoint('client')}/postgres"
 
     async def ready(self, node: NodeAddress) -> bool:
-        """Return whether `node` has the tables and, if it is the primary, all its standbys."""
+        """Return whether `node` has the workload's tables and, as primary, streams to all standbys.
+
+        On the primary, this also creates the tables and runs the plan's `setup` statements.
+        """
         with closing(await self.connect(node)) as session:
             if not await is_standby(session):
                 query = "select count(*) from pg_stat_replication where state = 'streaming'"
@@ -186,6 +193,7 @@ class PostgresSession:
     """A connection to PostgreSQL or a compatible server."""
 
     def __init__(self, node: NodeAddress, connection: Any) -> None:
+        """Wrap `connection`, an open asyncpg connection to `node`."""
         self.node, self._connection = node.name, connection
         self._prepared: dict[str, Any] = {}
         self.rows_affected: int | None = None
@@ -201,7 +209,11 @@ class PostgresSession:
             return cls(node, await asyncpg.connect(url, timeout=sql.CONNECT_TIMEOUT_S, **options))
 
     async def execute(self, statement: str, *values: Any) -> Sequence[Any]:
-        """Execute a statement, and return its rows. Raise SqlStatementError on failure."""
+        """Execute a SQL statement with `values` for its `%s` parameters, and return its rows.
+
+        Raises:
+            SqlStatementError: If the statement fails.
+        """
         numbers = count(1)
         text = re.sub("%[%s]", lambda m: "%" if m[0] == "%%" else f"${next(numbers)}", statement)
         with translate_errors():

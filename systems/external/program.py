@@ -95,6 +95,12 @@ class ProgramSystem(ExternalSystem):
         options: ProgramOptions,
         service_placeholders: Mapping[str, str] | None = None,
     ) -> None:
+        """Validate a program's description in `options`. No process is started yet.
+
+        `nodes` is the number of nodes, or their names. `service_placeholders` holds the values of
+        placeholders such as `{db}` if the program is one of several services, and is None if it is
+        tested alone.
+        """
         super().__init__(nodes)
         self._options, client = options, options.client
         self._files, self._environment = options.files or {}, options.environment or {}
@@ -127,7 +133,10 @@ class ProgramSystem(ExternalSystem):
         self._declare_settings(ports)
 
     def _declare_settings(self, ports: Mapping[str, int]) -> None:
-        """Set `capabilities`, `node_settings` and `client_settings` from the plan's options."""
+        """Set `capabilities`, `node_settings` and `client_settings` from the plan's options.
+
+        `ports` maps the name of each port that a node listens on to its default number.
+        """
         options = self._options
         # Nodes can be identified by address only if each is given the address that its peers use.
         knows_address = _PUBLIC_ADDRESS_PLACEHOLDER.search(msgspec.json.encode(options))
@@ -164,7 +173,10 @@ class ProgramSystem(ExternalSystem):
         )
 
     def _check_placeholders(self, ports: Mapping[str, int]) -> Iterator[OptionError]:
-        """Yield an error for each placeholder that is unknown where it is used."""
+        """Yield an error for each placeholder in the options that is unknown where it is used.
+
+        The names in `ports`, a node's ports, count as known placeholders.
+        """
         options = self._options
         example = NodeAddress(self.nodes[0], "127.0.0.1", ports)
         address_names = [*node_placeholders(example)]
@@ -266,13 +278,13 @@ class ProgramSystem(ExternalSystem):
     def backup(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
     ) -> Sequence[str]:
-        """Return the plan's `backup` command."""
+        """Return the plan's `backup` command, filled in to save the data of `node` to `file`."""
         return self._render_backup_command(self._options.backup, node, addresses, directory, file)
 
     def restore(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
     ) -> Sequence[str]:
-        """Return the plan's `restore` command."""
+        """Return the plan's `restore` command, filled in to restore `node` from `file`."""
         return self._render_backup_command(self._options.restore, node, addresses, directory, file)
 
     def _render_backup_command(
@@ -319,9 +331,10 @@ class ProgramSystem(ExternalSystem):
     async def _poll_bootstrap_step(
         self, name: str, step: HttpRequest | CommandArgv | None, node: NodeAddress
     ) -> bool:
-        """Start or poll a cluster setup step, and return whether it has finished.
+        """Start or poll a cluster setup step for `node`, and return whether it has finished.
 
-        `step` is the plan's `join` or `post_start` request or command. None counts as finished.
+        `name` is the plan's option, "join" or "post_start", and `step` is its request or command.
+        None counts as finished.
         """
         if not step:
             return True
@@ -363,7 +376,7 @@ class ProgramSystem(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """Create a client as described by the plan's `client` section."""
+        """Create a client of `node` that sends the requests in the plan's `client` section."""
         self._client_addresses = addresses
         assert self._client_factory is not None
         return await self._client_factory.open(addresses[node])
@@ -406,7 +419,8 @@ class ProgramSystem(ExternalSystem):
 def _check_standalone(options: ProgramOptions, *, listens: bool) -> Iterator[OptionError]:
     """Yield an error if a program has no `client` option, or is not given a port to listen on.
 
-    This applies only to a program that is tested alone, and not as one of several services.
+    `listens` is whether its command, files or environment contain a port placeholder. These rules
+    apply only to a program that is tested alone, and not as one of several services.
     """
     if options.client is None:
         message = "required, but missing; it describes the requests of the workload's operations"
@@ -422,6 +436,8 @@ def _check_standalone(options: ProgramOptions, *, listens: bool) -> Iterator[Opt
 def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:
     """Return the script that `command` runs if that file does not exist, or else "".
 
+    `files` names the files that the plan writes to each node's directory, which count as existing.
+
     >>> _find_missing_script(["python3", "-u", "no/such.py"], ())
     'no/such.py'
     >>> _find_missing_script(["sh", "-c", "echo hello && sh no/such.sh"], ())
@@ -433,7 +449,10 @@ def _find_missing_script(command: Sequence[str], files: Collection[str]) -> str:
 
 
 def _infer_program_name(command: Sequence[str], resolved_command: Sequence[str]) -> str:
-    """Derive a program's name from its script, module, `exec` target or executable."""
+    """Derive a program's display name from its script, module, `exec` target or executable.
+
+    `resolved_command` is `command` with the paths of local files made absolute.
+    """
     files = [arg for arg in resolved_command if _is_file(arg)]
     modules = [arg for flag, arg in pairwise(command) if flag in ("-m", "-jar")]
     exec_targets = re.findall(r"\bexec ([\w./-]+)", " ".join(command))
@@ -452,10 +471,11 @@ def _resolve_file_paths(
 
 
 def _resolve_argument(arg: str, node_files: Collection[str]) -> str:
-    """Make the paths of local files in one argument absolute.
+    """Make the paths of local files in one command-line argument absolute.
 
     A path can also be an option's value (--config=my.conf) or part of a shell command ("exec
-    python3 my.py").
+    python3 my.py"). The names in `node_files`, which the plan writes to each node's directory, are
+    left unchanged.
     """
     if re.search(r"\s", arg):
         return re.sub(

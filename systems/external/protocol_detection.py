@@ -246,7 +246,13 @@ async def _probe_http_candidate(
     write: Mapping[str, Any],
     pairs: KeyValuePairs,
 ) -> dict[str, Any] | None:
-    """Send a candidate write request, and look for the value at each of `read_paths`.
+    """Test a guess at a server's HTTP API: write a value, and try to read it back.
+
+    Args:
+        http: A connection to the server.
+        read_paths: The URL path templates at which to look for the value.
+        write: The write request, as plan options such as `{"put": "/kv/{key}", ...}`.
+        pairs: `(key, value)` pairs, of which only the first is written.
 
     Returns:
         The `client.http` options for `read` and `write`, or None if the value was not found.
@@ -317,7 +323,10 @@ async def _can_write_and_read(
 async def try_write(
     protocol: DetectedProtocol, node: NodeAddress, pairs: KeyValuePairs = PROBE_PAIRS
 ) -> bool:
-    """Write or enqueue `pairs`, and return whether all operations succeeded."""
+    """Write the `(key, value)` pairs to `node`, and return whether all writes succeeded.
+
+    If `protocol` is that of a queue, the values are enqueued instead.
+    """
     f = "enqueue" if protocol.workload == "queue" else "write"
     return all(op.type == OK for op in await _invoke_all(protocol, node, f, pairs))
 
@@ -325,7 +334,11 @@ async def try_write(
 async def has_values(
     protocol: DetectedProtocol, node: NodeAddress, pairs: KeyValuePairs = PROBE_PAIRS
 ) -> bool | None:
-    """Return whether the node returns the values in `pairs`, or None if a read fails."""
+    """Read the keys in `pairs` from `node`, and return whether they have the paired values.
+
+    Return None if a read fails. If `protocol` is that of a queue, the values are dequeued, and so
+    removed.
+    """
     f = "dequeue" if protocol.workload == "queue" else "read"
     completions = await _invoke_all(protocol, node, f, [(key, None) for key, _ in pairs])
     if any(op.type != OK for op in completions):

@@ -90,7 +90,10 @@ class RabbitMQSystem(ExternalSystem):
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: RabbitMQOptions = RabbitMQOptions()
     ) -> None:
-        """Choose the cluster's credentials, and silence the client libraries' loggers."""
+        """Configure a RabbitMQ cluster. `nodes` is the number of brokers, or their names.
+
+        This also generates the cluster's credentials, and silences the client libraries' loggers.
+        """
         super().__init__(nodes)
         self.options = options
         self.client_settings = replace(self.client_settings, timeout=options.timeout)
@@ -211,7 +214,7 @@ class RabbitMQSystem(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """Create a client of one broker."""
+        """Create a client that connects only to the broker `node`, regardless of `pinned`."""
         return RabbitMQClient(self, addresses[node])
 
     async def connect(self, node: NodeAddress) -> Any:
@@ -224,7 +227,7 @@ class RabbitMQSystem(ExternalSystem):
         )
 
     async def declare_queue(self, channel: Any, name: str) -> Any:
-        """Declare a durable queue of the configured type, and return it."""
+        """Declare a durable queue of the configured type on an aio-pika `channel`; return it."""
         arguments = {"x-queue-type": "quorum"} if self.options.queue == "quorum" else {}
         return await channel.declare_queue(name, durable=True, arguments=arguments)
 
@@ -278,6 +281,7 @@ class RabbitMQClient:
         return self._queues[name]
 
     async def _enqueue(self, op: Op, queue: str) -> Op:
+        """Publish `op.value` to `queue`, and complete as ok once the broker confirms it."""
         from aio_pika import DeliveryMode, Message
 
         message = Message(json.encode(op.value), delivery_mode=DeliveryMode.PERSISTENT)

@@ -91,6 +91,13 @@ class RedisSystem(ExternalSystem):
     def __init__(
         self, nodes: int | Sequence[NodeId] = 3, options: RedisOptions = RedisOptions()
     ) -> None:
+        """Configure Redis servers and their sentinels. The first server starts as the primary.
+
+        `nodes` is the number of servers, or their names.
+
+        Raises:
+            OptionError: If there are replicas, but `options` asks for no sentinels.
+        """
         super().__init__(nodes)
         has_replicas = len(self.nodes) > 1
         sentinels = options.sentinels
@@ -185,7 +192,11 @@ class RedisSystem(ExternalSystem):
         ]
 
     async def ready(self, node: NodeAddress) -> bool:
-        """Check that a replica is in sync, or that a sentinel knows all replicas and sentinels."""
+        """Return whether `node` is ready for the test to start.
+
+        A primary always is. A replica must be in sync, and a sentinel must know all replicas and
+        other sentinels.
+        """
         if node.name in self.managers:  # By default, sentinels look for replicas only every 10 s.
             await self._query_node(node, "SENTINEL", "DEBUG", "info-period", "500")
             fields = await self._query_node(node, "SENTINEL", "MASTER", MASTER_NAME)
@@ -277,6 +288,15 @@ class RedisSentinelClient:
         node: NodeId,
         pinned_address: NodeAddress | None,
     ) -> None:
+        """Create a Redis client, which connects on its first operation.
+
+        Args:
+            password: The password of the servers and the sentinels.
+            sentinels: The sentinels to ask for the primary, in order.
+            nodes: Maps each `(host, port)` that a sentinel may report to the node's name.
+            node: The node to record in completions until the primary is found.
+            pinned_address: The only server to connect to, or None to follow the primary.
+        """
         self._password = password
         self._sentinels, self._nodes, self._pinned_address = sentinels, nodes, pinned_address
         self._node = node
@@ -422,7 +442,7 @@ async def _execute(connection: Any, *args: Any) -> Any:
 
 
 async def _execute_once(node: NodeAddress, password: str, *args: Any) -> Any:
-    """Execute one command on a new connection."""
+    """Send the Redis command `args` to `node` on a new connection, and return the reply."""
     connection = await _open_connection(node.address, node.ports["client"], password)
     try:
         return await _execute(connection, *args)

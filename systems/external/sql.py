@@ -134,6 +134,11 @@ class SqlStatementError(Exception):
     """
 
     def __init__(self, error: Exception, code: str | None) -> None:
+        """Wrap a client library's `error`.
+
+        `code` is an error tag such as "busy" if the transaction was definitely rolled back, or else
+        None.
+        """
         super().__init__(format_client_error(error))
         self.code = code
 
@@ -196,6 +201,10 @@ class SqlDatabase(ExternalSystem):
     dialect: SqlDialect
 
     def __init__(self, nodes: int | Sequence[NodeId], options: SqlOptions) -> None:
+        """Apply the timeout, settings and setup statements in `options`, and generate a password.
+
+        `nodes` is the number of servers, or their names.
+        """
         super().__init__(nodes)
         self.client_settings = replace(self.client_settings, timeout=options.timeout)
         self._settings = format_settings(options.settings)
@@ -246,6 +255,7 @@ class SqlPreconditionError(Exception):
     """
 
     def __init__(self, error: Any, **op_fields: Any) -> None:
+        """Store the `error` and the other fields (`op_fields`) of the failed operation."""
         super().__init__(error)
         self.error, self.op_fields = error, op_fields
 
@@ -283,6 +293,11 @@ class SqlClient:
     def __init__(
         self, node: NodeId, executor: SqlOpExecutor, connect: Callable[[], Awaitable[SqlSession]]
     ) -> None:
+        """Create a SQL client, which calls `connect` to open a session whenever it has none.
+
+        `executor` runs the statements of each operation. `node` is recorded in completions until
+        the first connection is made.
+        """
         self._node, self._executor, self._connect = node, executor, connect
         self._session: SqlSession | None = None
         self._is_committing = False

@@ -110,6 +110,7 @@ class ApacheZooKeeperSystem(ExternalSystem):
         nodes: int | Sequence[NodeId] = 3,
         options: ZooKeeperServerOptions = ZooKeeperServerOptions(),
     ) -> None:
+        """Configure a ZooKeeper ensemble. `nodes` is the number of servers, or their names."""
         super().__init__(nodes)
         self.options = options
         self.sync_before_read = options.read_mode == "sync"
@@ -173,7 +174,11 @@ class ApacheZooKeeperSystem(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """Create a client, which opens its session in the background."""
+        """Create a client, which opens its ZooKeeper session with `node` in the background.
+
+        Unless `pinned`, the session fails over to other servers. `on_observation` receives its
+        watch and session events.
+        """
         start = list(addresses).index(node)
         order = [node] if pinned else [*list(addresses)[start:], *list(addresses)[:start]]
         hosts = {addresses[name].endpoint("client"): name for name in order}
@@ -189,6 +194,13 @@ class ApacheZooKeeperClient:
         database: ApacheZooKeeperSystem,
         on_observation: ObservationCallback,
     ) -> None:
+        """Start opening a ZooKeeper session in the background.
+
+        Args:
+            hosts: Maps "address:port" to the server's name, in the order in which to try them.
+            database: Supplies the timeouts and the read mode.
+            on_observation: Receives watch and session events.
+        """
         self._hosts, self._database, self._on_observation = hosts, database, on_observation
         self._session = self._open_session()
         self._seq = 0
@@ -351,7 +363,10 @@ def _query_request(f: str, path: str) -> Any:
 
 
 def _create2_request(path: str, data: bytes, flags: str) -> Any:
-    """Return a function that builds kazoo's Create2 request, whose reply has a path and a Stat."""
+    """Return a function that builds kazoo's Create2 request, whose reply has a path and a Stat.
+
+    `flags` has "e" for an ephemeral znode, and "s" for a sequential one.
+    """
     return lambda watcher: _kazoo_serialization().Create2(*_create_request(path, data, flags))
 
 
@@ -396,9 +411,10 @@ def _complete_multi(op: Op, reply: KazooReply) -> Op:
 
 
 def _convert_result(f: str, args: Any, value: Any) -> Any:
-    """Convert kazoo's result for the operation `f` to the value that the history records.
+    """Convert kazoo's result (`value`) of the operation `f` to the form that the history records.
 
-    The format is the same as for Weaklink's own ZooKeeper implementation.
+    `args` is the operation's path, or a list that starts with it. The format is the same as for
+    Weaklink's own ZooKeeper implementation.
     """
     if f in ("sync", "close", "delete", "check"):
         return None
@@ -447,7 +463,11 @@ def _error_code(reply: KazooReply) -> str:
 
 
 def _with_position(op: Op, reply: KazooReply | None, seq: int) -> Op:
-    """Add the last reply's zxid, session and server, and the sequence number, to a completion."""
+    """Return the completion `op` with the zxid (as `position`), session and server of `reply`.
+
+    `seq` is the operation's sequence number within its client, and is recorded too. If `reply` is
+    None, `op` is returned unchanged.
+    """
     if reply is None:
         return op
     position = reply.zxid if reply.zxid > 0 and op.type != "info" else UNSET

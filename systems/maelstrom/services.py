@@ -57,7 +57,10 @@ class KvService:
             return _make_error(12, f"a {body.get('type')} request requires the field {missing}")
 
     def execute(self, source: NodeId, key: bytes, body: MessageBody) -> MessageBody:
-        """Execute a request on the JSON-encoded `key`, and return the response."""
+        """Execute the request `body` from the node `source`, and return the response's body.
+
+        `key` is the request's key, encoded as JSON.
+        """
         raise NotImplementedError
 
 

@@ -27,6 +27,7 @@ class RaftCheckProgress:
     """The part of one node incarnation's state that has already been checked."""
 
     def __init__(self, replica: NodeStateMachine) -> None:
+        """Record that nothing has been checked yet on `replica`, a newly started Raft node."""
         self.replica = replica
         self.last_index = self.last_term = 0  # of its log
         self.commit_index = 0
@@ -83,6 +84,7 @@ class RaftInvariants:
         """Check Log Matching: an index and a term identify an entry and all earlier entries.
 
         Also check that terms never decrease, and that the node's configurations match its log.
+        `progress` records how much of this node's log was checked before, and is updated.
         """
         if raft.term < progress.term:
             raise InvariantViolationError(
@@ -139,7 +141,8 @@ class RaftInvariants:
     ) -> None:
         """Check State Machine Safety: all nodes commit the same entries and reach equal states.
 
-        The configuration is part of that state (Raft dissertation, chapter 5).
+        The configuration is part of that state (Raft dissertation, chapter 5). `progress` records
+        how many of this node's commits were checked before, and is updated.
         """
         raft = replica.raft
         if raft.commit_index < progress.commit_index:

@@ -93,9 +93,10 @@ class KvStateMachine:
         return sum(map(_string_size, asdict(command).values()))
 
     def apply(self, entry: RaftEntry[KvCommand], position: int) -> AppliedRequest | None:
-        """Apply an entry's command at most once, and return its new or cached result.
+        """Apply a log entry's command at most once, and return its new or cached result.
 
-        Return None if the request is so old that its result has been evicted.
+        `position` is the entry's term and index, packed into one integer; it is stored with the
+        result. Return None if the request is so old that its result has been evicted.
         """
         request_id = (entry.client, entry.seq)
         applied = self.dedup.find(*request_id)
@@ -167,7 +168,10 @@ class KvStateMachine:
     def describe_entry(
         self, entry: RaftEntry[KvCommand], position: int, result: AppliedRequest | None
     ) -> dict[str, Any]:
-        """Return the entry's client, sequence number and command, for the log dump."""
+        """Return the entry's client, sequence number and command, for the log dump.
+
+        `position` and `result` are ignored.
+        """
         command = entry.command
         assert command is not None
         return {
@@ -230,7 +234,10 @@ class DeduplicationTable(Struct):
         return seq <= self.evicted_seq.get(client, -1)
 
     def add(self, client: str, seq: int, applied: AppliedRequest) -> None:
-        """Cache a result, and evict the client's oldest one if there are too many."""
+        """Cache the result of request number `seq` of `client`.
+
+        If the client then has too many cached results, evict its oldest.
+        """
         results = self.results.setdefault(client, {})
         results[seq] = applied
         if len(results) > MAX_CACHED_RESULTS:

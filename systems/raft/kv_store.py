@@ -110,7 +110,10 @@ class KvReply(Struct, Generic[ResultT], frozen=True, tag=True, array_like=True, 
 
 
 def check_spares(spares: int, nodes: int) -> None:
-    """Raise OptionError unless at least one node is a member from the start."""
+    """Raise OptionError unless the number of `spares` is less than the number of `nodes`.
+
+    A spare is not a member at first, and a cluster needs at least one initial member.
+    """
     if spares >= nodes:
         message = f"expected fewer than the plan's {nodes} nodes, got {spares}"
         raise OptionError(("spares",), message, OptionCode.OUT_OF_RANGE)
@@ -161,6 +164,7 @@ class RaftStore(StateMachineSystem):
     )
 
     def __init__(self, nodes: int = 3, options: RaftOptions = RaftOptions()) -> None:
+        """Configure a Raft cluster of `nodes` replicas, which includes the spares in `options`."""
         check_spares(options.spares, nodes)
         self.spares = options.spares
         self.nodes = node_names(nodes)
@@ -208,6 +212,7 @@ class KvReplica(ReplicatedService):
     """
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
+        """Create a replica with no pending requests. The arguments are `ReplicatedService`'s."""
         super().__init__(*args, **kwargs)
         self._pending_writes: dict[tuple[str, int], tuple[NodeId, KvWrite[Any], Nanos]] = {}
         # Proposed by this leader, but not yet applied.
@@ -262,7 +267,7 @@ class KvReplica(ReplicatedService):
     # --- callbacks from ReplicatedService
 
     def on_applied(self, entry: RaftEntry[Any], result: Any) -> None:
-        """Reply to the client if it sent the entry's request to this node."""
+        """Send `result` to the client of a just-applied log entry, if it contacted this node."""
         request_id = (entry.client, entry.seq)
         self._proposed.discard(request_id)
         pending = self._pending_writes.pop(request_id, None)
@@ -270,7 +275,10 @@ class KvReplica(ReplicatedService):
             self._send_reply(pending[0], entry.seq, result)
 
     def on_read_index(self, token: int, position: int) -> None:
-        """Queue a read until the entry at its read index is applied."""
+        """Hold the read that `token` identifies until this node has applied up to `position`.
+
+        `position` is the read index that the leader confirmed, packed with its term.
+        """
         pending = self._reads_awaiting_index.pop(token, None)
         if pending is None:
             return
@@ -317,6 +325,10 @@ class RaftKvClient:
     def __init__(
         self, client_id: str, home: NodeId, nodes: Sequence[NodeId], attempt_timeout: Nanos
     ) -> None:
+        """Create a client that first contacts `home`, one of the cluster's `nodes`.
+
+        After `attempt_timeout` without a reply, it retries a request at the next node.
+        """
         self._client_id, self._home, self._nodes, self._attempt_timeout = (
             client_id,
             home,
@@ -400,6 +412,15 @@ class RaftAdminRouter:
         timeout: Nanos,
         convert_position: Callable[[int], int] = int,
     ) -> None:
+        """Wrap the data `client`, adding support for membership changes and leadership transfer.
+
+        Args:
+            client: Runs all other operations.
+            nodes: The nodes to which admin requests can be sent.
+            timeout: The time limit of one admin operation, including its retries.
+            convert_position: Converts a packed Raft term and index to the `position` that a
+                completion records.
+        """
         self._client = client
         self._admin_client = CoroutineClient(
             RaftAdminClient(nodes, convert_position).run, timeout=timeout
@@ -447,6 +468,11 @@ class RaftAdminClient:
     """
 
     def __init__(self, nodes: Sequence[NodeId], convert_position: Callable[[int], int]) -> None:
+        """Create a client that sends admin requests to `nodes`, starting with the first.
+
+        `convert_position` converts a packed Raft term and index to the `position` that a completion
+        records.
+        """
         self._nodes = nodes
         self._convert_position = convert_position
         self._request_id = 0

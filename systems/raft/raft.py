@@ -104,6 +104,10 @@ class LeaderLease:
     """
 
     def __init__(self, duration: Nanos) -> None:
+        """Create a lease that lasts `duration` from the start of each acknowledged heartbeat round.
+
+        A duration of 0 disables leases.
+        """
         self.duration = duration
         self._round_starts: dict[int, Nanos] = {}
 
@@ -150,6 +154,10 @@ class FollowerProgress:
     )
 
     def __init__(self, next_index: int, now: Nanos) -> None:
+        """Start tracking a follower, to which the leader sends the entry at `next_index` first.
+
+        `now` counts as the time of the last contact with it.
+        """
         self.next_index = next_index  # The first entry not yet sent.
         self.match_index = 0  # The follower's log is known to match up to here.
         self.inflight = 0  # The approximate number of unacknowledged, non-empty AppendEntries.
@@ -270,6 +278,11 @@ class RaftIdentity:
     """
 
     def __init__(self, raft: RaftNode[Any], initial_members: Sequence[NodeId], rng: Random) -> None:
+        """Create the disk identity of the node `raft`; `load` or `start` assigns its ID.
+
+        `initial_members` are the cluster's original voters, which must confirm a new ID. `rng`
+        generates the ID.
+        """
         self._raft = raft
         self._other_founders = tuple(node for node in initial_members if node != raft.node_id)
         self._is_initial_member = raft.node_id in initial_members
@@ -434,7 +447,11 @@ class RaftElection:
             self._request_votes(raft.term + 1, pre_vote=True)
 
     def _start_election(self, now: Nanos, *, is_transfer: bool = False) -> None:
-        """Increment the term and request votes. `is_transfer` is true after TimeoutNow."""
+        """Become a candidate in the next term, and request votes.
+
+        `is_transfer` is true if the leader asked for this election (TimeoutNow). Voters then grant
+        votes even if they heard from that leader recently.
+        """
         raft = self.raft
         raft.set_term(raft.term + 1, raft.node_id)
         raft.role = CANDIDATE
@@ -465,6 +482,10 @@ class RaftElection:
         return len(self._votes & config.voters.keys()) >= config.majority
 
     def _request_votes(self, term: int, *, pre_vote: bool, is_transfer: bool = False) -> None:
+        """Ask all other voters for their vote in `term`, or only for a pre-vote.
+
+        `is_transfer` tells them that the leader asked for this election.
+        """
         raft = self.raft
         for node, disk_id in raft.config.voters.items():
             if node != raft.node_id:
@@ -622,7 +643,10 @@ class RaftFollower(Generic[CommandT]):
         )
 
     def merge_entries(self, prev_index: int, entries: tuple[RaftEntry[CommandT], ...]) -> None:
-        """Append and persist the entries that the log lacks, replacing any conflicting suffix."""
+        """Append and persist those `entries` that the log lacks, replacing any conflicting suffix.
+
+        The first of `entries` belongs at index `prev_index + 1`.
+        """
         raft, log = self._raft, self._raft.log
         skip = 0
         if prev_index < log.last_index:
@@ -642,10 +666,10 @@ class RaftFollower(Generic[CommandT]):
         raft.effects.append(Persist(LogSuffix(first_index, new_entries)))
 
     def _find_conflict_index(self, prev_index: int) -> int:
-        """Return the index from which the leader should retry (Raft paper, end of 5.3).
+        """Return the index from which the leader should retry after a mismatch at `prev_index`.
 
-        It is the end of the log or the first index of the conflicting term. Committed entries never
-        conflict.
+        It is the index after the end of the log, or the first uncommitted index of the conflicting
+        term (Raft paper, end of 5.3).
         """
         log = self._raft.log
         if prev_index > log.last_index:
@@ -708,7 +732,11 @@ class RaftFollower(Generic[CommandT]):
     def install_snapshot(
         self, last_index: int, last_term: int, config: RaftConfiguration, chunks: tuple[bytes, ...]
     ) -> None:
-        """Install a complete snapshot. Keep later entries if the log contains its last entry."""
+        """Install and persist a complete snapshot from the leader.
+
+        `chunks` is the serialized state, and `config` the membership, as of the entry with
+        `last_index` and `last_term`. If the log contains that entry, the later entries are kept.
+        """
         raft, log = self._raft, self._raft.log
         if log.has_entry(last_index, last_term):
             log.compact(last_index)
@@ -905,7 +933,10 @@ class RaftLeader(Generic[CommandT]):
     # --- the log
 
     def propose(self, client: str, seq: int, command: CommandT | None, time_ms: int) -> int:
-        """Append and replicate a command, and return its index. `time_ms` is its timestamp."""
+        """Append a log entry for request number `seq` of `client`, send it, and return its index.
+
+        A `command` of None makes a no-op entry. `time_ms` is the entry's timestamp.
+        """
         return self._append_entry(RaftEntry(self.raft.term, client, seq, command, time_ms))
 
     def propose_config(self, config: RaftConfiguration, now: Nanos) -> None:
@@ -1237,7 +1268,10 @@ class RaftLeader(Generic[CommandT]):
             self._broadcast_round()
 
     def _confirm_read(self, requester: NodeId | None, token: int, position: int) -> None:
-        """Give the read index `position` to `requester`, or to this node if that is None."""
+        """Deliver the read index `position` for the read request that `token` identifies.
+
+        It goes to the node `requester`, or to this node if that is None.
+        """
         if requester is None:
             self.raft.confirmed_reads.append((token, position))
         else:
@@ -1303,6 +1337,14 @@ class RaftNode(Generic[CommandT]):
         rng: Random,
         timeouts: RaftTimeouts | None = None,
     ) -> None:
+        """Create a follower with an empty log. Call `start` to recover its persisted state.
+
+        Args:
+            node_id: This node's name.
+            initial_members: The cluster's original voters, which need not include this node.
+            rng: The source of election timeouts and of the disk ID.
+            timeouts: The election, heartbeat and lease timing, or None for the defaults.
+        """
         self.node_id = node_id
         self.config_log = ConfigurationLog(initial_members)
         self.identity = self.identity_type(self, initial_members, rng)
@@ -1407,7 +1449,10 @@ class RaftNode(Generic[CommandT]):
         self.archived_log = snapshot.archived_log
 
     def propose(self, client: str, seq: int, command: CommandT | None, now: Nanos) -> int:
-        """Append a client's command and return its index. This node must be the leader."""
+        """Append the command of request number `seq` of `client`, and return its log index.
+
+        This node must be the leader. A `command` of None makes a no-op entry.
+        """
         assert self._leader_state is not None
         return self._leader_state.propose(client, seq, command, now // MS)
 
@@ -1467,14 +1512,20 @@ class RaftNode(Generic[CommandT]):
         return self.log.entries_after(self.log.snapshot_index, len(self.log.entries))
 
     def read_index(self, token: int, now: Nanos) -> None:
-        """Request a read index, which arrives in `confirmed_reads` unless the request is lost."""
+        """Ask the leader for the log position that a linearizable read must wait for.
+
+        The answer is appended to `confirmed_reads` together with `token`, which identifies the
+        read. No answer arrives if the request is lost or no leader is known.
+        """
         if self._leader_state is not None:
             self._leader_state.read_index(None, token, now)
         elif self.leader is not None:
             self.send(self.leader, ReadIndex(token))
 
     def apply_admin_action(self, action: str, node: NodeId, now: Nanos) -> bool | str:
-        """Take the next step of an admin action. This node must be the leader.
+        """Take the next step of `action` ("add-node", "remove-node" or "transfer") for `node`.
+
+        This node must be the leader.
 
         Returns:
             True if it is complete, False if it is in progress, or the reason for rejecting it.

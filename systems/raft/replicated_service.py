@@ -64,7 +64,10 @@ class ReplicatedStateMachine(Protocol):
         """Return the approximate size of a command's data, in bytes."""
 
     def apply(self, entry: Any, position: int) -> Any:
-        """Apply the command of the entry at `position`, and return its result."""
+        """Apply the command in a Raft log entry, and return its result.
+
+        `position` is the entry's term and index, packed into one integer.
+        """
 
     def dump_state(self) -> Any:
         """Return the whole state in a JSON-serializable form."""
@@ -100,6 +103,17 @@ class ReplicatedService(NodeStateMachine):
         retention: LogRetention | None = None,
         spares: int = 0,
     ) -> None:
+        """Create a node with an empty Raft log. Call `start` to recover its persisted state.
+
+        Args:
+            node_id: This node's name.
+            all_nodes: All nodes, including this one and the spares.
+            machine: The state machine to which committed entries are applied.
+            rng: The source of election timeouts and of IDs.
+            timeouts: Raft's timing, or None for the defaults.
+            retention: When the log is compacted, or None for the defaults.
+            spares: How many nodes at the end of `all_nodes` are not members until added.
+        """
         self.node_id = node_id
         initial_members = all_nodes[: len(all_nodes) - spares]
         self.raft: RaftNode[Any] = self.raft_type(node_id, initial_members, rng, timeouts)
@@ -125,7 +139,10 @@ class ReplicatedService(NodeStateMachine):
     # --- hooks for subclasses
 
     def on_applied(self, entry: RaftEntry[Any], result: Any) -> None:
-        """React to an applied command. Its position is `self.applied_position`."""
+        """Do any work that follows the application of a committed command to the state machine.
+
+        `result` is what the state machine returned for `entry`. Subclasses override this hook.
+        """
 
     def on_leader_change(self) -> None:
         """React to a new term or a change of the known leader."""
@@ -223,7 +240,10 @@ class ReplicatedService(NodeStateMachine):
     # --- helpers for subclasses
 
     def propose(self, client: str, seq: int, command: Any) -> int:
-        """Append a command to the log and return its index. This node must be the leader."""
+        """Append the command of request number `seq` of `client`, and return its log index.
+
+        This node must be the leader.
+        """
         return self.raft.propose(client, seq, command, self.now)
 
     def request_read_index(self) -> int:
@@ -236,7 +256,7 @@ class ReplicatedService(NodeStateMachine):
         return self._read_token
 
     def send(self, to: NodeId, message: Message) -> None:
-        """Queue a message after all earlier effects."""
+        """Queue a message to the node or client `to`, after all effects queued so far."""
         self.raft.effects.append(Send(to, message))
 
     def set_timer(self, name: str, delay: Nanos) -> None:

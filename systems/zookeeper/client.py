@@ -104,6 +104,10 @@ class OutgoingZkRequest:
     __slots__ = ("body", "is_write", "prev_write_seq", "seq", "token", "watch")
 
     def __init__(self, token: int | None, body: ZkRequestBody, watch: bool) -> None:
+        """Wrap the request `body`, which has not been sent yet.
+
+        `token` identifies the operation that gets the reply. `watch` makes a query set a watch.
+        """
         self.token = token
         self.body = body
         self.watch = watch
@@ -123,6 +127,14 @@ class SessionLink:
     def __init__(
         self, client: ZkSessionClient, timer_name: str, server: NodeId, *, pinned: bool
     ) -> None:
+        """Create a link that opens a ZooKeeper session when its first request is submitted.
+
+        Args:
+            client: The client that owns the link, and receives its replies and effects.
+            timer_name: The name of the link's periodic timer, on which the client calls `tick`.
+            server: The first server to connect to.
+            pinned: Whether to stay at that server, instead of failing over to others.
+        """
         self.client = client
         self.server = server
         self.session = ""
@@ -174,10 +186,10 @@ class SessionLink:
             self._connect(now)
 
     def cancel(self, token: int) -> int:
-        """Stop waiting for a request, and return its sequence number, or 0 if it is unsent.
+        """Stop waiting for the request of the operation `token`; return its sequence number.
 
-        A request that was sent remains outstanding, because the server handles requests without
-        gaps.
+        The result is 0 if the request has not been sent. A request that was sent remains
+        outstanding, because the server handles requests without gaps.
         """
         for request in self._unsent:
             if request.token == token:
@@ -387,7 +399,8 @@ class SessionLink:
     def _end_session(self, event: str, error_code: str, zxid: int = 0) -> None:
         """End the ZooKeeper session, and fail its unanswered requests with `error_code`.
 
-        `event`, such as "closed" or "expired", is recorded in the history.
+        `event`, such as "closed" or "expired", is recorded in the history. `zxid` is the log
+        position at which the session ended, or 0 if that is unknown.
         """
         if self.session:
             self._record_session_event(event, max(zxid, self.last_seen_zxid, self.min_zxid))
@@ -464,6 +477,18 @@ class ZkSessionClient:
         sync_before_read: bool,
         last_connection_id: int = 0,
     ) -> None:
+        """Create a ZooKeeper client, which opens a session on its first operation.
+
+        Args:
+            home: The first server to connect to.
+            servers: All servers, in the order of failover.
+            timeout: The time limit of one operation, including its retries.
+            session_timeout: How long the servers keep the session without hearing from it.
+            sync_before_read: Whether a sync precedes each register read, which makes the read
+                linearizable.
+            last_connection_id: At least the highest connection ID that any earlier client with the
+                same name has used.
+        """
         self.effects: list[Effect] = []
         self.servers = servers
         self.timeouts = ZkClientTimeouts(session_timeout, timeout // ATTEMPTS_PER_OP)
@@ -537,7 +562,10 @@ class ZkSessionClient:
     # --- requests and replies
 
     def _resume_op(self, token: int, reply: SessionReply | None, now: Nanos) -> None:
-        """Run an operation's coroutine until it sends its next request or completes."""
+        """Run the pending operation `token` until it sends its next request or completes.
+
+        `reply` answers its previous request, or is None if the operation is just starting.
+        """
         pending = self._pending_ops[token]
         try:
             body, watch = pending.coroutine.send(reply)  # type: ignore[arg-type]
@@ -547,7 +575,7 @@ class ZkSessionClient:
         pending.link.submit(token, body, watch, now)
 
     def on_reply(self, link: SessionLink, token: int, reply: SessionReply) -> None:
-        """Resume the operation that is waiting for this reply."""
+        """Resume the pending operation `token` with the server's `reply`, received on `link`."""
         self._resume_op(token, reply, self._now)
 
     def on_request_lost(self, link: SessionLink, token: int, seq: int, error_code: str) -> None:
@@ -711,7 +739,10 @@ class ZkSessionClient:
 
 
 def _stat_to_dict(value: Any) -> Any:
-    """Convert a ZnodeStat in a result to a dict, as it would be after deserialization."""
+    """Convert the ZnodeStat in a ZooKeeper result to a dict; leave other values unchanged.
+
+    `value` may be a ZnodeStat, or a pair whose second element is one.
+    """
     if isinstance(value, (list, tuple)):
         return [value[0], _stat_to_dict(value[1])]
     return asdict(value) if isinstance(value, ZnodeStat) else value
@@ -727,7 +758,10 @@ def register_path(key: Any) -> str:
 
 
 def invocation_to_write(f: str, value: Any) -> ZkWrite:
-    """Convert an operation's `f` and value to a write, or raise ValueError for another `f`.
+    """Convert an operation's name `f` and its arguments (`value`) to a ZooKeeper write request.
+
+    Raises:
+        ValueError: If `f` is not the name of a write.
 
     >>> invocation_to_write("create", ["/a", 1, "e"])
     Create(path='/a', data=1, flags='e')

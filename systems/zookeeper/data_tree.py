@@ -55,6 +55,7 @@ class DataTree:
     """
 
     def __init__(self, max_bytes: int = DEFAULT_MAX_TREE_BYTES) -> None:
+        """Create a tree with only the root znode, whose total size is limited to `max_bytes`."""
         self.max_bytes = max_bytes
         self.znodes: dict[str, Znode] = {}
         self.children: dict[str, dict[str, None]] = {}
@@ -97,8 +98,11 @@ class DataTree:
     def apply_write(self, op: MultiOp | Multi, zxid: int, time_ms: int, owner: str) -> ZkResult:
         """Apply a write or a multi to the tree, atomically, and return its result.
 
-        `owner` is the ID of the client session, which owns any ephemeral znodes that the write
-        creates.
+        Args:
+            op: The write.
+            zxid: The ID of the write's log entry, which is stored in the changed znodes.
+            time_ms: The entry's timestamp, which becomes their modification time.
+            owner: The ID of the client session, which owns any ephemeral znodes created.
         """
         self.changes = []
         if isinstance(op, Multi):
@@ -113,7 +117,11 @@ class DataTree:
         self.ephemerals.pop(owner, None)
 
     def _apply_op(self, op: MultiOp, zxid: int, time_ms: int, owner: str) -> ZkResult:
-        """Apply one create, setData, delete or version check, and return its result."""
+        """Apply one create, setData, delete or version check, and return its result.
+
+        `zxid` and `time_ms` are the ID and timestamp of its log entry. The client session `owner`
+        owns any ephemeral znode that it creates.
+        """
         path = op.path
         if not is_valid_path(path):
             return BAD_ARGUMENTS
@@ -129,9 +137,11 @@ class DataTree:
         return ZkSuccess() if isinstance(op, CheckVersion) else self._delete(path, znode, zxid)
 
     def _apply_multi(self, ops: Iterable[MultiOp], zxid: int, time_ms: int, owner: str) -> ZkResult:
-        """Apply all operations, or roll them back if one fails.
+        """Apply all operations of a multi, or roll them back if one fails.
 
-        Their total data is limited to MAX_DATA_BYTES, like a request in ZooKeeper.
+        `zxid` and `time_ms` are the ID and timestamp of its log entry. The client session `owner`
+        owns any ephemeral znodes that it creates. The operations' total data is limited to
+        MAX_DATA_BYTES, like a request in ZooKeeper.
         """
         self._undo_log = []
         results, bytes_left = [], MAX_DATA_BYTES

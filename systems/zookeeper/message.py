@@ -193,7 +193,9 @@ def result_to_error(result: ZkResult) -> Any:
 
 
 def write_to_invocation(op: ZkWrite, session: str) -> tuple[str, Any]:
-    """Convert a write to an operation's `(f, value)`. Close becomes "closeSession".
+    """Convert a ZooKeeper write to the `(name, arguments)` of an operation, for the log dump.
+
+    A Close becomes "closeSession", with `session`, the ID of the writing session, as argument.
 
     >>> write_to_invocation(Create("/a", 1), "0x1")
     ('create', ['/a', 1])

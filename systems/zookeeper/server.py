@@ -92,6 +92,15 @@ class ClientConnection:
         request: ConnectRequest,
         now: Nanos,
     ) -> None:
+        """Create the server's state for a client that has just connected.
+
+        Args:
+            client: The client's name.
+            response: The server's confirmation, with the session ID and the connection ID.
+            timeout: The session timeout.
+            request: The client's connection request, with its next request number and last zxid.
+            now: The current time, which counts as the last contact with the client.
+        """
         self.client = client
         self.connect_response = response
         self.session = response.session
@@ -203,6 +212,10 @@ class LeaderSessionTracker:
         propose: Callable[[str, int, ZkCommand], object],
         now: Nanos,
     ) -> None:
+        """Start tracking the client sessions in `machine`, counting their timeouts from `now`.
+
+        `propose(session or client ID, request number, command)` appends a command to the Raft log.
+        """
         self._machine = machine
         self._propose = propose
         self._started_at = now
@@ -300,6 +313,11 @@ class ZooKeeperServer(ReplicatedService):
     connection_type: type[ClientConnection] = ClientConnection
 
     def __init__(self, *args: Any, tick: Nanos, **kwargs: Any) -> None:
+        """Create a server with no client connections.
+
+        `tick` is the interval at which it reports live sessions to the leader or, as leader,
+        expires silent ones. The other arguments are those of `ReplicatedService`.
+        """
         super().__init__(*args, **kwargs)
         self.tick = tick
         self.watches = WatchManager()
@@ -324,7 +342,10 @@ class ZooKeeperServer(ReplicatedService):
         }
 
     def start(self, records: Sequence[WalRecord], now: Nanos) -> Iterable[Effect]:
-        """Recover with no connections. Clients reconnect to resume their sessions."""
+        """Recover the Raft log and snapshot from the persisted `records`, and start the timers.
+
+        Client connections are not recovered. Clients reconnect to resume their sessions.
+        """
         self._last_tick_at = now
         self.set_timer(SESSION_TIMER, self.tick)
         return super().start(records, now)
@@ -383,7 +404,10 @@ class ZooKeeperServer(ReplicatedService):
         self._send_to_leader(forwarded)
 
     def attach_session(self, source: NodeId, request: ConnectRequest, session: str) -> None:
-        """Create the connection for a session, confirm it, and restore the session's watches."""
+        """Attach the client `source` to this server, under the session ID `session`.
+
+        This creates its connection, confirms its `request`, and restores the watches listed there.
+        """
         response = ConnectResponse(request.connection_id, session, self.applied_position)
         timeout = request.timeout_ms * MS
         connection = self.connection_type(source, response, timeout, request, self.now)
@@ -663,7 +687,10 @@ class ZooKeeperServer(ReplicatedService):
             self._forward_writes(connection, resend=True)
 
     def on_read_index(self, token: int, position: int) -> None:
-        """Record the read index of a sync, and reply once that index is applied."""
+        """Handle the leader's answer to the client sync request that `token` identifies.
+
+        `position` is the zxid that this server must have applied before it replies to the sync.
+        """
         session, seq = self._syncs_awaiting_index.pop(token, ("", 0))
         connection = self.connections.get(session)
         queued = None if connection is None else connection.find_request(seq)

@@ -88,7 +88,7 @@ class ZooKeeperCommandSet:
         self._session_timeout_suffix = ""  # The formatted session timeout.
 
     def prepare(self, system: System) -> System:
-        """Give the system clients that stay at their server for as long as possible."""
+        """Make the clients of `system` stay at their server while it responds; return `system`."""
         assert isinstance(system, BundledZooKeeper)
         system.client_type = make_sticky_client_type(system.client_type)
         self._session_timeout_suffix = f" ({format_duration(system.session_timeout)})"
@@ -123,7 +123,7 @@ class ZooKeeperCommandSet:
             return _format_failure(invocation, completion)
         if _is_watch(invocation):
             target = _describe_watch(invocation, completion)
-            return f"watching {target}: one event, at {completion.node}"
+            return f"watching {target}; {completion.node} will report the next change"
         return _RESULT_FORMATTERS[invocation.f](completion)
 
     def format_event(self, op: Op) -> str:
@@ -286,7 +286,10 @@ def _parse_path(command: str, path: str) -> str:
 
 
 def _parse_version(command: str, args: Sequence[str]) -> int:
-    """Parse the optional znode version in `args`. Without one, any version matches."""
+    """Parse the optional znode version in `args`. Without one, any version matches.
+
+    `command` names the shell command in the error message.
+    """
     try:
         return int(args[0]) if args else ANY_VERSION
     except ValueError:
@@ -338,7 +341,10 @@ def _format_failure(invocation: Op, completion: Op) -> str:
 
 
 def _explain_error(code: Any, f: str, value: Any) -> str:
-    """Return an explanation of an operation's error code, or "" if there is none."""
+    """Explain the error `code` of the ZooKeeper operation `f`, or return "" if it is unknown.
+
+    `value` holds the operation's arguments, from which the explanation takes the path and version.
+    """
     path, *rest = value if isinstance(value, (list, tuple)) and value else [value]
     if code == "no-node" and f == "create":
         return f"the parent {split_path(path)[0]} does not exist"
@@ -379,16 +385,17 @@ _RESULT_FORMATTERS: dict[str, Callable[[Op], str]] = {
     "setData": lambda done: f"set: version {done.value['version']}",
     "delete": lambda done: "deleted",
     "sync": lambda done: f"done: {done.node} has all previously acknowledged writes",
-    "multi": lambda done: f"done, all {len(done.value)} at one zxid",
+    "multi": lambda done: f"applied all {len(done.value)} write(s) atomically",
     "close": lambda done: "the session is closed, and its ephemeral znodes are deleted",
     "connect": lambda done: f"at {done.node}",
 }
 
 
 def _describe_changes(f: str, value: Any, result: Any) -> list[str]:
-    """Return names for what a ZooKeeper write changed.
+    """Return names for what the ZooKeeper write `f` changed, given its arguments and result.
 
-    They are the znode's path and, for a create or a delete, its parent's list of children.
+    They are the znode's path and, for a create or a delete, its parent's list of children. `value`
+    holds the arguments. Other operations change nothing.
     """
     if f not in ("create", "setData", "delete"):
         return []

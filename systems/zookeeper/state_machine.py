@@ -83,6 +83,7 @@ class ZooKeeperStateMachine:
     tree_type: type[DataTree] = DataTree
 
     def __init__(self, tree_limit: int = DEFAULT_MAX_TREE_BYTES) -> None:
+        """Create a state with no sessions, and an empty tree of at most `tree_limit` bytes."""
         self.tree = self.tree_type(tree_limit)
         self.sessions: dict[str, ReplicatedSession] = {}
         self.ended_session: str | None = None
@@ -163,7 +164,11 @@ class ZooKeeperStateMachine:
         return applied
 
     def apply_write(self, op: Any, zxid: int, time_ms: int, session_id: str) -> ZkResult:
-        """Apply an open session's write to the tree. `time_ms` is the entry's timestamp."""
+        """Apply a create, setData, delete or multi (`op`) to the tree, and return its result.
+
+        `zxid` and `time_ms` are the ID and timestamp of its log entry. The session `session_id`
+        owns any ephemeral znodes that it creates.
+        """
         return self.tree.apply_write(op, zxid, time_ms, session_id)
 
     def _apply_txn_without_session(
@@ -199,7 +204,11 @@ class ZooKeeperStateMachine:
     def describe_entry(
         self, entry: RaftEntry[ZkCommand], position: int, result: AppliedWrite
     ) -> dict[str, Any]:
-        """Return the fields that describe an entry in the log dump, as a client operation."""
+        """Return the fields that describe an applied entry in the log dump, as a client operation.
+
+        `position` is the entry's zxid. If `result` has another zxid, the entry is marked as a
+        duplicate.
+        """
         command = entry.command
         fields: dict[str, Any] = {"session": None, "seq": 0, "time": entry.time_ms}
         fields["error"] = result_to_error(result.result)

@@ -100,9 +100,11 @@ class BarrierParticipant(WatchingLockClient):
         return propagate_failure(op, response) if response.type == INFO else info(op, "timeout")
 
     def create_own_znode(self, round_path: str, own_path: str, deadline: int) -> RecipeSubroutine:
-        """Create the participant's ephemeral znode, retrying until `deadline`.
+        """Create this participant's ephemeral znode at `own_path`, and return the last response.
 
-        If the znode exists, it belongs to an earlier client or session, so wait for it to expire.
+        The round's znode, `round_path`, is created if it is missing. If `own_path` exists, it
+        belongs to an earlier client or session, so wait for it to expire. Failures are retried
+        until `deadline`.
         """
         created: Op = yield SubOp("create", [own_path, self.client_id, "e"])
         while created.type == FAIL and self.now < deadline:
@@ -119,7 +121,13 @@ class BarrierParticipant(WatchingLockClient):
     def wait_until_ready(self, round_path: str, created: Op, deadline: int) -> RecipeSubroutine:
         """Wait for the `ready` znode that opens the barrier, creating it if all have entered.
 
-        On success, return the `exists` response, whose value is that znode's metadata.
+        On success, return the `exists` response, whose value is that znode's metadata. Return a
+        failure if `deadline` passes or the session ends.
+
+        Args:
+            round_path: The znode of the barrier's current round.
+            created: The response to creating this participant's znode. Only seeded bugs use it.
+            deadline: The time at which to give up.
         """
         ready = f"{round_path}/ready"
         while True:
@@ -200,8 +208,9 @@ class BarrierParticipant(WatchingLockClient):
     def wait_until_empty(self, round_path: str, deleted: Op, deadline: int) -> RecipeSubroutine:
         """Wait until the round has no participants, and return the `getChildren` that shows it.
 
-        If the session ends, its watch is lost. The next session may connect to a lagging server, so
-        it starts with a sync.
+        `deleted` is the response to deleting this participant's znode under `round_path`. Return a
+        failure if `deadline` passes. If the session ends, its watch is lost; the next session may
+        connect to a lagging server, so it starts with a sync.
         """
         last: Op = deleted
         is_synced = True
@@ -304,6 +313,7 @@ class BarrierRounds:
     """
 
     def __init__(self, size: int) -> None:
+        """Start tracking barriers that each have `size` participants."""
         self._size = size
         self._participants: list[ParticipantState] = []  # Indexed by thread.
         # Each barrier's last round. Empty until the final phase.

@@ -81,6 +81,7 @@ class ConfigUpdateClient(RecipeClient):
         rng: Random,
         settings: ConfigUpdateSettings,
     ) -> None:
+        """Wrap the ZooKeeper client `inner`. `client_id` and `rng` are unused."""
         super().__init__(inner, settings.op_timeout)
         self.settings = settings
         self.session: Any = None  # The session that owns the `writer` znode, or None.

@@ -67,6 +67,7 @@ class CounterRecipeClient(RecipeClient):
         rng: Random,
         settings: CounterRecipeSettings,
     ) -> None:
+        """Wrap the ZooKeeper client `inner`. `client_id` and `rng` are unused."""
         super().__init__(inner, settings.op_timeout)
         self.settings = settings
         self.total_requests = 0  # Summed over all of this client's increments.
@@ -121,7 +122,7 @@ class CounterRecipeClient(RecipeClient):
                 return fail(op, ["busy", "every attempt conflicted with another client"])
 
     def read_versioned(self, path: str) -> RecipeSubroutine:
-        """Read the counter, with its version."""
+        """Read the counter's znode, and return the response, which has its value and version."""
         read_result: Op = yield SubOp("getData", path)
         return read_result
 

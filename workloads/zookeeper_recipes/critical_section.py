@@ -92,6 +92,10 @@ class LockHolderClient(RecipeClient):
         rng: Random,
         settings: LockHolderSettings,
     ) -> None:
+        """Wrap the ZooKeeper client `inner` as a lock client that holds no lock yet.
+
+        `rng` decides when it simulates a pause or a crash, with the probabilities in `settings`.
+        """
         super().__init__(inner, settings.op_timeout)
         self.client_id = client_id
         self.rng = rng
@@ -166,7 +170,11 @@ class LockHolderClient(RecipeClient):
         raise NotImplementedError
 
     def complete_acquire(self, op: Op, token: int, last_result: Op) -> Op:
-        """Store the fencing token, and return the ok completion of the acquire `op`."""
+        """Store the fencing token, and return the ok completion of the acquire `op`.
+
+        `last_result` is the response that granted the lock. Its node, session and zxid are
+        recorded.
+        """
         self.token = token
         value = {"token": token, "requests": self.request_count, "events": self.event_count}
         return complete_ok(op, value, last_result)
@@ -299,14 +307,20 @@ def is_session_end(event: Op) -> bool:
 
 
 def complete_ok(op: Op, value: Any, last_result: Op) -> Op:
-    """Complete `op` as ok with `value`, and the node, session and position of its last step."""
+    """Complete `op` as ok with `value`, and the node, session and position of `last_result`.
+
+    `last_result` is the response to the last request that `op` needed.
+    """
     return ok(
         op, value, node=last_result.node, session=last_result.session, position=last_result.position
     )
 
 
 def propagate_failure(op: Op, last_result: Op) -> Op:
-    """Complete `op` as fail or info, with the outcome and error of its unsuccessful step."""
+    """Complete `op` as fail or info, like `last_result`, its request that did not succeed.
+
+    The completion gets that response's error, node, session and position.
+    """
     finish = info if last_result.type == INFO else fail
     return finish(
         op,
@@ -339,6 +353,11 @@ class OpAdapter(RecipeClient):
     def __init__(
         self, inner: ClientStateMachine, client_id: NodeId, rng: Random, settings: Any = None
     ) -> None:
+        """Wrap `inner`, the system's client, which performs the translated operations.
+
+        `settings` is whatever configuration the subclass needs, and is stored unchanged. `rng` is
+        unused.
+        """
         super().__init__(inner, 60 * SECOND)  # The inner client times out first.
         self.client_id = client_id
         self.settings = settings
@@ -361,6 +380,10 @@ class LockOpGenerator:
     release_f = "release"
 
     def __init__(self, keys: Sequence[Any], critical_ops: Sequence[str], rng: Random) -> None:
+        """Create a generator in which each client repeatedly takes one of the locks `keys`.
+
+        `critical_ops` names the operations that a client runs, in order, while it holds the lock.
+        """
         self._keys, self._critical_ops, self._rng = keys, critical_ops, rng
         self._values = count(1)
         # The operations that remain in each process's current cycle.
@@ -433,6 +456,7 @@ class FinalLockOpGenerator:
     """
 
     def __init__(self, lock_ops: LockOpGenerator, keys: Sequence[Any]) -> None:
+        """Prepare one last use of each lock in `keys`, with the main generator `lock_ops`."""
         self._lock_ops = lock_ops
         self._pending_keys = [key for key in keys for _ in range(FINAL_ACQUIRE_ATTEMPTS)]
 
@@ -453,7 +477,10 @@ class FinalLockOpGenerator:
 
 
 def final_lock_generator(lock_ops: LockOpGenerator, keys: Sequence[Any]) -> gen.Generator:
-    """Return a generator for the end of a run: release all locks, then take each once more."""
+    """Return a generator for the end of a run: release all locks, then take each once more.
+
+    `lock_ops` is the workload's main generator, which knows the holders. `keys` are the locks.
+    """
     final_ops = FinalLockOpGenerator(lock_ops, keys)
     return gen.phases(
         gen.to_generator(lock_ops.next_final_release),

@@ -54,6 +54,7 @@ class ListAppendClient(RecipeClient):
         rng: Random,
         settings: ListAppendSettings,
     ) -> None:
+        """Wrap the ZooKeeper client `inner`. `client_id` and `rng` are unused."""
         super().__init__(inner, settings.retry_timeout + 60 * SECOND)
         self.settings = settings
 
@@ -84,7 +85,7 @@ class ListAppendClient(RecipeClient):
             yield RecipeSleep(RETRY_DELAY if failed_reads else 0)
 
     def read_versioned(self, path: str) -> RecipeSubroutine:
-        """Read a list, with its version."""
+        """Read a list's znode, and return the response, which has its elements and version."""
         response: Op = yield SubOp("getData", path)
         return response
 

@@ -132,6 +132,11 @@ class ScalableLock(WatchingLockClient):
         rng: Random,
         settings: LockHolderSettings,
     ) -> None:
+        """Wrap the ZooKeeper client `inner` as a lock client that is not queued yet.
+
+        `client_id` makes the names of its znodes unique. `rng` decides when it simulates a pause or
+        a crash.
+        """
         super().__init__(inner, client_id, rng, settings)
         self.own_path = ""  # The path of this client's znode in the queue.
         self.attempt = 0  # Counts create requests, to give each znode a unique name.
@@ -184,7 +189,10 @@ class ScalableLock(WatchingLockClient):
         return (yield from create_if_missing(op, self.parent_path(op.key)))
 
     def enqueue(self, key: Any, deadline: int) -> RecipeSubroutine:
-        """Create a znode at the end of the queue, and the queue's parent if it is missing."""
+        """Join the queue of the lock `key` by creating a sequential znode; return the response.
+
+        The queue's parent znode is created if it is missing. Failures are retried until `deadline`.
+        """
         prefix = self.next_prefix(key)
         created: Op = yield SubOp("create", [prefix, None, "es"])
         while created.type != OK and self.now < deadline:
@@ -206,8 +214,9 @@ class ScalableLock(WatchingLockClient):
     def remove_indeterminate_create(self, key: Any, prefix: str) -> RecipeSubroutine:
         """Delete the znode, if any, that was left by a create that got no response.
 
-        The create's session is abandoned, so its znode would block the queue until the session
-        expires. The current server may lag behind the one that received the create, so sync first.
+        `prefix` is the path that the create used in the queue of the lock `key`. The create's
+        session is abandoned, so its znode would block the queue until the session expires. The
+        current server may lag behind the one that received the create, so sync first.
         """
         for _ in range(MAX_STEP_ATTEMPTS):
             response: Op = yield SubOp("sync", self.parent_path(key))

@@ -82,6 +82,10 @@ class QueueRecipeClient(RecipeClient):
         rng: Random,
         settings: QueueRecipeSettings,
     ) -> None:
+        """Wrap the ZooKeeper client `inner`.
+
+        `client_id` is unused, and only seeded bugs use `rng`.
+        """
         super().__init__(inner, settings.op_timeout)
         self.rng = rng
         self.settings = settings

@@ -122,7 +122,7 @@ def test_ok_responses_are_formatted() -> None:
         "create", ["/a", None, "e"], ["/a", {**STAT, "ephemeralOwner": "0x1"}]
     ) == ("created /a, an ephemeral znode of session 0x1")
     assert format_ok_response("exists", ["/a", True], None) == (
-        "watching /a, which does not exist: one event, at n2"
+        "watching /a, which does not exist; n2 will report the next change"
     )
 
 
