@@ -63,7 +63,7 @@ class _RecordingInterpreter(visitor.TreeInterpreter):
             elif value is not None:
                 self.missed[id(node)] = f"expected {'a list' if container is list else 'an object'}"
             node = {**node, "children": [_IDENTITY, *node["children"][1:]]}
-        return super().visit(node, value)
+        return super().visit(node, value)  # type: ignore[arg-type]
 
 
 def search(path: str, document: Any) -> Any:
@@ -91,8 +91,11 @@ def find_syntax_error(path: str) -> str | None:
         tree = _parse(path)
     except JMESPathError as error:
         return f"invalid JMESPath expression {path!r}: {str(error).splitlines()[0].rstrip(':')}"
-    known: dict[str, Any] = _Functions.FUNCTION_TABLE  # type: ignore[attr-defined]
+    known: dict[str, Any] = _Functions.FUNCTION_TABLE
     for node in _walk(tree):
+        for child in node["children"] if node["type"] == "comparator" else ():
+            if child["type"] == "field" and child["value"] in ("true", "false", "null"):
+                return f"JMESPath reads {child['value']} as a key; write `{child['value']}`"
         if node["type"] != "function_expression":
             continue
         if (name := node["value"]) not in known:
@@ -124,7 +127,7 @@ def _required_nodes(node: Node, *, is_condition: bool = False) -> Iterator[Node]
     kind, children = node["type"], [it for it in node["children"] if isinstance(it, dict)]
     if is_condition and kind in ("field", "subexpression"):
         return
-    if kind == "comparator" and any(it.get("value", "") in (None, "null") for it in children):
+    if kind == "comparator" and any(it.get("value", "") is None for it in children):
         return
     is_logical = kind in ("or_expression", "and_expression", "not_expression")
     if (kind == "or_expression" and not is_condition) or node.get("value") == "not_null":

@@ -3,12 +3,15 @@
 `{unique}` is a number that no other invocation has, `{1..5}` is a number in that range,
 `{red|green}` is one of those strings, and `{order.id}` is the `id` that an earlier `order` sent or
 captured. A value is named after the JSON field that it fills, unless the template names it:
-`{amount=1..100}`. Within one invocation, equal placeholders have equal values.
+`{amount=1..100}`. A field such as `id: "ord-{unique}"` has the whole value that was sent. Within
+one invocation, equal placeholders have equal values.
 """
 
 from __future__ import annotations
 
+import json
 import re
+from base64 import b64encode
 from collections import deque
 from collections.abc import Iterator, Mapping
 from random import Random
@@ -18,6 +21,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import suggest_spelling
+from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.base.options import (
     KeyOrder,
     OptionCode,
@@ -34,6 +38,9 @@ GENERATED_PLACEHOLDER = re.compile(
 )
 MAX_REMEMBERED_OPS = 1_000  # Per operation name: how many recent operations can be referenced.
 COUNT_FIELD = "count"  # `{order.count}` is the number of `order` operations.
+RESULT_FIELD = "result"  # The field that an operation's `value_path` captures.
+_NAMED_PLACEHOLDER = re.compile(r"(?!(?<=\{)\{\w+\}\})\{([^\W\d]\w*)(:text|:base64)?\}")
+KeyPath = tuple[str | int, ...]  # The position of a string in a request.
 
 OperationName = Annotated[str, Meta(pattern=r"^[a-z][\w-]*$", title="a name such as order")]
 
@@ -50,6 +57,13 @@ class OperationOptions(ServiceRequest):
     weight: Annotated[float, Meta(gt=0)] = 1.0
     min_ok_ops: Annotated[int, Meta(ge=0)] | None = None
     key_order: KeyOrder = ()  # Values are named and generated in the order of the keys.
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error for each key that an operation would ignore."""
+        yield from super().find_errors()
+        yield from self.reject_keys(("next_page",), "applies only to the query of a property")
+        message = "does not apply to an operation; classify its response with `ok_if` or `fail_if`"
+        yield from self.reject_keys(("expect",), message)
 
 
 class OperationsOptions(WorkloadOptions):
@@ -69,11 +83,13 @@ class OperationTemplate(Struct, frozen=True):
         name: The name of the operation, which is the `f` of its invocations.
         request: The request, in which each generated value is a plain `{name}` placeholder.
         expressions: The expression that generates each value, by name.
+        composed_fields: The template of each other field that has generated values, by name.
     """
 
     name: str
     request: OperationOptions
     expressions: Mapping[str, str]
+    composed_fields: Mapping[str, str] = {}
 
     @property
     def dependencies(self) -> frozenset[str]:
@@ -87,7 +103,7 @@ class OperationTemplate(Struct, frozen=True):
     @property
     def fields(self) -> frozenset[str]:
         """The names of the values generated for this operation or captured from its response."""
-        return frozenset((*self.expressions, *self.request.capture))
+        return frozenset((*self.expressions, *self.composed_fields, *self.request.capture))
 
 
 def is_field_reference(expression: str) -> bool:
@@ -162,26 +178,87 @@ def _parse_operation(name: str, options: OperationOptions) -> OperationTemplate:
     """Build the template of a custom operation, giving each generated placeholder a name."""
     expressions: dict[str, str] = {}
     keys = options.key_order or options.__struct_fields__
-    named = {key: _name_placeholders(getattr(options, key), expressions, key) for key in keys}
-    return OperationTemplate(name, replace(options, **named), expressions)
+    request = {key: getattr(options, key) for key in keys}
+    field_names = _name_fields([path for path, text in _find_strings(request) if "{" in text])
+    named = {
+        key: _name_placeholders(value, expressions, (key,), field_names)
+        for key, value in request.items()
+    }
+    # Generated values in the keys of a mapping change the paths, but not their order.
+    composed_fields = {
+        field_names[path]: text
+        for (path, _), (_, text) in zip(_find_strings(request), _find_strings(named), strict=False)
+        if path[0] in ("json", "headers") and path[1:] and path in field_names
+        if field_names[path] not in expressions
+        and (used := {name for name, _ in _NAMED_PLACEHOLDER.findall(text)})
+        and used <= expressions.keys()
+    }
+    if options.value_path:
+        named["capture"] = {RESULT_FIELD: named["value_path"], **named.get("capture", {})}
+    return OperationTemplate(name, replace(options, **named), expressions, composed_fields)
 
 
-def _name_placeholders(template: Any, expressions: dict[str, str], field: str) -> Any:
+def _find_strings(data: Any, path: KeyPath = ()) -> Iterator[tuple[KeyPath, str]]:
+    """Yield each string in nested JSON data, with its path."""
+    if isinstance(data, str):
+        yield path, data
+    elif isinstance(data, (Mapping, list)):
+        for key, part in data.items() if isinstance(data, Mapping) else enumerate(data):
+            yield from _find_strings(part, (*path, key))
+
+
+def _name_fields(paths: list[KeyPath]) -> dict[KeyPath, str]:
+    """Name each field after its key, or after its whole path unless it is the outermost such key.
+
+    >>> [*_name_fields([("json", "customer", "id"), ("json", "id")]).values()]
+    ['customer_id', 'id']
+    """
+    fields = [path for path in paths if str(path[-1]).isidentifier() and path[0] != "capture"]
+    names = {}
+    for path in fields:
+        is_shadowed = any(
+            other != path and other[-1] == path[-1] and 1 < len(other) <= len(path)
+            for other in fields
+        )
+        parts = path[1:] if is_shadowed else path[-1:]
+        names[path] = re.sub(r"\W+|^(?=\d)", "_", "_".join(map(str, parts)))
+    return names
+
+
+def _compose_field(template: str, values: Mapping[str, Any]) -> Any:
+    """Return the value that is sent for a field such as "ord-{unique}"."""
+    whole = _NAMED_PLACEHOLDER.fullmatch(template)
+    if whole and not whole[2]:
+        return values[whole[1]]
+
+    def substitute(match: re.Match[str]) -> str:
+        value = values[match[1]]
+        text = value if isinstance(value, str) else json.dumps(value)
+        return b64encode(text.encode()).decode() if match[2] == ":base64" else text
+
+    return restore_braces(_NAMED_PLACEHOLDER.sub(substitute, template))
+
+
+def _name_placeholders(
+    template: Any, expressions: dict[str, str], path: KeyPath, field_names: Mapping[KeyPath, str]
+) -> Any:
     """Return `template` with each random placeholder, such as `{1..5}`, replaced by a `{name}`.
 
-    `template` is a string, or nested JSON data. Each new name is stored in `expressions`, with the
-    expression that it replaces. `field` is the JSON key under which `template` appears, and is the
-    preferred name.
+    `template` is a string, or nested JSON data, at `path` in the request. Each new name is stored
+    in `expressions`, with the expression that it replaces. The name in `field_names` is preferred.
     """
     if isinstance(template, Mapping):
         return {
-            _name_placeholders(key, expressions, ""): _name_placeholders(
-                part, expressions, str(key)
+            _name_placeholders(key, expressions, (), {}): _name_placeholders(
+                part, expressions, (*path, key), field_names
             )
             for key, part in template.items()
         }
     if isinstance(template, list):
-        return [_name_placeholders(part, expressions, "") for part in template]
+        return [
+            _name_placeholders(part, expressions, (*path, index), field_names)
+            for index, part in enumerate(template)
+        ]
     if not isinstance(template, str):
         return template
     is_whole_value = GENERATED_PLACEHOLDER.fullmatch(template)
@@ -193,7 +270,7 @@ def _name_placeholders(template: Any, expressions: dict[str, str], field: str) -
         )
         if explicit_name is None and existing_name is not None:
             return f"{{{existing_name}}}"
-        field_name = field if is_whole_value and re.fullmatch(r"[^\W\d]\w*", field) else ""
+        field_name = field_names.get(path) if is_whole_value else None
         chosen = explicit_name or field_name or re.sub(r"\W+", "_", expression).strip("_")
         chosen = f"_{chosen}" if chosen[0].isdigit() else chosen
         while expressions.get(chosen, expression) != expression:
@@ -217,6 +294,12 @@ class OperationSampler:
         )
         self._acknowledged: dict[str, deque[Mapping[str, Any]]] = {
             name: deque(maxlen=MAX_REMEMBERED_OPS) for name in dependencies
+        }
+        self._references = {
+            expression
+            for template in templates.values()
+            for expression in template.expressions.values()
+            if is_field_reference(expression)
         }
         self._unique_counter = 0
 
@@ -243,6 +326,8 @@ class OperationSampler:
             name: self._evaluate(expression, referenced)
             for name, expression in template.expressions.items()
         }
+        for name, text in template.composed_fields.items():
+            values[name] = _compose_field(text, values)
         return template.name, values
 
     def _evaluate(self, expression: str, referenced: Mapping[str, Mapping[str, Any]]) -> Any:
@@ -262,6 +347,12 @@ class OperationSampler:
         return self._rng.randint(min(first, last), max(first, last))
 
     def record_ok(self, name: str, values: Any) -> None:
-        """Remember the values of an acknowledged operation, if other operations refer to it."""
-        if name in self._acknowledged and isinstance(values, Mapping):
+        """Remember the values of an acknowledged operation, if other operations refer to it.
+
+        An operation that failed to capture a field that they need is left out.
+        """
+        if name not in self._acknowledged or not isinstance(values, Mapping):
+            return
+        references = (reference.partition(".") for reference in self._references)
+        if all(field in values for source, _, field in references if source == name):
             self._acknowledged[name].append(values)

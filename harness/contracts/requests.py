@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from enum import StrEnum
-from typing import Annotated, Any, ClassVar
+from typing import Annotated, Any, ClassVar, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
-from weaklink.harness.base.options import OneOrMany, OptionCode, OptionError, Options, OsString
+from weaklink.harness.base.options import (
+    OneOrMany,
+    OptionCode,
+    OptionError,
+    OptionPath,
+    Options,
+    OsString,
+)
 
 # Floats are not allowed, because YAML would turn the argument 1.10 into 1.1.
 CommandArgv = list[OsString | int]
@@ -16,6 +23,8 @@ StatusCode = Annotated[int, Meta(ge=100, le=999)]
 UrlPath = Annotated[str, Meta(pattern=".", title="a path such as /")]
 _NOT_EMPTY = Meta(min_length=1)
 HTTP_METHODS = ("get", "put", "post", "patch", "delete")
+CONDITION_KEYS = ("ok_if", "fail_if", "unknown_if", "not_found_if")
+_HTTP_ONLY_KEYS = ("json", "text", "headers", "ok_on", "fail_on", "not_found_on", "next_page")
 # As the `value_path` of a command: select its error message, or None if it exits with 0.
 EXIT_STATUS = "exit"
 
@@ -27,6 +36,46 @@ class RequestKind(StrEnum):
     SQL = "sql"
     REDIS = "redis"
     RUN = "run"
+
+
+class ResponseCondition(Options):
+    """A test of a response. All of its keys must match.
+
+    Attributes:
+        status: HTTP statuses, or exit statuses of a command. By default, any status below 500.
+        path: The part of the response to test, such as `errors` or `headers.location`. By default
+            it is the whole body. Without `equals` and `contains`, it must exist and not be null,
+            false, 0 or empty.
+        equals: The value that this part has.
+        contains: Text that this part contains.
+    """
+
+    status: OneOrMany[Annotated[int, Meta(ge=0, le=999)]] = ()
+    path: str = ""
+    equals: Any = UNSET
+    contains: str = ""
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error if the condition tests nothing."""
+        if not (self.status or self.path or self.contains) and self.equals is UNSET:
+            message = "expected at least one of status, path, equals, contains"
+            yield OptionError((), message, OptionCode.MISSING_KEY)
+
+    def applies_to(self, status: int) -> bool:
+        """Return whether the condition covers a status. A server error must be listed."""
+        return status in self.status if self.status else status < 500
+
+
+class NextPage(Options):
+    """How a query requests the next page of its result.
+
+    Attributes:
+        path: The path to the next page's URL or cursor. On the last page it is missing or empty.
+        parameter: The query parameter that takes the cursor. Omit it if `path` selects a URL.
+    """
+
+    path: Annotated[str, _NOT_EMPTY]
+    parameter: str = ""
 
 
 class HttpRequest(Options):
@@ -41,12 +90,18 @@ class HttpRequest(Options):
         json: A body to send as JSON.
         text: A body to send as text.
         headers: Additional request headers.
-        value_path: The path to the value in a JSON response, such as `data.0.value`. By default
-            the value is the whole body.
+        value_path: The path to the value in a JSON response, such as `data.0.value` or
+            `items[*].id`. By default the value is the whole body.
         not_found_on: Status codes that mean that there is no value. A 2xx code means that there is
             no value if `value_path` selects nothing.
         fail_on: Status codes that mean that the request had no effect. For a compare-and-set, they
             mean that the current value was a different one.
+        ok_on: Further status codes that mean success, such as 302.
+        ok_if: Conditions under which a response is a success. If a 2xx response satisfies none,
+            its outcome is unknown.
+        fail_if: Conditions under which the request had no effect.
+        unknown_if: Conditions under which the outcome is unknown.
+        not_found_if: Conditions under which there is no value.
         capture: Values to take from the response, as `name: path`, for use as placeholders in later
             requests. `headers.etag` is the path to a header.
         expect: Send the remaining requests of the operation only if this value was read.
@@ -66,6 +121,11 @@ class HttpRequest(Options):
     value_path: str = ""
     not_found_on: OneOrMany[StatusCode] = ()
     fail_on: OneOrMany[StatusCode] = ()
+    ok_on: OneOrMany[StatusCode] = ()
+    ok_if: OneOrMany[ResponseCondition] = ()
+    fail_if: OneOrMany[ResponseCondition] = ()
+    unknown_if: OneOrMany[ResponseCondition] = ()
+    not_found_if: OneOrMany[ResponseCondition] = ()
     capture: Mapping[str, str] = {}
     expect: str | UnsetType = UNSET
     node: str = ""
@@ -73,6 +133,19 @@ class HttpRequest(Options):
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error unless exactly one request type, such as `get` or `post`, is set."""
         yield from check_one_of(self)
+        if self.json is not UNSET:
+            yield from self.reject_keys(("text",), "a request with `json` cannot have another body")
+        if both := {*self.ok_on} & {*self.fail_on}:
+            yield OptionError(("ok_on",), f"{min(both)} is also in `fail_on`", OptionCode.CONFLICT)
+
+    def reject_keys(
+        self, keys: Iterable[str], message: str, path: OptionPath = ()
+    ) -> Iterator[OptionError]:
+        """Yield an error with `message` for each of `keys` that is set, below the option `path`."""
+        for key in keys:
+            value = getattr(self, key)
+            if value is not UNSET if key in ("json", "text") else value:
+                yield OptionError((*path, key), message, OptionCode.CONFLICT)
 
     @property
     def method(self) -> str:
@@ -80,8 +153,8 @@ class HttpRequest(Options):
         return next(name for name in HTTP_METHODS if getattr(self, name))
 
     def handles_status(self, status: int) -> bool:
-        """Return whether an HTTP status code is listed in `not_found_on` or `fail_on`."""
-        return status in self.not_found_on or status in self.fail_on
+        """Return whether an HTTP status code is in `ok_on`, `not_found_on` or `fail_on`."""
+        return status in (*self.ok_on, *self.not_found_on, *self.fail_on)
 
 
 class ServiceRequest(HttpRequest):
@@ -93,6 +166,10 @@ class ServiceRequest(HttpRequest):
         sql: A statement, or a list of statements that form one transaction.
         redis: A Redis command and its arguments.
         run: A command that runs on the machine of the controller.
+        on_no_rows: Whether an SQL operation is rolled back and fails if a statement changes or
+            returns no row. By default, this applies to `update` and `delete`, and to an `insert`
+            that is the only statement.
+        next_page: For the HTTP query of a property: how to request further pages.
     """
 
     ALTERNATIVE_KEYS = (*HTTP_METHODS, "sql", "redis", "run")
@@ -101,6 +178,22 @@ class ServiceRequest(HttpRequest):
     sql: Annotated[str | list[str], _NOT_EMPTY] = ""
     redis: Annotated[list[Any], _NOT_EMPTY] = field(default_factory=list)
     run: Annotated[CommandArgv, _NOT_EMPTY] = field(default_factory=list)
+    on_no_rows: Literal["fail", "ok"] | None = None
+    next_page: NextPage | None = None
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error for each key that does not apply to the request's protocol."""
+        yield from super().find_errors()
+        if self.kind is not RequestKind.HTTP:
+            message = f"applies only to HTTP requests, not to `{self.kind}`"
+            yield from self.reject_keys(_HTTP_ONLY_KEYS, message)
+        if self.kind is not RequestKind.SQL:
+            yield from self.reject_keys(("on_no_rows",), "applies only to `sql`")
+        if self.kind in (RequestKind.SQL, RequestKind.REDIS):
+            with_status = [
+                key for key in CONDITION_KEYS if any(it.status for it in getattr(self, key))
+            ]
+            yield from self.reject_keys(with_status, f"a `{self.kind}` response has no `status`")
 
     @property
     def kind(self) -> RequestKind:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import os
-from asyncio.subprocess import DEVNULL, PIPE, STDOUT
+from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import Awaitable, Callable, Mapping
+
+from msgspec import Struct
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
@@ -53,18 +55,42 @@ def _local_directory_or_none(directory: str) -> str | None:
     return directory if os.path.isdir(directory) else None
 
 
-async def run_local_command(
+class CommandResult(Struct, frozen=True):
+    """The exit status and the output of a command that has ended."""
+
+    program: str
+    exit_status: int
+    stdout: str
+    stderr: str
+
+    def to_error(self) -> InfrastructureError:
+        """Return the error that reports a nonzero exit status."""
+        output = truncate_middle(f"{self.stdout}\n{self.stderr}".strip())
+        return InfrastructureError(
+            f"{self.program} exited with code {self.exit_status}: {output}",
+            code=ErrorCode.COMMAND_FAILED,
+            program=self.program,
+            exit_status=self.exit_status,
+            output=output,
+        )
+
+
+async def run_local_command(command: list[str]) -> None:
+    """Run a command on the controller's machine. Raise InfrastructureError unless it succeeds."""
+    result = await capture_command(command)
+    if result.exit_status:
+        raise result.to_error()
+
+
+async def capture_command(
     command: list[str], directory: str = "", environment: Mapping[str, str] = {}
-) -> str:
-    """Run a command on the controller's machine, and return its stdout and stderr combined.
+) -> CommandResult:
+    """Run a command on the controller's machine, and return its exit status and output.
 
     Args:
         command: The program and its arguments.
         directory: The working directory. It is ignored if it does not exist on this machine.
         environment: Additional environment variables.
-
-    Raises:
-        InfrastructureError: If the command exits with a nonzero status.
     """
     log_command("local", command)
     process = await start_command(
@@ -72,23 +98,14 @@ async def run_local_command(
         environment,
         stdin=DEVNULL,
         stdout=PIPE,
-        stderr=STDOUT,
+        stderr=PIPE,
         cwd=_local_directory_or_none(directory),
     )
     try:
-        stdout, _ = await process.communicate()
+        output = await process.communicate()
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
-    output = stdout.decode(errors="replace").strip()
-    if process.returncode:
-        output = truncate_middle(output)
-        raise InfrastructureError(
-            f"{command[0]} exited with code {process.returncode}: {output}",
-            code=ErrorCode.COMMAND_FAILED,
-            program=command[0],
-            exit_status=process.returncode,
-            output=output,
-        )
-    return output
+    stdout, stderr = (data.decode(errors="replace").strip() for data in output)
+    return CommandResult(command[0], process.returncode or 0, stdout, stderr)

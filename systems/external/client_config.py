@@ -19,6 +19,7 @@ from weaklink.systems.external.clients.request_rendering import (
     ClientOperation,
     check_placeholders,
     example_placeholders,
+    pair_with_paths,
 )
 from weaklink.systems.external.clients.sql import (
     SqlClientFactory,
@@ -73,6 +74,9 @@ class ClientOptions(Options):
         """Yield an error for each placeholder that is unknown in the request that uses it."""
         for f, http in (self.http or {}).items():
             yield from check_http_requests(("http", f), http, example_placeholders(f))
+            path, last = pair_with_paths(("http", f), http)[-1]
+            message = "affects only later requests, and this is the operation's last request"
+            yield from last.reject_keys(("capture", "expect"), message, path)
         for f, command in (self.redis or {}).items():
             yield from check_placeholders(("redis", f), command, example_placeholders(f))
         for f, text in (self.text or {}).items():

@@ -45,6 +45,8 @@ ROLLBACK_ERRORS = {  # Errors that mean a rollback or no transaction, and their 
     1020: "busy",  # A row changed after the transaction's snapshot.
     1047: "unavailable",  # The node is not in the primary component.
     1213: "busy",  # A deadlock, or a certification failure.
+    # NOT NULL, unique, foreign key and check constraints, and SIGNAL in a trigger.
+    **dict.fromkeys((1048, 1062, 1451, 1452, 1644, 3819, 4025), "constraint-violated"),
 }
 CLUSTER_UUID = "6f1d5c1e-0000-11f0-8000-0000776c6b21"  # Arbitrary, but the same on all nodes.
 # Short timeouts, so that an unreachable node is evicted quickly.
@@ -241,7 +243,7 @@ class MySqlSession:
                 rows: Sequence[Any] = await cursor.fetchall() if cursor.description else ()
                 self.rows_affected = None if cursor.description else cursor.rowcount
                 self.columns = [
-                    sql.SqlColumn(name, type_code == JSON_TYPE_CODE)
+                    sql.SqlColumn(name, "json" if type_code == JSON_TYPE_CODE else "")
                     for name, type_code, *_ in cursor.description or ()
                 ]
                 return rows

@@ -13,6 +13,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from datetime import date, datetime
 from decimal import Decimal
 from itertools import count
 from typing import Any
@@ -44,15 +45,21 @@ POSTGRES_DIALECT = sql.SqlDialect(
     append_clause="on conflict (k) do update set v = kv.v || excluded.v",
 )
 ROLLBACK_SQLSTATES = {  # SQLSTATEs that mean a rollback or no transaction, and their tags.
+    "23": "constraint-violated",  # The class of integrity constraint violations.
+    "P0001": "constraint-violated",  # RAISE EXCEPTION in a trigger or a function.
     "40001": "busy",  # Serialization failure.
     "40P01": "busy",  # Deadlock.
     "25006": "not-leader",  # Read-only transaction: the node is a standby.
     "57P03": "unavailable",  # The server is starting or shutting down.
 }
-NUMERIC_PARSERS: Mapping[str, Callable[[str], Any]] = {
+PARAMETER_PARSERS: Mapping[str, Callable[[str], Any]] = {
     **dict.fromkeys(("int2", "int4", "int8", "oid"), int),
     **dict.fromkeys(("float4", "float8"), float),
     "numeric": Decimal,
+    "bool": {"true": True, "false": False, "1": True, "0": False}.__getitem__,
+    "bytea": str.encode,
+    "date": date.fromisoformat,
+    **dict.fromkeys(("timestamp", "timestamptz"), datetime.fromisoformat),
 }
 HBA_CONF = """host all all 0.0.0.0/0 password
 host replication all 0.0.0.0/0 password
@@ -224,8 +231,7 @@ class PostgresSession:
             rows: Sequence[Any] = await prepared.fetch(*map(_coerce_parameter, values, type_names))
             row_count = str(prepared.get_statusmsg() or "").rpartition(" ")[2]
             self.columns = [
-                sql.SqlColumn(column.name, column.type.name in ("json", "jsonb"))
-                for column in prepared.get_attributes()
+                sql.SqlColumn(column.name, column.type.name) for column in prepared.get_attributes()
             ]
             is_change = row_count.isdecimal() and not self.columns
             self.rows_affected = int(row_count) if is_change else None
@@ -276,8 +282,8 @@ def _coerce_parameter(value: Any, type_name: str) -> Any:
     )
     text = str(value) if is_text else json.encode(value).decode()
     try:
-        return NUMERIC_PARSERS[type_name](text) if type_name in NUMERIC_PARSERS else text
-    except (ValueError, ArithmeticError):
+        return PARAMETER_PARSERS[type_name](text) if type_name in PARAMETER_PARSERS else text
+    except (ValueError, ArithmeticError, KeyError):
         return value  # asyncpg rejects it with a suitable message.
 
 
@@ -299,4 +305,5 @@ def translate_errors() -> Iterator[None]:
 
 def definite_error_code(error: Exception) -> str | None:
     """Return an error tag such as "busy" if a PostgreSQL error guarantees a rollback, else None."""
-    return ROLLBACK_SQLSTATES.get(getattr(error, "sqlstate", None) or "")
+    sqlstate = getattr(error, "sqlstate", None) or ""
+    return ROLLBACK_SQLSTATES.get(sqlstate) or ROLLBACK_SQLSTATES.get(sqlstate[:2])

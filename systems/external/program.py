@@ -51,7 +51,7 @@ from weaklink.harness.contracts.external_system import (
     SupportsStateDump,
 )
 from weaklink.harness.contracts.nemesis import Role
-from weaklink.harness.contracts.requests import CommandArgv, HttpRequest
+from weaklink.harness.contracts.requests import CONDITION_KEYS, CommandArgv, HttpRequest
 from weaklink.harness.contracts.system import check_node
 from weaklink.harness.drivers.live.hosts.capability_probe import python_path_variables
 from weaklink.harness.history.node_state import NodeId
@@ -201,6 +201,8 @@ class ProgramSystem(ExternalSystem):
             value = getattr(options, key)
             if isinstance(value, HttpRequest):
                 yield from check_http_requests((key,), value, known_names)
+                unused = (*CONDITION_KEYS, "value_path", "capture", "expect")
+                yield from value.reject_keys(unused, f"does not apply to `{key}`", (key,))
             else:
                 data = dump_options(value) if isinstance(value, Options) else value
                 yield from check_placeholders((key,), data, known_names)

@@ -20,6 +20,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.json_path import BASE64_SUFFIX
 from weaklink.harness.base.options import convert_options
 from weaklink.harness.contracts.external_system import NodeAddress, decode_stored_value
 from weaklink.harness.contracts.requests import HttpRequest
@@ -27,7 +28,7 @@ from weaklink.harness.history.op import OK, Op, invoke
 from weaklink.systems.external.client_config import ClientOptions, make_client_factory
 from weaklink.systems.external.clients.http import render_request
 from weaklink.systems.external.clients.http_transport import NodeHttpConnection
-from weaklink.systems.external.clients.request_rendering import BASE64_SUFFIX, render_value
+from weaklink.systems.external.clients.request_rendering import render_value
 from weaklink.systems.external.clients.sql import SqlClientFactory
 
 KeyValuePairs = tuple[tuple[int, int], ...]  # keys and values

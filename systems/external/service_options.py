@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta, field
 
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.base.options import Options, Period
+from weaklink.harness.base.options import OptionError, Options, Period
 from weaklink.harness.contracts.requests import ServiceRequest
 from weaklink.harness.contracts.system import MAX_NODES
 from weaklink.harness.plan.schema import LogRules
@@ -59,6 +59,11 @@ class OneshotRequest(ServiceRequest):
 
     oneshot: Literal[True]
     depends_on: Dependencies = None
+
+    def find_errors(self) -> Iterator[OptionError]:
+        yield from super().find_errors()
+        unused = ("value_path", "capture", "expect", "next_page")
+        yield from self.reject_keys(unused, "does not apply to a one-shot request")
 
 
 class DatabaseService(Options):

@@ -7,44 +7,54 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.base.json_path import parse_body, select_path
-from weaklink.harness.base.literal_braces import protect_braces
-from weaklink.harness.base.options import OptionError
-from weaklink.harness.contracts.external_system import (
-    ExternalClient,
-    NodeAddress,
+from weaklink.harness.base.json_path import (
+    PathNotFoundError,
+    find_path_error,
+    parse_body,
+    select_path,
 )
+from weaklink.harness.base.options import OptionError
+from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.contracts.requests import (
     EXIT_STATUS,
     QueryResult,
     RequestKind,
     ServiceRequest,
 )
-from weaklink.harness.history.op import Op, invoke, ok
-from weaklink.systems.external.bootstrap import run_local_command
+from weaklink.harness.history.op import OK, Op
+from weaklink.systems.external.bootstrap import CommandResult, capture_command
 from weaklink.systems.external.clients.http import (
+    NO_CONTENT,
     HttpClientFactory,
+    HttpTemplateClient,
     check_http_requests,
-    render_request,
 )
-from weaklink.systems.external.clients.http_transport import NodeHttpConnection
+from weaklink.systems.external.clients.http_query import check_complete, fetch_pages
 from weaklink.systems.external.clients.outcome import DefiniteFailureError, IndeterminateError
-from weaklink.systems.external.clients.redis import RedisClientFactory
+from weaklink.systems.external.clients.redis import (
+    RedisClientFactory,
+    RedisTemplateClient,
+    had_no_effect,
+)
 from weaklink.systems.external.clients.request_rendering import (
     check_placeholders,
-    op_placeholders,
     render_text,
     render_value,
 )
-from weaklink.systems.external.clients.sql import (
-    SqlClientFactory,
-    SqlClientOptions,
-    check_statements,
+from weaklink.systems.external.clients.response import (
+    NOT_FOUND_CODE,
+    DeclaredOutcome,
+    ServiceResponse,
+    check_paths,
+    classify_response,
+    complete_with_captures,
 )
-
-QUERY_TIMEOUT_S = 5.0  # The time limit of a property's HTTP query.
+from weaklink.systems.external.clients.sql import SqlRequestExecutor, check_statements
+from weaklink.systems.external.sql import SqlClient
 
 
 class RequestTarget(Struct, frozen=True):
@@ -62,41 +72,28 @@ class RequestTarget(Struct, frozen=True):
     directory: str = ""
     environment: Mapping[str, str] = {}
 
-    async def run_command(self, command: Sequence[Any]) -> str:
-        """Run a command with the node's directory and environment, and return its output.
+    async def run_command(self, command: Sequence[Any]) -> CommandResult:
+        """Run a command with the node's directory and environment."""
+        arguments = [str(arg) for arg in command]
+        return await capture_command(arguments, self.directory, self.environment)
 
-        Raises:
-            InfrastructureError: If the command exits with a nonzero status.
-        """
-        return await run_local_command(
-            [str(arg) for arg in command], self.directory, self.environment
-        )
+    def make_redis_client(self) -> RedisTemplateClient:
+        """Return a Redis client that connects on its first command."""
+        password = urlsplit(self.url).password or ""
+        return RedisTemplateClient(RedisClientFactory({}, password=password), self.node)
 
 
 def check_request(request: ServiceRequest, known_names: Collection[str]) -> Iterator[OptionError]:
-    """Yield the errors in a request's placeholders, with paths relative to the request."""
+    """Yield the errors in a request's placeholders and paths, relative to the request."""
     if request.kind is RequestKind.HTTP:
         yield from check_http_requests((), request, known_names)
+    else:
+        yield from check_paths((), request, known_names)
+    if request.next_page and (error := find_path_error(request.next_page.path)):
+        yield OptionError(("next_page", "path"), error)
     yield from check_statements(("sql",), request.sql, known_names)
     yield from check_placeholders(("redis",), request.redis, known_names)
     yield from check_placeholders(("run",), request.run, known_names)
-
-
-def _make_sql_factory(f: str, request: ServiceRequest, target: RequestTarget) -> SqlClientFactory:
-    """Create a factory of SQL clients that run the statement in `request` as operation `f`."""
-    return SqlClientFactory(
-        SqlClientOptions(url=protect_braces(target.url), statements={f: request.sql})
-    )
-
-
-async def _open_client(f: str, request: ServiceRequest, target: RequestTarget) -> ExternalClient:
-    """Open an SQL, Redis or HTTP client that sends `request` for each operation named `f`."""
-    if request.kind is RequestKind.SQL:
-        return await _make_sql_factory(f, request, target).open(target.node)
-    if request.kind is RequestKind.REDIS:
-        password = urlsplit(target.url).password or ""
-        return await RedisClientFactory({f: request.redis}, password=password).open(target.node)
-    return await HttpClientFactory({f: request}).open(target.node)
 
 
 async def send_query(
@@ -114,45 +111,89 @@ async def send_query(
         Exception: Whatever the client library raises if the query cannot be executed.
     """
     path = render_text(query.value_path, placeholders)
-    if query.kind is RequestKind.RUN:
-        try:
-            output = await target.run_command(render_value(query.run, placeholders))
-        except InfrastructureError as error:
-            if path != EXIT_STATUS:
-                raise
-            return QueryResult(str(error), is_text=True)
-        return QueryResult(None) if path == EXIT_STATUS else _select(*parse_body(output), path)
-    if query.kind is RequestKind.HTTP:
-        async with NodeHttpConnection(target.node, timeout_s=QUERY_TIMEOUT_S) as http:
-            response = await http.request(**render_request(query, placeholders))
-        if response.status_code in (404, 410) or query.handles_status(response.status_code):
-            return QueryResult(None, not_found=True)
-        response.raise_for_status()
-        return _select(*parse_body(response.text, response.headers.get("content-type", "")), path)
-    if query.kind is RequestKind.SQL:
-        factory = _make_sql_factory("get", query, target)
-        names, rows = await factory.fetch_rows(target.node, placeholders)
-        if not (path and rows):
-            return QueryResult(rows)
-        return _select([dict(zip(names, row, strict=True)) for row in rows], False, path)
-    client = await _open_client("get", query, target)
     try:
-        return _select((await client.invoke(invoke("get", dict(placeholders)))).value, True, path)
-    finally:
-        await client.close()
+        if query.kind is RequestKind.HTTP:
+            return await _send_http_query(query, target, placeholders, path)
+        return await _send_other_query(query, target, placeholders, path)
+    except (DefiniteFailureError, IndeterminateError) as error:
+        message = (
+            error.args[-1] if error.args[1:] else "the response matches `fail_on` or `fail_if`"
+        )
+        raise InfrastructureError(message, code=ErrorCode.INVALID_RESPONSE) from error
 
 
-def _select(document: Any, is_text: bool, path: str) -> QueryResult:
-    return QueryResult(None if document is None else select_path(document, path), is_text)
+async def _send_http_query(
+    query: ServiceRequest, target: RequestTarget, placeholders: Mapping[str, Any], path: str
+) -> QueryResult:
+    response = await fetch_pages(query, target.node, placeholders)
+    if response is None:
+        return QueryResult(None, not_found=True)
+    if (header := response.select_header(path)) is not None:
+        return QueryResult(header, is_text=True)
+    if response.status == NO_CONTENT:
+        return QueryResult(None, is_text=True)
+    try:
+        value = select_path(response.body, path)
+    except PathNotFoundError:
+        if response.status in query.not_found_on:
+            return QueryResult(None, not_found=True)
+        raise
+    if isinstance(value, list) or "[" in path or "(" in path:  # A total is the same on each page.
+        check_complete(query, response)
+    return QueryResult(value, response.is_text)
+
+
+async def _send_other_query(
+    query: ServiceRequest, target: RequestTarget, placeholders: Mapping[str, Any], path: str
+) -> QueryResult:
+    """Send a query that is SQL, a Redis command or a local command."""
+    if query.kind is RequestKind.RUN:
+        result = await target.run_command(render_value(query.run, placeholders))
+        response = _parse_output(result)
+        outcome = classify_response(query, response, is_success=not result.exit_status)
+        if path == EXIT_STATUS:
+            is_ok = outcome is DeclaredOutcome.OK
+            return QueryResult(None if is_ok else str(result.to_error()), is_text=True)
+        if outcome is None:
+            raise result.to_error()
+        whole = response.body
+    elif query.kind is RequestKind.SQL:
+        executor = SqlRequestExecutor(query, target.url, target.node, placeholders)
+        whole, response = await executor.fetch_rows()
+        outcome = classify_response(query, response, is_success=True)
+    else:
+        client = target.make_redis_client()
+        try:
+            _, whole = await client.execute(render_value(query.redis, placeholders))
+        finally:
+            await client.close()
+        response = ServiceResponse(whole, is_text=True)
+        outcome = classify_response(query, response, is_success=True)
+    if outcome is DeclaredOutcome.NOT_FOUND:
+        return QueryResult(None, not_found=True)
+    if not path:
+        return QueryResult(whole, response.is_text)
+    try:
+        value = select_path(response.body, path)
+    except PathNotFoundError:
+        if whole not in (None, []):
+            raise
+        value = whole
+    # A path such as `[0].status` must not turn "no rows" into a row with a null.
+    return QueryResult(whole if value is None and whole == [] else value, response.is_text)
+
+
+def _parse_output(result: CommandResult) -> ServiceResponse:
+    return ServiceResponse(*parse_body(result.stdout), status=result.exit_status)
 
 
 class ServiceClient:
-    """A client that sends each operation's request to that operation's target.
+    """A client that sends each custom operation's request to that operation's target.
 
     Args:
         requests: The request of each operation.
         targets: The destination of each operation.
-        placeholders: The placeholders of the services, which commands may use.
+        placeholders: The placeholders of the services.
     """
 
     def __init__(
@@ -162,34 +203,80 @@ class ServiceClient:
         placeholders: Mapping[str, Any],
     ) -> None:
         self._requests, self._targets, self._placeholders = requests, targets, placeholders
-        self._clients: dict[str, ExternalClient] = {}
+        # The connections, by operation name.
+        self._http: dict[str, HttpTemplateClient] = {}
+        self._sql: dict[str, SqlClient] = {}
+        self._redis: dict[str, RedisTemplateClient] = {}
 
     async def invoke(self, op: Op) -> Op:
-        """Send the request that the plan defines for `op`, once, and return the completion."""
+        """Send the request that the plan defines for `op`, once, and return the completion.
+
+        Its value is always a mapping: the generated fields, and for `ok` also the captured ones.
+        """
         request, target = self._requests[op.f], self._targets[op.f]
+        placeholders = {**self._placeholders, **op.value}
         if request.kind is RequestKind.RUN:
-            return await _run_command_op(
-                op, target, render_value(request.run, {**self._placeholders, **op_placeholders(op)})
-            )
-        if op.f not in self._clients:
-            self._clients[op.f] = await _open_client(op.f, request, target)
-        return await self._clients[op.f].invoke(op)
+            response = await _run_command(request, target, placeholders)
+        elif request.kind is RequestKind.HTTP:
+            if op.f not in self._http:
+                self._http[op.f] = HttpTemplateClient(HttpClientFactory({}), target.node)
+            reply = await self._http[op.f].send(request, placeholders)
+            if reply.not_found and (request.capture or not request.get):
+                raise DefiniteFailureError(NOT_FOUND_CODE)
+            response = reply.parsed
+        elif request.kind is RequestKind.SQL:
+            if op.f not in self._sql:
+                executor = SqlRequestExecutor(request, target.url, target.node, self._placeholders)
+                self._sql[op.f] = SqlClient(target.node.name, executor, executor.connect)
+            completion = await self._sql[op.f].invoke(op)
+            if completion.type != OK:
+                return completion
+            response = completion.value
+            _confirm_success(request, response, is_success=True)
+        else:
+            if op.f not in self._redis:
+                self._redis[op.f] = target.make_redis_client()
+            command = render_value(request.redis, placeholders)
+            _, body = await self._redis[op.f].execute(command)
+            response = ServiceResponse(body, is_text=True)
+            if not _confirm_success(request, response, is_success=not had_no_effect(command, body)):
+                raise DefiniteFailureError("refused")
+        completion = complete_with_captures(op, request, response, placeholders)
+        if completion.error and response.status in request.not_found_on:
+            raise DefiniteFailureError(NOT_FOUND_CODE)
+        if request.kind is RequestKind.RUN:
+            return completion
+        return replace(completion, node=target.node.name)
 
     async def close(self) -> None:
         """Close all connections."""
-        for client in self._clients.values():
-            await client.close()
+        for clients in (self._http, self._sql, self._redis):
+            for client in clients.values():
+                await client.close()
 
 
-async def _run_command_op(op: Op, target: RequestTarget, command: list[Any]) -> Op:
-    """Run a command as an operation.
+def _confirm_success(
+    request: ServiceRequest, response: ServiceResponse, *, is_success: bool
+) -> bool:
+    """Return whether an operation succeeded, or raise the error that its conditions declare."""
+    outcome = classify_response(request, response, is_success=is_success)
+    if outcome is DeclaredOutcome.NOT_FOUND:
+        raise DefiniteFailureError(NOT_FOUND_CODE)
+    return outcome is DeclaredOutcome.OK
+
+
+async def _run_command(
+    request: ServiceRequest, target: RequestTarget, placeholders: Mapping[str, Any]
+) -> ServiceResponse:
+    """Run a command as an operation, and return its response if it succeeded.
 
     A nonzero exit status is indeterminate, because the command may have done part of its work.
     """
     try:
-        await target.run_command(command)
+        result = await target.run_command(render_value(request.run, placeholders))
     except FileNotFoundError as error:
         raise DefiniteFailureError("unavailable", f"cannot find {error.filename}") from error
-    except InfrastructureError as error:
-        raise IndeterminateError("failed", str(error)) from error
-    return ok(op, op.value)
+    response = _parse_output(result)
+    if not _confirm_success(request, response, is_success=not result.exit_status):
+        raise IndeterminateError("failed", str(result.to_error()))
+    return response

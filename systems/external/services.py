@@ -55,8 +55,9 @@ from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import OK, invoke
 from weaklink.harness.plan.renames import RENAMED_TARGETS
 from weaklink.systems import EXTERNAL_SYSTEMS
-from weaklink.systems.external.clients.outcome import ClassifyingClient, WrittenStrings
+from weaklink.systems.external.clients.outcome import ClassifyingClient
 from weaklink.systems.external.clients.request_rendering import READ_OPERATIONS, pair_with_paths
+from weaklink.systems.external.clients.response import NOT_FOUND_CODE
 from weaklink.systems.external.program import ProgramSystem
 from weaklink.systems.external.service_options import (
     AnyDatabaseService,
@@ -144,7 +145,6 @@ class ServicesSystem(ExternalSystem):
             s for adapter in adapters for s in adapter.node_settings.host_services
         )
         self.node_settings = NodeSettings(share_localhost=True, host_services=host_services)
-        self._written_strings = WrittenStrings()
         # The working directory and environment of each launched node.
         self._launch_contexts: dict[NodeId, tuple[str, Mapping[str, str]]] = {}
         self._requests: dict[str, OperationOptions] = {}
@@ -164,7 +164,7 @@ class ServicesSystem(ExternalSystem):
             for name, template in parse_custom_operations(options).items():
                 with collect_errors(errors, "operations", name):
                     self._requests[name] = self._resolve_request(
-                        template.request, template.expressions
+                        template.request, [*template.expressions, *template.composed_fields]
                     )
         raise_errors(errors)
         for adapter in self._adapters.values() if self._requests else ():
@@ -242,7 +242,7 @@ class ServicesSystem(ExternalSystem):
         if requested and requested not in known:
             raise _unknown_service_error(("service",), requested, known)
         if kind is RequestKind.RUN:
-            return requested
+            return requested or self._service_by_node.get(request.node, "")
         protocols = {name: self._accepted_request_kinds(name) for name in self.services}
         capable = [name for name in protocols if kind in protocols[name]]
         if requested:
@@ -331,12 +331,12 @@ class ServicesSystem(ExternalSystem):
             {name: self.resolve_target(request, addresses)},
             self.url_placeholders(addresses),
         )
-        classifying_client = ClassifyingClient(client, frozenset(), self._written_strings)
+        classifying_client = ClassifyingClient(client, frozenset())
         try:
             completion = await classifying_client.invoke(invoke(name, {}))
         finally:
             await classifying_client.close()
-        if completion.type != OK:
+        if completion.type != OK and completion.code != NOT_FOUND_CODE:
             raise InfrastructureError(
                 str(completion.error),
                 code=ErrorCode.SETUP_REQUEST_FAILED,
@@ -391,13 +391,15 @@ class ServicesSystem(ExternalSystem):
             for f, request in self._requests.items()
         }
         client = ServiceClient(self._requests, targets, self.url_placeholders(addresses))
-        return ClassifyingClient(
-            client, self.client_settings.read_operations, self._written_strings
-        )
+        return ClassifyingClient(client, self.client_settings.read_operations)
 
     def validate_query(self, query: ServiceRequest, placeholders: Collection[str]) -> None:
         """Raise OptionErrors unless a service can answer the query."""
-        self._resolve_request(query, placeholders)
+        message = "does not apply to the query of a property"
+        errors = [*query.reject_keys(("capture", "on_no_rows"), message)]
+        with collect_errors(errors):
+            self._resolve_request(query, placeholders)
+        raise_errors(errors)
 
     async def run_query(
         self, query: ServiceRequest, addresses: NodeAddresses, placeholders: Mapping[str, Any]
@@ -411,14 +413,14 @@ class ServicesSystem(ExternalSystem):
     ) -> RequestTarget:
         """Return the destination of a request.
 
-        For a database, this is the first node, which accepts writes. For a program, it is the node
-        at `node_index`, modulo the number of nodes.
+        Unless the request names a node, this is the first node of a database, which accepts writes.
+        For a program, it is the node at `node_index`, modulo the number of nodes.
         """
         if not request.service:
             return RequestTarget(next(iter(addresses.values())))
         adapter = self._adapters[request.service]
         nodes = adapter.nodes if isinstance(adapter, ProgramSystem) else adapter.nodes[:1]
-        node = addresses[nodes[node_index % len(nodes)]]
+        node = addresses[request.node or nodes[node_index % len(nodes)]]
         directory, environment = self._launch_contexts.get(node.name, ("", {}))
         return RequestTarget(
             node, node_url(adapter, node) if node.ports else "", directory, environment

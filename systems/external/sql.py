@@ -153,10 +153,10 @@ class SqlStringLiteral(str):
 
 
 class SqlColumn(Struct, frozen=True):
-    """A column of a query's result. If it `is_json`, its values are the text of JSON documents."""
+    """A column of a query's result. `type_name` is as in PostgreSQL, or "" if it is unknown."""
 
     name: str
-    is_json: bool = False
+    type_name: str = ""
 
 
 class SqlSession(Protocol):

@@ -8,11 +8,11 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import httpx
-from msgspec import UNSET
+from msgspec import UNSET, Struct
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
-from weaklink.harness.base.json_path import PathNotFoundError, select_path
+from weaklink.harness.base.json_path import PathNotFoundError, parse_body, select_path
 from weaklink.harness.base.options import OptionError, OptionPath
 from weaklink.harness.contracts.external_system import (
     ExternalClient,
@@ -36,10 +36,18 @@ from weaklink.systems.external.clients.request_rendering import (
     op_placeholders,
     pair_with_paths,
     render_text,
+    render_url,
     render_value,
+)
+from weaklink.systems.external.clients.response import (
+    DeclaredOutcome,
+    ServiceResponse,
+    check_paths,
+    classify_response,
 )
 
 REDIRECT_STATUSES = (301, 302, 307, 308)
+NO_CONTENT, SEE_OTHER = 204, 303
 MAX_REDIRECTS = 3
 
 
@@ -51,21 +59,28 @@ def render_request(request: HttpRequest, placeholders: Mapping[str, Any]) -> dic
     elif isinstance(request.text, str):
         body["content"] = render_text(request.text, placeholders).encode()
     headers = {name: render_text(text, placeholders) for name, text in request.headers.items()}
-    url = render_text(getattr(request, request.method), placeholders, in_url=True)
+    url = render_url(getattr(request, request.method), placeholders)
     return {"method": request.method.upper(), "url": url, "headers": headers, **body}
+
+
+def parse_response(response: httpx.Response) -> ServiceResponse:
+    """Convert an HTTP response, and parse its body if it is JSON."""
+    body, is_text = parse_body(response.text, response.headers.get("content-type", ""))
+    return ServiceResponse(body, is_text, response.status_code, response.headers)
 
 
 def check_http_requests(
     path: OptionPath, requests: HttpRequest | list[HttpRequest], known_names: Collection[str]
 ) -> Iterator[OptionError]:
-    """Yield an error for each undefined placeholder in a sequence of HTTP request templates.
+    """Yield an error for each undefined placeholder or invalid path in HTTP request templates.
 
     A placeholder is defined if it is in `known_names`, or an earlier request captures it from its
     response.
     """
     for request_path, request in pair_with_paths(path, requests):
-        for key in (request.method, "json", "text", "headers", "value_path", "expect", "capture"):
+        for key in (request.method, "json", "text", "headers", "expect"):
             yield from check_placeholders((*request_path, key), getattr(request, key), known_names)
+        yield from check_paths(request_path, request, known_names)
         known_names = [*known_names, *request.capture]
 
 
@@ -103,6 +118,15 @@ class HttpClientFactory:
         return HttpTemplateClient(self, node)
 
 
+class HttpReply(Struct, frozen=True):
+    """A response that is a success or means "not found", and the node that sent it."""
+
+    node: NodeAddress
+    raw: httpx.Response
+    parsed: ServiceResponse
+    not_found: bool
+
+
 class HttpTemplateClient:
     """A client that sends templated HTTP requests to one node."""
 
@@ -121,7 +145,7 @@ class HttpTemplateClient:
         may_have_written = False  # True once a request other than GET has succeeded.
         for request in preceding:
             try:
-                _, response = await self._send(request, placeholders)
+                response = await self.send(request, placeholders)
                 placeholders |= self._capture_values(request, placeholders, response)
             except DefiniteFailureError as error:
                 raise (_error_after_partial_write(error) if may_have_written else error) from None
@@ -131,29 +155,25 @@ class HttpTemplateClient:
                 raise DefiniteFailureError("unavailable", format_client_error(error)) from error
             may_have_written = may_have_written or not request.get
         try:
-            node, response = await self._send(last, placeholders)
+            response = await self.send(last, placeholders)
         except DefiniteFailureError as error:
             if op.f in REJECTION_CODES and error.args[0] == "refused":
                 raise DefiniteFailureError(REJECTION_CODES[op.f]) from error
             raise (_error_after_partial_write(error) if may_have_written else error) from None
-        returns_value = (
-            last.value_path
-            or op.f in READ_OPERATIONS | TAKE_OPERATIONS
-            or _is_not_found(last, response)
-        )
+        returns_value = last.value_path or op.f in READ_OPERATIONS | TAKE_OPERATIONS
+        if op.f in ("dequeue", "drain") and response.raw.is_redirect and not last.value_path:
+            raise IndeterminateError("unconfirmed", "the response is a redirect, not a value")
         value = (
             _extract_value(last, last.value_path, placeholders, response)
-            if returns_value
+            if returns_value or response.not_found
             else op.value
         )
         if last.value_path:
             raise_if_rejected(op, value)
-        if last.capture and isinstance(op.value, dict):
-            value = {**op.value, **self._capture_values(last, placeholders, response)}
-        return ok(op, op.value if op.f == "cas" else value, node=node.name)
+        return ok(op, op.value if op.f == "cas" else value, node=response.node.name)
 
     def _capture_values(
-        self, request: HttpRequest, placeholders: Mapping[str, Any], response: httpx.Response
+        self, request: HttpRequest, placeholders: Mapping[str, Any], response: HttpReply
     ) -> dict[str, Any]:
         """Return the values that `request.capture` extracts from a response, by placeholder name.
 
@@ -169,13 +189,8 @@ class HttpTemplateClient:
             for name, value_path in request.capture.items()
         }
 
-    async def _send(
-        self, template: HttpRequest, placeholders: Mapping[str, Any]
-    ) -> tuple[NodeAddress, httpx.Response]:
+    async def send(self, template: HttpRequest, placeholders: Mapping[str, Any]) -> HttpReply:
         """Send one request, following redirects if they are enabled.
-
-        Returns:
-            The node that responded, and its response, whose status is 2xx or in `not_found_on`.
 
         Raises:
             DefiniteFailureError: If the request was rejected or not sent.
@@ -195,10 +210,10 @@ class HttpTemplateClient:
             except httpx.HTTPError as error:
                 raise ConnectionError(format_client_error(error)) from error
             status = response.status_code
-            if 200 <= status < 300 or _is_not_found(template, response):
-                return node, response
-            if status in template.fail_on:
-                raise DefiniteFailureError("refused")
+            parsed = parse_response(response)
+            is_success = response.is_success or (status == SEE_OTHER and not template.get)
+            if outcome := classify_response(template, parsed, is_success=is_success):
+                return HttpReply(node, response, parsed, outcome is DeclaredOutcome.NOT_FOUND)
             leader = self._redirect_target(response)
             if not leader:
                 break
@@ -210,6 +225,12 @@ class HttpTemplateClient:
             if target.scheme and target.path.strip("/"):
                 path = target._replace(scheme="", netloc="").geturl()
             request["url"] = f"http://{node.endpoint('client')}{path}"
+        if response.is_redirect and not leader:
+            raise IndeterminateError(
+                f"status-{status}",
+                f"redirected to {response.headers.get('location', 'no location')}; request that "
+                "path, or classify the redirect with `ok_on`, `fail_on`, `ok_if` or `fail_if`",
+            )
         is_definite = 300 <= status < 500 and status != 408
         raise (DefiniteFailureError if is_definite else IndeterminateError)(
             f"status-{status}", truncate_middle(response.text, 200)
@@ -242,7 +263,7 @@ def _error_after_partial_write(
 
 
 def _extract_value(
-    request: HttpRequest, path: str, placeholders: Mapping[str, Any], response: httpx.Response
+    request: HttpRequest, path: str, placeholders: Mapping[str, Any], response: HttpReply
 ) -> Any:
     """Return the value at `path` in a response's JSON body, or at `headers.NAME`.
 
@@ -252,28 +273,25 @@ def _extract_value(
         InfrastructureError: If any other response lacks `path`.
     """
     path = render_text(path, placeholders)
-    prefix, _, header = path.partition(".")
-    if prefix == "headers" and header in response.headers:
-        return response.headers[header]
-    if _is_not_found(request, response) and not (response.is_success and path):
+    if (header := response.parsed.select_header(path)) is not None:
+        return header
+    if response.not_found:
         return None
+    raw = response.raw
     try:
-        return select_path(decode_stored_value(response.content.strip()), path)
+        return select_path(decode_stored_value(raw.content.strip()), path)
     except PathNotFoundError:
         # Test the header, because a truncated response can also have an empty body.
-        is_empty = request.get and response.headers.get("content-length") == "0"
-        if _is_not_found(request, response) or (
+        is_empty = request.get and (
+            raw.status_code == NO_CONTENT or raw.headers.get("content-length") == "0"
+        )
+        if raw.status_code in request.not_found_on or (
             is_empty and path == render_text(request.value_path, placeholders)
         ):
             return None
-        body = truncate_middle(response.text, 200)
-        description = f"{response.request.method} {response.request.url.path}: {body!r}"
+        body = truncate_middle(raw.text, 200)
+        description = f"{raw.request.method} {raw.request.url.path}: {body!r}"
         raise InfrastructureError(
             f"{path!r} is missing from the response to {description}",
             code=ErrorCode.INVALID_RESPONSE,
         ) from None
-
-
-def _is_not_found(request: HttpRequest, response: httpx.Response) -> bool:
-    """Return whether the response's status is one that the request lists in `not_found_on`."""
-    return response.status_code in request.not_found_on

@@ -11,7 +11,8 @@ A protocol client therefore returns an `ok` completion, or raises:
 - any other exception if the response cannot be parsed.
 
 Values are restored to the types that were written. A server may return 5 as "5", alone or in a
-list. It is recorded as 5, unless a client wrote the string "5".
+list. It is recorded as 5, unless a client wrote the string "5". This does not apply to custom
+operations, whose captured values are recorded as they were received.
 """
 
 from __future__ import annotations
@@ -91,13 +92,16 @@ class ClassifyingClientFactory:
 
 
 class ClassifyingClient:
-    """A client wrapper that serializes operations, and converts exceptions to completions."""
+    """A client wrapper that serializes operations, and converts exceptions to completions.
+
+    With `written_strings`, it also restores the types of the values that it reads.
+    """
 
     def __init__(
         self,
         client: ExternalClient,
         read_operations: frozenset[str],
-        written_strings: WrittenStrings,
+        written_strings: WrittenStrings | None = None,
     ) -> None:
         self._client, self._read_operations, self._written_strings = (
             client,
@@ -108,11 +112,12 @@ class ClassifyingClient:
 
     async def invoke(self, op: Op) -> Op:
         """Perform an operation once, and return its ok, fail or info completion."""
-        self._written_strings.record(op.value)
+        if self._written_strings:
+            self._written_strings.record(op.value)
         try:
             async with self._lock:
                 completion = await self._client.invoke(op)
-            if completion.type == OK and completion.value is not op.value:
+            if self._written_strings and completion.type == OK and completion.value is not op.value:
                 return replace(
                     completion, value=self._written_strings.restore_type(completion.value)
                 )

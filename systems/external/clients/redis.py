@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import json
-from collections.abc import Callable, Mapping
+import re
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from weaklink.harness.base.error_codes import ErrorCode
@@ -16,13 +16,27 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, ok
-from weaklink.systems.external.clients.outcome import DefiniteFailureError, raise_if_rejected
+from weaklink.systems.external.clients.outcome import (
+    DefiniteFailureError,
+    IndeterminateError,
+    raise_if_rejected,
+)
 from weaklink.systems.external.clients.request_rendering import (
     READ_OPERATIONS,
     TAKE_OPERATIONS,
+    format_text,
     op_placeholders,
     render_value,
 )
+
+# Commands that reply with nil, 0 or an empty list if they changed nothing.
+CONDITIONAL_COMMANDS = frozenset((
+    "SETNX", "MSETNX", "HSETNX", "RENAMENX", "LPUSHX", "RPUSHX", "SMOVE", "COPY", "XADD", "LPOP",
+    "RPOP", "SPOP", "BLPOP", "BRPOP", "LMOVE", "BLMOVE", "RPOPLPUSH", "BRPOPLPUSH", "ZPOPMIN",
+    "ZPOPMAX", "BZPOPMIN", "BZPOPMAX", "LMPOP", "ZMPOP", "GETDEL",
+))  # fmt: skip
+# Redis adds the location to an error that interrupted a script, and does not undo its writes.
+_SCRIPT_ERROR = re.compile(r"user_script|user_function")
 
 
 class RedisClientFactory:
@@ -64,11 +78,27 @@ class RedisTemplateClient:
         self._connections: dict[NodeId, _RespConnection] = {}
 
     async def invoke(self, op: Op) -> Op:
-        """Send the operation's command, and follow at most one MOVED redirect."""
-        args = [
-            _encode_argument(arg)
-            for arg in render_value(self._factory.commands[op.f], op_placeholders(op))
-        ]
+        """Send the operation's command, and return its `ok` completion."""
+        command = render_value(self._factory.commands[op.f], op_placeholders(op))
+        node, reply = await self.execute(command)
+        raise_if_rejected(op, reply)
+        if op.f in READ_OPERATIONS | TAKE_OPERATIONS:
+            return ok(op, reply, node=node.name)
+        if had_no_effect(command, reply):
+            raise DefiniteFailureError("refused")
+        return ok(op, op.value, node=node.name)
+
+    async def execute(self, command: Sequence[Any]) -> tuple[NodeAddress, Any]:
+        """Send a command, and follow at most one MOVED redirect.
+
+        Returns:
+            The node that replied, and its reply.
+
+        Raises:
+            DefiniteFailureError: If the command was not sent, or Redis rejected it.
+            IndeterminateError: If a script failed, possibly after it wrote something.
+        """
+        args = [format_text(arg).encode() for arg in command]
         node = self._node
         try:
             reply = await self._send(node, args)
@@ -85,10 +115,7 @@ class RedisTemplateClient:
             reply = await self._send(node, args)
         if args[0].upper() == b"HGETALL" and isinstance(reply, list):
             reply = dict(zip(reply[::2], reply[1::2], strict=True))
-        raise_if_rejected(op, reply)
-        return ok(
-            op, reply if op.f in READ_OPERATIONS | TAKE_OPERATIONS else op.value, node=node.name
-        )
+        return node, reply
 
     async def _send(self, node: NodeAddress, args: list[bytes]) -> Any:
         """Send a Redis command to `node`, connecting if necessary, and return the decoded reply.
@@ -113,6 +140,8 @@ class RedisTemplateClient:
             raise
         self._connections[node.name] = connection
         if isinstance(reply, DefiniteFailureError):
+            if _SCRIPT_ERROR.search(reply.args[1]):
+                raise IndeterminateError("failed", reply.args[1])
             raise reply
         return reply
 
@@ -150,7 +179,7 @@ class _RespConnection:
             size = int(payload)
             if size < 0:
                 return None
-            return (await self._reader.readexactly(size + 2))[:-2].decode(errors="replace")
+            return (await self._reader.readexactly(size + 2))[:-2].decode(errors="backslashreplace")
         if type_byte == b"*":
             items = [await self._read_reply() for _ in range(int(payload))]
             if error := next(
@@ -174,6 +203,17 @@ class _RespConnection:
         self._writer.close()
 
 
-def _encode_argument(arg: Any) -> bytes:
-    """Encode an argument of a Redis command: a string as UTF-8, and any other value as JSON."""
-    return (arg if isinstance(arg, str) else json.dumps(arg)).encode()
+def had_no_effect(command: Sequence[Any], reply: Any) -> bool:
+    """Return whether a reply means that a conditional command changed nothing.
+
+    >>> had_no_effect(["SET", "k", 1, "NX"], None), had_no_effect(["GET", "k"], None)
+    (True, False)
+    """
+    name, *args = (str(arg).upper() for arg in command)
+    if name == "SET":
+        if "GET" in args[2:]:  # The reply is the old value.
+            return ("NX" if reply is not None else "XX") in args[2:]
+        return reply is None
+    if name == "ZADD":
+        return "NX" in args[1:3] and reply in (0, None)
+    return name in CONDITIONAL_COMMANDS and reply in (0, None, [])

@@ -7,7 +7,7 @@ import re
 from base64 import b64encode
 from collections.abc import Collection, Iterator, Mapping
 from typing import Annotated, Any, TypeVar
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 
 from msgspec import UNSET, Meta
 
@@ -74,12 +74,31 @@ def render_text(template: str, placeholders: Mapping[str, Any], *, in_url: bool 
     def substitute(match: re.Match[str]) -> str:
         if match[1]:
             return f"{{{match[1]}}}"
-        value = _lookup_placeholder(match[2], placeholders)
-        rendered = value if isinstance(value, str) else json.dumps(value)
+        rendered = format_text(_lookup_placeholder(match[2], placeholders))
         rendered = b64encode(rendered.encode()).decode() if match[3] == BASE64_SUFFIX else rendered
         return quote(rendered, safe="") if in_url else rendered
 
     return restore_braces(PLACEHOLDER_PATTERN.sub(substitute, template))
+
+
+def render_url(template: str, placeholders: Mapping[str, Any]) -> str:
+    """Fill in the path of a request. A leading placeholder may be a link, which is not quoted.
+
+    >>> render_url("{link}/{name}", {"link": "http://example.com/orders/7", "name": "a/b"})
+    '/orders/7/a%2Fb'
+    """
+    match = PLACEHOLDER_PATTERN.match(template)
+    link = placeholders.get(match[2]) if match and not match[3] else None
+    if not (match and isinstance(link, str) and link.startswith(("/", "http://", "https://"))):
+        return render_text(template, placeholders, in_url=True)
+    # The host in a link from a response may be unreachable. A service's URL has no path.
+    path = urlsplit(link)._replace(scheme="", netloc="").geturl()
+    return (path or link) + render_text(template[match.end() :], placeholders, in_url=True)
+
+
+def format_text(value: Any) -> str:
+    """Return a string unchanged, and any other value as JSON."""
+    return value if isinstance(value, str) else json.dumps(value)
 
 
 def _lookup_placeholder(name: str, placeholders: Mapping[str, Any]) -> Any:

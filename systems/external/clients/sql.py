@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import math
 import re
+from array import array
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing
 from datetime import date, time
@@ -23,6 +24,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.literal_braces import restore_braces
 from weaklink.harness.base.options import ExtraKeys, OneOrMany, OptionError, OptionPath, Options
 from weaklink.harness.contracts.external_system import ClientLibrary, ExternalClient, NodeAddress
+from weaklink.harness.contracts.requests import ServiceRequest
 from weaklink.harness.history.op import Op
 from weaklink.systems.external import galera, postgres, sql
 from weaklink.systems.external.clients.outcome import (
@@ -41,10 +43,13 @@ from weaklink.systems.external.clients.request_rendering import (
     render_text,
     render_value,
 )
+from weaklink.systems.external.clients.response import NOT_FOUND_CODE, ServiceResponse
 
 # Statements that must affect a row. INSERT is not one of them, because it may skip an existing row
 # that the next statement then updates.
 MODIFYING_VERBS = frozenset(("update", "delete", "merge", "replace"))
+_COMMIT = re.compile(r"\s*(commit|end)\b", re.IGNORECASE)
+_RETURNING = re.compile(r"\breturning\b", re.IGNORECASE)
 # Matches a string literal, a quoted identifier or a bare placeholder.
 QUOTED_OR_PLACEHOLDER = re.compile(r"'((?:[^']|'')*)'|\"[^\"]*\"|" + PLACEHOLDER_PATTERN.pattern)
 
@@ -101,6 +106,10 @@ class SqlStatement(Struct, frozen=True):
         pieces.append(text[end:].replace("%", "%%"))
         return cls(restore_braces("".join(pieces)), tuple(parameters))
 
+    def must_change_rows(self, *, is_alone: bool) -> bool:
+        """Return whether the transaction is rejected by default if the statement changes no row."""
+        return is_alone or self.text.split(maxsplit=1)[0].lower() in MODIFYING_VERBS
+
     def render_parameters(self, placeholders: Mapping[str, Any]) -> list[Any]:
         """Return the parameter values. Raise ValueError for an unknown placeholder."""
         return [
@@ -109,6 +118,16 @@ class SqlStatement(Struct, frozen=True):
             else sql.SqlStringLiteral(render_text(template, placeholders))
             for template in self.parameters
         ]
+
+
+def parse_transaction(texts: str | list[str]) -> list[SqlStatement]:
+    """Parse the statements of an operation, without a final COMMIT.
+
+    The client sends COMMIT itself, because an error at that point has an unknown outcome.
+    """
+    *preceding, last = texts if isinstance(texts, list) else [texts]
+    statements = preceding if preceding and _COMMIT.match(last) else [*preceding, last]
+    return [SqlStatement.parse(text) for text in statements]
 
 
 class SqlClientOptions(Options):
@@ -136,7 +155,11 @@ def check_statements(
     path: OptionPath, statements: str | list[str], known_names: Collection[str]
 ) -> Iterator[OptionError]:
     """Yield an error for each unknown or misplaced placeholder in SQL statement templates."""
-    for statement_path, text in pair_with_paths(path, statements):
+    pairs = pair_with_paths(path, statements)
+    for statement_path, text in pairs[:-1]:
+        if _COMMIT.match(text):
+            yield OptionError(statement_path, "the statements are one transaction; remove COMMIT")
+    for statement_path, text in pairs:
         try:
             parameters = SqlStatement.parse(text).parameters
         except ValueError as error:
@@ -158,12 +181,7 @@ class SqlClientFactory:
         self.library, self._connect = DRIVERS_BY_SCHEME[self._url.partition("://")[0]]
         self.supports = frozenset(options.statements)
         self.read_operations = self.supports & READ_OPERATIONS
-        self._statements = {
-            f: [
-                SqlStatement.parse(text) for text in (texts if isinstance(texts, list) else [texts])
-            ]
-            for f, texts in options.statements.items()
-        }
+        self._statements = {f: parse_transaction(texts) for f, texts in options.statements.items()}
 
     async def check_login(self, node: NodeAddress) -> None:
         """Check that `node` accepts a login. A server can open its port before it is ready.
@@ -201,35 +219,6 @@ class SqlClientFactory:
         node = self._resolve_node(self.node) or node
         return sql.SqlClient(node.name, self, lambda: self._open_session(node))
 
-    async def fetch_rows(
-        self, node: NodeAddress, placeholders: Mapping[str, Any]
-    ) -> tuple[list[str], list[list[Any]]]:
-        """Run the factory's only operation on a new connection to `node`.
-
-        Returns:
-            The column names and the rows of the last statement that returned rows.
-
-        Raises:
-            SqlStatementError: If the connection or a statement fails.
-        """
-        (statements,) = self._statements.values()
-        names, rows = list[str](), list[list[Any]]()
-        with closing(await self._open_session(node)) as session:
-            if len(statements) > 1:
-                statements = [
-                    SqlStatement.parse("begin"),
-                    *statements,
-                    SqlStatement.parse("commit"),
-                ]
-            for statement in statements:
-                fetched = await session.execute(
-                    statement.text, *statement.render_parameters(placeholders)
-                )
-                if session.columns:
-                    names = [column.name for column in session.columns]
-                    rows = _to_json_rows(session.columns, fetched)
-        return names, rows
-
     async def _open_session(self, node: NodeAddress) -> sql.SqlSession:
         return await self._connect(self.url(node), node)
 
@@ -259,9 +248,13 @@ class SqlClientFactory:
                 statement.text, *statement.render_parameters(placeholders)
             )
             rows = fetched if session.rows_affected is None else rows
-            verb = statement.text.split(maxsplit=1)[0].lower()
-            if session.rows_affected == 0 and (
-                verb in MODIFYING_VERBS or len(self._statements[op.f]) == 1
+            # A `dequeue` that returns no row has found the queue empty.
+            is_unchanged = session.rows_affected == 0 or (
+                op.f not in TAKE_OPERATIONS | READ_OPERATIONS
+                and _changed_no_row(statement, session, fetched)
+            )
+            if is_unchanged and statement.must_change_rows(
+                is_alone=len(self._statements[op.f]) == 1
             ):
                 raise sql.SqlPreconditionError(
                     REJECTION_CODES.get(op.f) or ["refused", "there was no row to change"]
@@ -270,6 +263,96 @@ class SqlClientFactory:
             return _result_from_rows(op, rows)
         except DefiniteFailureError as error:
             raise sql.SqlPreconditionError(error.args[0]) from error
+
+
+def _changed_no_row(statement: SqlStatement, session: sql.SqlSession, rows: Sequence[Any]) -> bool:
+    """Return whether the session's last statement was meant to change rows, and changed none."""
+    return session.rows_affected == 0 or (not rows and bool(_RETURNING.search(statement.text)))
+
+
+class SqlRequestExecutor:
+    """Runs the statements of a custom operation or a query.
+
+    Args:
+        request: The request, which has `sql`.
+        url: The URL of the database.
+        node: The node that the URL refers to.
+        placeholders: The placeholders of the services.
+    """
+
+    def __init__(
+        self, request: ServiceRequest, url: str, node: NodeAddress, placeholders: Mapping[str, Any]
+    ) -> None:
+        self._request, self._url, self._node = request, url, node
+        self._placeholders, self._statements = placeholders, parse_transaction(request.sql)
+
+    async def connect(self) -> sql.SqlSession:
+        """Open a session. Raise SqlStatementError on failure."""
+        _, connect = DRIVERS_BY_SCHEME[self._url.partition("://")[0]]
+        return await connect(self._url, self._node)
+
+    async def fetch_rows(self) -> tuple[list[list[Any]], ServiceResponse]:
+        """Run the statements as a query on a new connection.
+
+        Returns:
+            The last rows that a statement returned, as lists and as a response.
+
+        Raises:
+            SqlStatementError: If the connection or a statement fails.
+        """
+        with closing(await self.connect()) as session:
+            if len(self._statements) == 1:
+                return await self._execute(session, self._placeholders, "ok")
+            await session.execute("begin")
+            result = await self._execute(session, self._placeholders, "ok")
+            await session.execute("commit")
+            return result
+
+    async def _execute(
+        self, session: sql.SqlSession, placeholders: Mapping[str, Any], on_no_rows: str | None
+    ) -> tuple[list[list[Any]], ServiceResponse]:
+        rows, objects, first_row = list[list[Any]](), list[dict[str, Any]](), dict[str, Any]()
+        for statement in self._statements:
+            fetched = await session.execute(
+                statement.text, *statement.render_parameters(placeholders)
+            )
+            is_unchanged = _changed_no_row(statement, session, fetched)
+            if on_no_rows is None:
+                is_alone = len(self._statements) == 1
+                is_rejected = is_unchanged and statement.must_change_rows(is_alone=is_alone)
+            else:
+                is_empty = bool(session.columns) and not fetched
+                is_rejected = on_no_rows == "fail" and (is_unchanged or is_empty)
+            if is_rejected:
+                raise sql.SqlPreconditionError("refused")
+            if session.columns:
+                names = [column.name for column in session.columns]
+                rows = [list(map(_convert_cell, session.columns, row)) for row in fetched]
+                objects = [dict(zip(names, row, strict=True)) for row in rows]
+                first_row |= objects[0] if objects else {}
+        return rows, ServiceResponse(objects, first_row=first_row)
+
+    # The methods that `sql.SqlClient` calls.
+
+    def is_read_only(self, op: Op) -> bool:
+        return op.f in READ_OPERATIONS
+
+    def is_single_read(self, op: Op) -> bool:
+        return op.f in READ_OPERATIONS and len(self._statements) == 1
+
+    async def execute_op(self, session: sql.SqlSession, op: Op) -> ServiceResponse:
+        """Run the statements of a custom operation, and return their response.
+
+        Raises:
+            SqlPreconditionError: If the operation is rejected, and must be rolled back.
+        """
+        placeholders = {**self._placeholders, **op.value}
+        _, response = await self._execute(session, placeholders, self._request.on_no_rows)
+        if response.matches_any(self._request.not_found_if):
+            raise sql.SqlPreconditionError(NOT_FOUND_CODE)
+        if response.matches_any(self._request.fail_if):
+            raise sql.SqlPreconditionError("refused")
+        return response
 
 
 def _result_from_rows(op: Op, rows: Sequence[Sequence[Any]] | None) -> Any:
@@ -301,15 +384,21 @@ def _result_from_rows(op: Op, rows: Sequence[Sequence[Any]] | None) -> Any:
     return value if op.f in READ_OPERATIONS | TAKE_OPERATIONS else op.value
 
 
-def _to_json_rows(columns: Sequence[sql.SqlColumn], rows: Sequence[Any]) -> list[list[Any]]:
-    """Convert rows to JSON data, and parse the values of JSON columns."""
-    return [
-        [
-            json.loads(cell) if column.is_json and isinstance(cell, str) else _to_json_value(cell)
-            for column, cell in zip(columns, row, strict=True)
-        ]
-        for row in rows
-    ]
+def _convert_cell(column: sql.SqlColumn, cell: Any) -> Any:
+    """Convert a column value to the JSON data that was stored.
+
+    >>> _convert_cell(sql.SqlColumn("price", "float4"), 19.989999771118164)
+    19.99
+    """
+    if isinstance(cell, str) and column.type_name in ("json", "jsonb"):
+        return json.loads(cell)
+    if isinstance(cell, str) and column.type_name == "bpchar":
+        return cell.rstrip(" ")
+    if isinstance(cell, float) and column.type_name == "float4" and math.isfinite(cell):
+        # Use the shortest numeral that identifies the single-precision number, as psql does.
+        candidates = (float(f"{cell:.{digits}g}") for digits in range(6, 10))
+        return next(it for it in candidates if array("f", [it]) == array("f", [cell]))
+    return _to_json_value(cell)
 
 
 def _to_json_value(cell: Any) -> Any:

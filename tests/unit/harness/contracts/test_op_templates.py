@@ -77,3 +77,29 @@ def test_unique_values_differ_and_ranges_are_respected() -> None:
 )
 def test_error_has_the_path_of_its_operation(config: Any, path: str, code: str) -> None:
     assert option_errors(lambda: parse_operations(config)) == [(path, code)]
+
+
+def sample_fields(operation: Any) -> dict[str, Any]:
+    return OperationSampler(parse_operations({"order": operation}), Random(0)).sample()[1]
+
+
+def test_field_has_the_whole_value_that_was_sent() -> None:
+    body = {"id": "ord-{unique}", "ref": "{unique}", "raw": '{"n":{unique}}'}
+    fields = sample_fields({"put": "/{unique}", "json": body})
+    assert fields == {"unique": 1, "id": "ord-1", "ref": 1, "raw": '{"n":1}'}
+
+
+def test_outermost_field_keeps_a_repeated_name() -> None:
+    body = {"customer": {"id": "{7..7}"}, "id": "{unique}", "lines": [{"id": "{8..8}"}]}
+    assert sample_fields({"post": "/", "json": body}) == {
+        "customer_id": 7,
+        "id": 1,
+        "lines_0_id": 8,
+    }
+
+
+def test_operation_whose_capture_failed_is_not_referenced() -> None:
+    templates = parse_operations({"order": ORDER, "pay": {"post": "/{order.token}", "weight": 99}})
+    sampler = OperationSampler(templates, Random(1))
+    sampler.record_ok("order", {"id": 7})
+    assert {sampler.sample()[0] for _ in range(20)} == {"order"}
