@@ -59,15 +59,15 @@ def collect_evidence(
 def _count_faults(plan: Plan, faults: Sequence[FaultInterval]) -> tuple[FaultCount, ...]:
     """Count the faults by name and target, in the order of their first occurrence."""
     links = {
-        package: " ".join(f"{source}->{target}" for source, target in spec.options["links"])
+        package: " ".join(f"{a}<->{b}" for a, b in spec.options["links"])
         for package, spec in zip(list_package_names(plan), plan.nemesis, strict=True)
         if spec.name in ("partition", "packet", "slow") and spec.options.get("links")
     }
     services = plan.system.options.get("services", ()) if plan.system.name == SERVICES else ()
 
     def describe_target(fault: FaultInterval) -> str:
-        if fault.package in links:
-            return links[fault.package]
+        if link := links.get(fault.package or fault.kind):
+            return link
         if services and fault.nodes:
             return "+".join(sorted({_find_service(node, services) for node in fault.nodes}))
         return fault.target

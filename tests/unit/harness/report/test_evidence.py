@@ -45,7 +45,7 @@ def test_evidence_counts_operations_and_faults_and_quotes_the_checks() -> None:
         for time, f, state in ((start, "kill", "installed"), (start + 10, "start", "healed"))
     ]
     history = build_history(
-        partition_events(10, 20, "partition", dropped=1),
+        partition_events(10, 20, dropped=1),
         *kills,
         ok_op(0, 1, 0, "order", {}),
         ok_op(5, 12, 0, "order", {}),
@@ -62,13 +62,13 @@ def test_evidence_counts_operations_and_faults_and_quotes_the_checks() -> None:
     evidence = collect_evidence(plan, history, outcomes)
     assert evidence.operations == {"order": OperationCounts(3, 1, 1, 1, 2)}
     assert evidence.faults == (
-        FaultCount("partition", "api1->api2", 1),
+        FaultCount("partition", "api1<->api2", 1),
         FaultCount("kill", "api", 2),
     )
     assert (evidence.recovery_ns, evidence.warnings) == (7, {"availability": "late"})
     assert format_checks(outcomes, evidence) == [
         "operations  order: 3 ok (1 during faults), 1 failed, 1 unknown",
-        "faults      partition api1->api2 x1, kill api x2",
+        "faults      partition api1<->api2 x1, kill api x2",
         "properties  no debt: evaluated 14 times",
         "recovery    after 7 s",
         "warning     availability: late",
