@@ -33,6 +33,8 @@ def run(
 ) -> RunResult:
     """Run a plan once, and check the recorded history.
 
+    A simulated run that fails is repeated once. The result's `replay` says whether it reproduced.
+
     Args:
         plan: The path of a plan file, the name of a bundled plan, or a mapping with the same keys
             as a plan file. A mapping may contain classes and functions where a file would name
@@ -107,7 +109,10 @@ def load_and_run_plan(
 def _execute_plan(results_dir: Path, command: str, plan: Plan | BuiltPlan) -> RunResult:
     """Run a plan once. `command` is saved as the shell command that reproduces the run."""
     started = datetime.now().astimezone()
-    return run_plan(plan, RunOptions(results_dir=results_dir, started=started, command=command))
+    return run_plan(
+        plan,
+        RunOptions(results_dir=results_dir, started=started, command=command, replay_failure=True),
+    )
 
 
 def _resolve_plan_file(plan: str | Path) -> Path:

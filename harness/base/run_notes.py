@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from enum import StrEnum
 
 from msgspec import Struct
@@ -29,6 +30,10 @@ class NoteCode(StrEnum):
     LINKS_UNUSED = "links-unused"
     HASH_SEED_NOT_FIXED = "hash-seed-not-fixed"
     NONDETERMINISTIC_RUN = "nondeterministic-run"
+    NATIVE_THREADS = "native-threads"
+    HARDWARE_RANDOMNESS = "hardware-randomness"
+    RANDOM_ADDRESSES = "random-addresses"
+    UNSTABLE_PATHS = "unstable-paths"
     PARTIAL_SIMULATION = "partial-simulation"
     SIMULATED_PROCESS_WARNING = "simulated-process-warning"
     SCHEDULE_SEARCH = "schedule-search"
@@ -43,6 +48,27 @@ class NoteCode(StrEnum):
     REPORT_FAILED = "report-failed"
     TRACEBACK_SAVED = "traceback-saved"
     UNCLASSIFIED = "unclassified"
+
+
+# The notes that name a reason why the seed may not reproduce a simulated run.
+NONDETERMINISM_CODES = frozenset(
+    {
+        NoteCode.HASH_SEED_NOT_FIXED,
+        NoteCode.NATIVE_THREADS,
+        NoteCode.HARDWARE_RANDOMNESS,
+        NoteCode.RANDOM_ADDRESSES,
+        NoteCode.UNSTABLE_PATHS,
+        NoteCode.PARTIAL_SIMULATION,
+        NoteCode.SIMULATED_PROCESS_WARNING,
+        NoteCode.NO_FILESYSTEM_ISOLATION,
+        NoteCode.PACKAGES_COMPILED,
+    }
+)
+
+
+def find_nondeterminism_codes(notes: Iterable[RunNote]) -> tuple[NoteCode, ...]:
+    """Return the distinct codes of the notes that may explain why a replay differs."""
+    return tuple(dict.fromkeys(note.code for note in notes if note.code in NONDETERMINISM_CODES))
 
 
 class RunNote(Struct, frozen=True):

@@ -101,7 +101,13 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
     repro_command = outcome.reproduce
     if outcome.directory and _uses_variables(plan):  # Another shell may not define them.
         repro_command = format_replay_command(outcome.directory, plan)
-    fields = {**_list_files(outcome.directory), **extra_fields, "Reproduce": repro_command}
+    replay = {"Replay": str(outcome.replay or "")}
+    fields = {
+        **_list_files(outcome.directory),
+        **replay,
+        **extra_fields,
+        "Reproduce": repro_command,
+    }
     return format_block(heading, [*body, "", *format_fields(fields)])
 
 

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from weaklink.harness.contracts.workload import SystemInfo
     from weaklink.harness.history.history import History
     from weaklink.harness.plan.schema import Plan
+    from weaklink.harness.store.replay_result import ReplayResult
     from weaklink.harness.store.run_result import CheckOutcome
 
 
@@ -33,6 +34,7 @@ def write_report(
     warning: str = "",
     run_notes: Sequence[RunNote] = (),
     error: ErrorInfo | None = None,
+    replay: ReplayResult | None = None,
 ) -> list[RunNote]:
     """Write a run's HTML report and plots into `run_dir`.
 
@@ -52,6 +54,7 @@ def write_report(
         warning: Text to show below the verdict.
         run_notes: Notes to show at the end of the page.
         error: The error that ended the run, if any.
+        replay: Whether the failure reproduced, if the run was replayed.
 
     Returns:
         A note for each file that could not be rendered. Such failures never raise, and never change
@@ -95,6 +98,7 @@ def write_report(
             notes=run_notes,
             warning=warning,
             error=error,
+            replay=replay,
         ),
     )
     threads = plan.concurrency

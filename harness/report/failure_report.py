@@ -68,6 +68,7 @@ from weaklink.harness.store.file_ownership import (
 )
 from weaklink.harness.store.legacy_format import current_or_former_path
 from weaklink.harness.store.node_logs import LogLine, read_all_logs
+from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_directory import (
     FAILURE_REPORT_FILE,
     SHRUNK_PLAN_FILE,
@@ -183,6 +184,7 @@ class FailureReport(Struct, frozen=True):
     notes: tuple[str, ...] = ()
     error: ErrorInfo | None = None
     evidence: RunEvidence | None = None
+    replay: ReplayResult | None = None
 
 
 def write_failure_report(
@@ -198,6 +200,7 @@ def write_failure_report(
     notes: Sequence[RunNote] = (),
     warning: str = "",
     error: ErrorInfo | None = None,
+    replay: ReplayResult | None = None,
 ) -> None:
     """Write the failure report of a run that had an unexpected verdict or an `error`.
 
@@ -268,6 +271,7 @@ def write_failure_report(
         ),
         error=error,
         evidence=collect_evidence(plan, history, outcomes),
+        replay=replay,
     )
     _save_report(run_dir, report)
 

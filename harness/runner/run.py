@@ -16,10 +16,15 @@ from weaklink.harness.analysis.state_coverage import find_coverage_points
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import ErrorInfo, UserError, stable_exception_name
-from weaklink.harness.base.exit_codes import EXIT_OK, combine_check_exit_codes
+from weaklink.harness.base.errors import (
+    ErrorInfo,
+    UserError,
+    describe_exception,
+    stable_exception_name,
+)
+from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, combine_check_exit_codes
 from weaklink.harness.base.log import redacting
-from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.base.run_notes import NoteCode, RunNote, find_nondeterminism_codes
 from weaklink.harness.contracts.checker import (
     Checker,
     CheckResult,
@@ -33,7 +38,7 @@ from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
-from weaklink.harness.history.history import History
+from weaklink.harness.history.history import History, encode_jsonl_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
@@ -49,8 +54,10 @@ from weaklink.harness.runner.health_check import OperationHealthCheck
 from weaklink.harness.runner.log_monitor import LogMonitor, find_forbidden_lines
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions, StatusCallback
+from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.store.causal_trace import TRACE_FILE as TRAIL
 from weaklink.harness.store.error_findings import error_to_finding, summarize_errors
+from weaklink.harness.store.replay_result import ReplayResult, ReplayStatus, find_first_difference
 from weaklink.harness.store.run_directory import (
     HISTORY_FILE,
     RunDirectory,
@@ -72,6 +79,8 @@ from weaklink.harness.store.run_result import (
 from weaklink.systems import get_system_traits
 
 _DEFAULT_OPTIONS = RunOptions()
+# A replay is abandoned at this fraction of the worker's time limit, to leave time for the report.
+_REPLAY_DEADLINE_FRACTION = 0.75
 
 
 class OpRecorder:
@@ -167,6 +176,13 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
                 outcome,
                 RunNote(NoteCode.RESULTS_NOT_SAVED, f"the run could not be saved: {error}"),
             )
+    is_new_failure = outcome.exit_code == EXIT_FAILED and not is_known
+    if options.replay_failure and is_new_failure and plan.driver.deterministic:
+        if run_dir:  # The replay may be interrupted.
+            save_provisional_results(run_dir.path, outcome)
+        deadline = start + _REPLAY_DEADLINE_FRACTION * run_timeout(plan)
+        replay = _replay_failure(run, outcome, deadline)
+        outcome = replace(outcome, replay=replay, notes=(*replay.to_notes(), *outcome.notes))
     if run_dir is None:
         return outcome
     is_redundant = passed or (is_known and plan.driver.deterministic)
@@ -522,6 +538,49 @@ def _with_notes(outcome: RunResult, *notes: RunNote) -> RunResult:
     return replace(outcome, notes=(*outcome.notes, *notes))
 
 
+def _replay_failure(run: _FinishedRun, outcome: RunResult, deadline: float) -> ReplayResult:
+    """Repeat a failed simulated run without saving it, and compare the two.
+
+    The replay is abandoned when `time.monotonic()` passes `deadline`. No problem with the replay
+    affects the verdict.
+    """
+
+    def enforce_deadline(*_: object) -> None:
+        if time.monotonic() > deadline:
+            raise TimeoutError("the time limit for the run and its replay was reached")
+
+    causes = find_nondeterminism_codes(outcome.notes)
+    if NoteCode.RANDOM_ADDRESSES in causes:
+        from weaklink.harness.drivers.process_sim import fork_server
+
+        fork_server.close_all()  # Their children would have the addresses of the first run.
+    try:
+        enforce_deadline()
+        test = _build_test(run.plan, run.test.driver_config.hook)
+        replay = _run_and_record(run.plan, test, None, enforce_deadline)
+    except (Exception, SystemExit) as error:  # A user-defined system may call sys.exit().
+        message = SecretRedactor(run.plan).redact(describe_exception(error).message)
+        return ReplayResult(ReplayStatus.INCOMPLETE, likely_causes=causes, error=message)
+    difference = find_first_difference(
+        map(encode_jsonl_line, run.history.ops), map(encode_jsonl_line, replay.history.ops)
+    )
+    if difference is None and _summarize_ending(run) == _summarize_ending(replay):
+        return ReplayResult(ReplayStatus.IDENTICAL)  # The checkers would have the same input.
+    results = compare_all_with_expected(_check_run(replay), run.plan)
+    if failure_signatures(outcome.results)[0] not in failure_signatures(results):
+        return ReplayResult(ReplayStatus.NOT_REPRODUCED, difference, causes)
+    if difference is None:
+        return ReplayResult(ReplayStatus.IDENTICAL)
+    return ReplayResult(ReplayStatus.SAME_FAILURE, difference, causes)
+
+
+def _summarize_ending(run: _FinishedRun) -> tuple[object, ...]:
+    """Return what a run's verdicts depend on, apart from its operations."""
+    result = run.driver_result
+    errors = result.violation, result.node_failures, result.infrastructure_errors
+    return run.is_complete, result.node_states, errors
+
+
 def _save_causal_trace(
     run_dir: Path, run: _FinishedRun, results: Mapping[str, CheckResult], outcome: RunResult
 ) -> list[RunNote]:
@@ -534,6 +593,8 @@ def _save_causal_trace(
 
     plan, history, driver_result = run.plan, run.history, run.driver_result
     if run.test.capabilities.runs_processes or SecretRedactor(plan):  # Messages may hold secrets.
+        return []
+    if outcome.replay and outcome.replay.differs:
         return []
     anomalies = next((results[name].anomalies for name in primary_failures(outcome.results)), ())
     op_indices = (
@@ -590,6 +651,7 @@ def _render_report(
             duration_s=outcome.duration_s,
             command=outcome.reproduce,
             run_notes=outcome.notes,
+            replay=outcome.replay,
         )
     except Exception as error:
         message = f"the report could not be rendered: {type(error).__name__}: {error}"

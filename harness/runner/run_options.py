@@ -54,6 +54,8 @@ class RunOptions(Struct, frozen=True, kw_only=True):
         retention: Which runs to save there.
         known_failures: Signatures of failures that were already reported. Such a run gets no
             report, and may be discarded if its seed reproduces it.
+        replay_failure: Whether to repeat a simulated run that has a new, unexpected failure, and
+            report whether the failure reproduced.
         command: The command that reproduces the run.
         started: The start time to record, with a time zone. None means now.
         hook: Changes the driver's setup, for example to inject a mutation. Checkers do not see it.
@@ -65,6 +67,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     results_dir: Path | None = None
     retention: Retention = Retention.ALL
     known_failures: Collection[str] = ()
+    replay_failure: bool = False
     command: str = ""
     started: datetime | None = None
     hook: DriverConfigHook | None = None

@@ -17,8 +17,12 @@ R = TypeVar("R")
 
 
 def run_timeout(plan: Plan) -> float:
-    """Return the wall-clock time in seconds after which a run's worker process is killed."""
-    return 300 + 5 * (plan.time_limit + plan.recovery_time) / SECOND
+    """Return the wall-clock time in seconds after which a run's worker process is killed.
+
+    A simulated run gets twice as long, because it is replayed if it fails.
+    """
+    run_count = 2 if plan.driver.deterministic else 1
+    return run_count * (300 + 5 * (plan.time_limit + plan.recovery_time) / SECOND)
 
 
 def run_in_user_namespace(fn: Callable[[Plan | BuiltPlan], R], runnable: Plan | BuiltPlan) -> R:

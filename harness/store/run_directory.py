@@ -39,6 +39,7 @@ from weaklink.harness.store.file_ownership import (
     check_run_link,
 )
 from weaklink.harness.store.legacy_format import translate_fields
+from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_result import CheckOutcome, RunResult
 
 T = TypeVar("T")
@@ -75,6 +76,7 @@ class _ResultsSchema(Struct):
     exit_code: int = 0
     notes: list[RunNote | str] = []
     error: ErrorInfo | None = None
+    replay: ReplayResult | None = None
 
 
 class _SavedNodeState(Struct):

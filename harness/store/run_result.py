@@ -26,6 +26,7 @@ from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.store.error_findings import find_crash_cause
+from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.signature import MAX_SCANNED, FailureSignature, normalize_summary
 
@@ -107,6 +108,7 @@ class RunResult(Struct, frozen=True):
         state_coverage: The combinations of cluster state and fault that the run reached.
         assertion_coverage: The coverage of each of the nodes' assertions.
         evidence: What the verdicts rest on, and which checks were disabled.
+        replay: Whether a simulated failure reproduced, or None if the run was not replayed.
     """
 
     plan: str
@@ -129,6 +131,7 @@ class RunResult(Struct, frozen=True):
     state_coverage: frozenset[CoveragePoint] = frozenset()
     assertion_coverage: Mapping[str, AssertionCoverage] = {}
     evidence: RunEvidence = field(default_factory=RunEvidence)
+    replay: ReplayResult | None = None
 
 
 def get_expected_verdict(name: str, expect: Mapping[str, str]) -> Verdict:

@@ -564,6 +564,7 @@ def _execute_task(
                 command=task.command,
                 retention=retention,
                 known_failures=task.known_signatures,
+                replay_failure=True,
             ),
         )
     try:

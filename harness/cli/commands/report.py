@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import msgspec
+
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, combine_check_exit_codes
@@ -19,6 +21,7 @@ from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind
 from weaklink.harness.runner.recheck import recheck_run, saved_error_and_notes
 from weaklink.harness.runner.repro_command import format_replay_command
 from weaklink.harness.store.file_ownership import check_report_files
+from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_directory import StoredRun, ensure_inside
 
 
@@ -46,6 +49,7 @@ def regenerate_report(name: str) -> int:
         warning="; ".join(rechecked.notes),
         run_notes=saved_notes,
         error=error,
+        replay=msgspec.convert(saved_results.get("replay"), ReplayResult | None),
         # The saved command is untrusted input, so build a new one.
         command=format_replay_command(run_dir),
     )

@@ -20,6 +20,7 @@ from weaklink.harness.base.exit_codes import (
     combine_check_exit_codes,
     combine_run_exit_codes,
 )
+from weaklink.harness.base.run_notes import find_nondeterminism_codes
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.execution import (
     LOCAL_EXECUTOR,
@@ -47,6 +48,7 @@ from weaklink.harness.runner.repro_command import (
 )
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.runner.subprocess_run import run_in_user_namespace, run_timeout
+from weaklink.harness.store.replay_result import find_first_difference
 from weaklink.harness.store.run_directory import HISTORY_FILE, safe_read_bytes
 from weaklink.harness.store.run_evidence import RunEvidence
 from weaklink.harness.store.run_result import CheckOutcome, RunResult
@@ -142,12 +144,18 @@ def run_and_print(
 
 
 def _run_with_progress(
-    overrides: PlanOverrides, command: str | None, runnable: Plan | BuiltPlan
+    overrides: PlanOverrides,
+    command: str | None,
+    runnable: Plan | BuiltPlan,
+    *,
+    replay_failure: bool = True,
 ) -> RunResult:
     """Run a plan once while showing a progress line on the terminal."""
     plan = as_plan(runnable)
     with show_run_progress(plan, f"{plan.name} (seed {plan.seed})") as progress_display:
-        return _run_silently(overrides, runnable, command, progress_display.update)
+        return _run_silently(
+            overrides, runnable, command, progress_display.update, replay_failure=replay_failure
+        )
 
 
 def _run_silently(
@@ -155,6 +163,8 @@ def _run_silently(
     runnable: Plan | BuiltPlan,
     command: str | None = None,
     on_status: Callable[..., None] | None = None,
+    *,
+    replay_failure: bool = True,
 ) -> RunResult:
     """Run a plan once without printing its outcome."""
     plan = as_plan(runnable)
@@ -165,6 +175,7 @@ def _run_silently(
             command=command or format_repro_command(plan, overrides),
             retention=Retention.ALL if plan.test_count == 1 else Retention.HISTORIES,
             on_status=on_status,
+            replay_failure=replay_failure,
         ),
     )
 
@@ -172,6 +183,7 @@ def _run_silently(
 def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool, more_follows: bool) -> None:
     if as_json:
         error = {"error": asdict(outcome.error)} if outcome.error else {}
+        replay = {"replay": outcome.replay} if outcome.replay else {}
         echo_json(
             serialize_run(
                 plan,
@@ -182,6 +194,7 @@ def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool, more_follow
                 outcome.exit_code,
             )
             | error
+            | replay
         )
     else:
         summary.print_run_summary(outcome, plan, more_follows=more_follows)
@@ -233,7 +246,9 @@ def replay_run(
     command = format_replay_command(run_dir, plan)
     if results_dir is not None:
         command += f" --results-dir {shlex.quote(str(results_dir))}"
-    outcome = run_in_user_namespace(partial(_run_with_progress, overrides, command), plan)
+    outcome = run_in_user_namespace(
+        partial(_run_with_progress, overrides, command, replay_failure=False), plan
+    )
     comparison_code, comparison = (
         _compare_histories(run_dir, outcome) if plan.driver.deterministic else (EXIT_OK, "")
     )
@@ -288,22 +303,18 @@ def _compare_histories(run_dir: Path, outcome: RunResult) -> tuple[int, str]:
         line_count = recorded.count(b"\n")
         return EXIT_OK, f"identical to the recording ({line_count:,} lines)"
     old_events, new_events = normalize_events(recorded), normalize_events(replayed)
-    if old_events == new_events:
+    if (difference := find_first_difference(old_events, new_events)) is None:
         return (
             EXIT_OK,
             f"identical to the recording ({len(old_events):,} lines), apart from wording",
         )
-    line_number = _first_difference(old_events, new_events)
+    advice = "Has the code changed since it was recorded?"
+    if causes := find_nondeterminism_codes(outcome.notes):
+        advice = f"Likely causes, unless the code has changed: {', '.join(causes)} (see the notes)"
     return EXIT_FAILED, (
-        f"differs from the recording at line {line_number} ({recorded_path}, "
-        f"{outcome.directory / HISTORY_FILE}). Has the code changed since it was recorded?"
+        f"differs from the recording at line {difference.line} ({recorded_path}, "
+        f"{outcome.directory / HISTORY_FILE}). {advice}"
     )
-
-
-def _first_difference(old: Sequence[bytes], new: Sequence[bytes]) -> int:
-    """Return the 1-based number of the first line at which two histories differ."""
-    pairs = enumerate(zip(old, new, strict=False), 1)
-    return next((i for i, (x, y) in pairs if x != y), min(len(old), len(new)) + 1)
 
 
 def _format_failed_runs(outcomes: Sequence[RunResult]) -> list[str]:

@@ -16,7 +16,8 @@ from typing import Any
 from weaklink.harness.base.durations import MS, Nanos, format_duration, parse_duration
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, UserError
-from weaklink.harness.base.log import log_command
+from weaklink.harness.base.log import LOGGER, log_command
+from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.nemesis import DropLinks
 from weaklink.harness.drivers.process_sim.host import GuestProcess, VirtualHost, guest_environment
 from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
@@ -95,6 +96,7 @@ class Simulation:
         self._programs: list[SimulatedProgram] = []
         self._partition_tags: list[str] = []
         self._paused_hosts: list[VirtualHost] = []
+        self._nondeterminism: list[RunNote] = []  # Set when the simulation is closed.
         self._run_count = 0
         self._awaited_program: SimulatedProgram | None = None
         self._timed_out = False
@@ -103,6 +105,12 @@ class Simulation:
     def now(self) -> float:
         """The simulated time since the start of the simulation, in seconds."""
         return self._simulator.now / 1e9
+
+    @property
+    def notes(self) -> list[RunNote]:
+        """Remarks about the simulation so far, such as why its seed may not reproduce it."""
+        found = self._nondeterminism if self.is_closed else self._simulator.find_nondeterminism()
+        return [*self._simulator.notes, *found]
 
     def start(
         self,
@@ -239,17 +247,23 @@ class Simulation:
             status = "is running" if code is None else f"exited with code {code}"
             lines.append(f"  {program.name} on {program.host} {status}:")
             lines += [f"    {line}" for line in program.output.splitlines()[-OUTPUT_TAIL_LINES:]]
-        return "\n".join([*lines, *map(str, self._simulator.notes)])
+        return "\n".join([*lines, *map(str, self.notes)])
 
     def close(self) -> None:
-        """Kill all programs and remove the temporary files. Further calls do nothing."""
+        """Kill all programs and remove the temporary files. Further calls do nothing.
+
+        A warning is logged for each reason why the seed may not reproduce the simulation.
+        """
         if self.is_closed:
             return
         self.is_closed = True
         self._simulator.kill_all()
         for program in self._programs:
             program.save_output()
+        self._nondeterminism = self._simulator.find_nondeterminism()
         self._simulator.close()
+        for note in self._nondeterminism:
+            LOGGER.warning("Note: %s [%s]", note, note.code)
 
     def __enter__(self) -> Simulation:
         return self

@@ -18,7 +18,7 @@ import msgspec
 
 from weaklink.harness.base.durations import SECOND, US, Nanos, format_duration
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError, WeaklinkError
+from weaklink.harness.base.errors import ErrorInfo, InfrastructureError, WeaklinkError
 from weaklink.harness.base.log import COMMAND_LOGGER, redact
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.base.run_notes import NoteCode, RunNote
@@ -42,7 +42,6 @@ from weaklink.harness.drivers.process_sim.controller_protocol import (
     encode_commands,
 )
 from weaklink.harness.drivers.process_sim.disk import DurabilityTracker
-from weaklink.harness.drivers.process_sim.fs_isolation import FsOverlay
 from weaklink.harness.drivers.process_sim.guest_acceptor import CONTROLLER_NAME
 from weaklink.harness.drivers.process_sim.host import GuestProcess, guest_environment
 from weaklink.harness.drivers.process_sim.native_server import NativeServer, check_namespaces
@@ -95,26 +94,25 @@ class ProcessSimDriver:
     ) -> DriverResult:
         """Run the test in a new simulator. See `Driver.drive`."""
         with closing(_create_simulator(config)) as simulator:
-            run_dir = config.directory or Path(simulator.directory, "run")
-            run_dir.mkdir(parents=True, exist_ok=True)
-            with closing(FsOverlay(Path(simulator.directory), run_dir)) as overlay:
-                run_spec = self._plan or config, run_dir, config.hook
-                session = _ControllerSession(
-                    simulator, interpreter, on_status, run_spec, config.triggers
+            view, run_dir = simulator.view, simulator.view.run_dir
+            run_spec = self._plan or config, Path(view.to_guest_path(str(run_dir))), config.hook
+            session = _ControllerSession(
+                simulator, interpreter, on_status, run_spec, config.triggers
+            )
+            result = session.drive(_client_modules(config.system))
+            simulator.kill_all()
+            with suppress(OSError):  # A full disk must not prevent a verdict.
+                (run_dir / CHOICES_FILE).write_bytes(
+                    msgspec.json.encode(simulator.scheduler.choices)
                 )
-                result = session.drive(_client_modules(config.system))
-                simulator.kill_all()
-                with suppress(OSError):  # A full disk must not prevent a verdict.
-                    (run_dir / CHOICES_FILE).write_bytes(
-                        msgspec.json.encode(simulator.scheduler.choices)
-                    )
-                written = [
-                    *session.files_outside_data(),
-                    *overlay.collect_writes(run_dir / OUTSIDE_WRITES_DIR),
-                ]
-        notes = [*result.notes, *simulator.notes, *simulator.scheduler.notes()]
-        if overlay.limitation:
-            notes.append(RunNote(NoteCode.NO_FILESYSTEM_ISOLATION, overlay.limitation))
+            written = [
+                *session.files_outside_data(),
+                *view.collect_writes(run_dir / OUTSIDE_WRITES_DIR),
+            ]
+            nondeterminism = simulator.find_nondeterminism()
+        notes = [*result.notes, *simulator.notes, *nondeterminism, *simulator.scheduler.notes()]
+        if view.limitation:
+            notes.append(RunNote(NoteCode.NO_FILESYSTEM_ISOLATION, view.limitation))
         if session.pending_breakpoint:
             node, at = session.pending_breakpoint
             message = (
@@ -122,7 +120,7 @@ class ProcessSimDriver:
                 "or the run had ended"
             )
             notes.append(RunNote(NoteCode.BREAKPOINT_NOT_REACHED, message))
-        if overlay.has_compiled:
+        if view.has_compiled:
             notes.append(RunNote(NoteCode.PACKAGES_COMPILED, PACKAGES_COMPILED_MESSAGE))
         if written:
             explanation = (
@@ -168,6 +166,8 @@ def _create_simulator(setup: DriverConfig) -> ProcessSimulator:
         start_time=options.start_time,
         depth=options.schedule_depth,
         choices=options.schedule_choices,
+        run_dir=setup.directory,
+        isolates_writes=True,
     )
     rng = random_stream(setup.seed, "clocks")
     for node in nodes:
@@ -242,7 +242,7 @@ class _ControllerSession:
             "PYTHONPATH": os.pathsep.join(filter(None, sys.path)),
             USER_PYTHONPATH_VAR: user_path,
         }
-        log = str(self._run_spec[1] / "controller.log")
+        log = str(self._simulator.view.run_dir / "controller.log")
         modules = CONTROLLER_MODULE, *PRELOADED_PACKAGES, *client_modules
         command = [
             sys.executable,
@@ -255,7 +255,8 @@ class _ControllerSession:
         )
         self._simulator.run()
         if isinstance(self._result, WeaklinkError):
-            raise self._result
+            info = self._with_real_log_path(self._result.info)
+            raise self._result if info is self._result.info else self._result.from_info(info)
         if self._result is None:
             message = f"the controller exited unexpectedly with code {self._controller.exit_code}"
             raise InfrastructureError(
@@ -264,7 +265,21 @@ class _ControllerSession:
                 exit_status=self._controller.exit_code,
                 log_path=log,
             )
-        return self._result
+        return msgspec.structs.replace(
+            self._result,
+            node_failures=[*map(self._with_real_log_path, self._result.node_failures)],
+            infrastructure_errors=[
+                *map(self._with_real_log_path, self._result.infrastructure_errors)
+            ],
+        )
+
+    def _with_real_log_path(self, error: ErrorInfo) -> ErrorInfo:
+        """Make an error from the controller name its log by the path that the user can open."""
+        if "log_path" not in error.fields:
+            return error
+        return error.with_context(
+            log_path=self._simulator.view.to_real_path(error.fields["log_path"])
+        )
 
     def files_outside_data(self) -> Iterator[str]:
         """Yield the names of files that node programs wrote outside their data directory.
@@ -278,7 +293,7 @@ class _ControllerSession:
             yield from (
                 f"{directory.name}/{entry}" for entry in sorted({*os.listdir(directory)} - expected)
             )
-            home = Path(self._simulator.directory, directory.name)
+            home = self._simulator.home_directory(directory.name)
             leftovers = sorted(
                 entry.relative_to(home) for entry in home.rglob("*") if _has_data(entry)
             )
@@ -347,15 +362,14 @@ class _ControllerSession:
         Returns:
             The simulated PID, or `("error", pickled_exception)`.
         """
-        task = ProcessSpec(**fields)
+        task, view = ProcessSpec(**fields), self._simulator.view
+        node_dir = view.to_real_path(task.directory)
         if task.name in self._simulator.hosts:
-            self._simulator.hosts[task.name].node_dir = task.directory
+            self._simulator.hosts[task.name].node_dir = node_dir
         environment = guest_environment(task.environment)
         process_class = NativeServer if task.is_native_server else GuestProcess
         if not task.is_native_server:
-            self._initial_files.setdefault(
-                Path(task.directory), {*HARNESS_FILES, *os.listdir(task.directory)}
-            )
+            self._initial_files.setdefault(Path(node_dir), {*HARNESS_FILES, *os.listdir(node_dir)})
         try:
             if task.is_native_server:
                 check_namespaces(task.name)
@@ -366,7 +380,7 @@ class _ControllerSession:
                 task.argv,
                 environment,
                 cwd=task.cwd,
-                log_path=task.log_path,
+                log_path=view.to_real_path(task.log_path),
                 name=task.name,
                 process_class=process_class,
             )
@@ -429,7 +443,10 @@ class _ControllerSession:
         Returns:
             None, or `("error", pickled_exception)` if disk faults are unavailable.
         """
-        host, data_dir = self._simulator.hosts[node], Path(node_dir) / "data"
+        host, data_dir = (
+            self._simulator.hosts[node],
+            Path(self._simulator.view.to_real_path(node_dir), "data"),
+        )
         if not self._simulator.shim_path:  # Syncs by C code would be missed, and their data lost.
             message = (
                 f"disk faults cannot be simulated on this machine: {self._simulator.shim_error}"

@@ -34,6 +34,8 @@ from weaklink.harness.drivers.live.hosts.capability_probe import (
     parse_module_name,
 )
 from weaklink.harness.drivers.process_sim import seccomp
+from weaklink.harness.drivers.process_sim.fs_isolation import FileSystemView
+from weaklink.harness.drivers.process_sim.overlay_main import STABLE_ROOT
 
 GUEST_DIR = Path(__file__).with_name("guest")
 SIMULATOR_ENV_VAR = "WEAKLINK_SIMULATOR"
@@ -206,12 +208,18 @@ def close_all() -> None:
 
 
 def fork_program(
-    command: Sequence[str], environment: Mapping[str, str], cwd: str, log: str, start_time: Nanos
+    command: Sequence[str],
+    environment: Mapping[str, str],
+    cwd: str,
+    log: str,
+    start_time: Nanos,
+    view: FileSystemView,
 ) -> ForkedProcess | None:
     """Start a Python program by forking it from a server that has preloaded its imports.
 
     The server is created if necessary. `environment` must preload the libc shim. `start_time` is
-    the wall-clock time at the start of the simulation.
+    the wall-clock time at the start of the simulation. The program runs in `view`, but the server
+    is outside it.
 
     Returns:
         The process, or None if the program must be started normally, such as a shell script.
@@ -219,7 +227,7 @@ def fork_program(
     Raises:
         OSError: If the fork server fails.
     """
-    work_dir = os.path.abspath(cwd)
+    work_dir = view.to_real_path(os.path.abspath(cwd))
     python = _parse_python_command(command, environment.get("PATH", os.defpath), work_dir)
     if python is None or not os.path.isdir(work_dir):
         return None
@@ -233,6 +241,8 @@ def fork_program(
     interpreter_env = {
         name: item for name, item in environment.items() if INTERPRETER_ENV_VARS.fullmatch(name)
     }
+    if any(STABLE_ROOT in item for item in interpreter_env.values()):
+        return None
     key = ForkServerKey(
         python.interpreter,
         _preloadable_imports(
@@ -250,8 +260,8 @@ def fork_program(
         python.target,
         python.argv,
         {**environment},
-        work_dir,
-        os.path.abspath(log),
+        os.path.abspath(cwd),
+        view.to_guest_path(os.path.abspath(log)),
     )
     with _lock:
         server = _get_server(key)

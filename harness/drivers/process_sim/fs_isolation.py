@@ -1,8 +1,9 @@
-"""Isolate what programs write outside the run directory, so each run starts with the same files.
+"""Give the programs of every run the same files, at the same paths.
 
-Programs see the machine's files together with their own changes. This uses a mount namespace with
-overlays (overlay_main.py). Each simulated process enters it through the link `ns` in the workspace
-(guest/weaklink_guest/files.py).
+Programs see the machine's files together with their own changes. They see the run directory and
+the workspace, whose real names differ in each run, at fixed paths. This uses a mount namespace
+(overlay_main.py), which each process enters through the link `ns` in the workspace. The children
+of a fork server do so in guest/weaklink_guest/files.py.
 """
 
 from __future__ import annotations
@@ -12,13 +13,16 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from weaklink.harness.drivers.live.hosts.libc import LIBC
 from weaklink.harness.drivers.process_sim.overlay_main import (
     KERNEL_DIRECTORIES,
     OTHER_MOUNTS,
+    STABLE_ROOT,
+    STABLE_RUN_DIR,
     list_mounts,
     writable_mounts,
 )
@@ -26,20 +30,30 @@ from weaklink.harness.drivers.process_sim.overlay_main import (
 OVERLAY_SCRIPT = Path(__file__).with_name("overlay_main.py")
 
 
-class FsOverlay:
+class FileSystemView:
     """The private file system view of one run. The creator must call `close`.
 
     Attributes:
+        run_dir: The real path of the run directory.
+        unstable_reason: Why programs see the real paths. Empty if they see the stable ones.
         limitation: Which writes are not isolated, and why. Empty if all are.
         has_compiled: Whether `collect_writes` found new bytecode of installed packages.
     """
 
-    def __init__(self, workspace: Path, run_dir: Path) -> None:
-        """Start the helper process that mounts the overlays, and wait for its report."""
-        self._layers_dir, self._overlaid = workspace / "apart", _directories_to_overlay()
-        self._layers_dir.mkdir()
-        required = Path.cwd(), Path(tempfile.gettempdir()).resolve()
-        args: list[str | Path] = [self._layers_dir, workspace, run_dir.resolve()]
+    def __init__(self, workspace: Path, run_dir: Path | None, *, isolates_writes: bool) -> None:
+        """Start the helper process that creates the mounts, and wait for its report.
+
+        Without a `run_dir`, the run directory is in the workspace.
+        """
+        workspace = workspace.resolve()
+        mount_point = workspace / os.path.basename(STABLE_RUN_DIR)
+        self.run_dir = (run_dir or mount_point).resolve()
+        self._layers_dir, self._namespaces = workspace / "apart", workspace / "ns"
+        for directory in (self._layers_dir, mount_point, self.run_dir):
+            directory.mkdir(parents=True, exist_ok=True)
+        self._overlaid = _directories_to_overlay() if isolates_writes else []
+        required = [Path.cwd(), Path(tempfile.gettempdir()).resolve()] if isolates_writes else []
+        args: list[str | Path] = [self._layers_dir, workspace, self.run_dir]
         args += ["--", *required, "--", *self._overlaid]
         self._helper = subprocess.Popen(
             [sys.executable, "-I", "-S", OVERLAY_SCRIPT, *args],
@@ -50,7 +64,13 @@ class FsOverlay:
         lines = os.fsdecode(self._helper.stdout.read()).splitlines()
         problems = {Path(path): text for path, _, text in (line.partition("\0") for line in lines)}
         if Path("/") not in problems:
-            (workspace / "ns").symlink_to(f"/proc/{self._helper.pid}/ns")
+            self._namespaces.symlink_to(f"/proc/{self._helper.pid}/ns")
+        self.unstable_reason = problems.get(Path("/")) or problems.pop(Path(STABLE_ROOT), "")
+        self._stable_paths = (  # By real path, innermost first.
+            {}
+            if self.unstable_reason
+            else {str(self.run_dir): STABLE_RUN_DIR, str(workspace): STABLE_ROOT}
+        )
         self.limitation, self.has_compiled = "", False
         for needed in required:
             reasons = [text for path, text in problems.items() if needed.is_relative_to(path)]
@@ -64,6 +84,39 @@ class FsOverlay:
         else:
             if reason := problems.get(Path(OTHER_MOUNTS)):
                 self.limitation = f"files written to other mounts remain after the run: {reason}"
+
+    def to_guest_path(self, real_path: str) -> str:
+        """Return the path at which programs see a file."""
+        for real, stable in self._stable_paths.items():
+            if f"{real_path}/".startswith(f"{real}/"):
+                return stable + real_path.removeprefix(real)
+        return real_path
+
+    def to_real_path(self, guest_path: str) -> str:
+        """Return the path at which this process finds a file that a program has named."""
+        for real, stable in self._stable_paths.items():
+            if f"{guest_path}/".startswith(f"{stable}/"):
+                return real + guest_path.removeprefix(stable)
+        return guest_path
+
+    def make_preexec_fn(self, cwd: str) -> Callable[[], None] | None:
+        """Return Popen's `preexec_fn` for a child that runs in this view, in the directory `cwd`.
+
+        The result is None if the view has no namespaces.
+        """
+        if not self._namespaces.is_symlink():
+            return None
+        paths = [f"{self._namespaces}/{name}" for name in ("user", "ipc", "mnt")]
+        work_dir, setns = os.path.abspath(cwd), LIBC.setns
+
+        def enter() -> None:
+            for path in paths:
+                fd = os.open(path, os.O_RDONLY)
+                setns(fd, 0)  # This fails for the user namespace if the helper needed none.
+                os.close(fd)
+            os.chdir(work_dir)
+
+        return enter
 
     def close(self) -> None:
         """Stop the process that keeps the overlay's mount namespace alive."""

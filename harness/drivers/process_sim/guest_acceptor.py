@@ -13,6 +13,7 @@ from weaklink.harness.drivers.process_sim.guest_requests import (
     ProcessControl,
 )
 from weaklink.harness.drivers.process_sim.host import TURN_TIMEOUT_S, GuestProcess
+from weaklink.harness.drivers.process_sim.nondeterminism import NATIVE_LOG_SUFFIX
 from weaklink.harness.drivers.process_sim.workspace import SimulationWorkspace
 
 CONTROLLER_NAME = "the controller"  # The name of the only process that is not under test.
@@ -62,9 +63,13 @@ class GuestAcceptor:
     def _send_settings(self, process: GuestProcess) -> None:
         """Send a newly connected process its settings, such as its host name, clock and seed."""
         simulator, host = self._simulator, process.host
+        native_log = process.view.to_guest_path(
+            f"{self._workspace.path}/{host.name}{NATIVE_LOG_SUFFIX}"
+        )
         settings = {
             "host": host.name,
-            "folder": host.node_dir,
+            "folder": process.view.to_guest_path(host.node_dir),
+            "native_log": "" if process.name == CONTROLLER_NAME else native_log,
             "is_kept": host.disk is not None,
             "watched": host.watch_flags,
             "address": host.address,

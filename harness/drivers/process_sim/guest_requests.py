@@ -168,7 +168,7 @@ class GuestRequests:
     def _sync(self, process: GuestProcess, path: str) -> None:
         """Record that a process synced `path`, so that its data survives a power loss."""
         if process.host.disk:
-            process.host.disk.sync(path)
+            process.host.disk.sync(process.view.to_real_path(path))
 
     def _wake_neighbors(self, process: GuestProcess) -> None:
         """Wake the other processes on the same host, so that they check their shared pipes."""

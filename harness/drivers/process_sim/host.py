@@ -31,6 +31,7 @@ from weaklink.harness.drivers.live.hosts.libc import pidfd_open, pidfd_send_sign
 from weaklink.harness.drivers.process_sim import fork_server, seccomp
 from weaklink.harness.drivers.process_sim.disk import DurabilityTracker
 from weaklink.harness.drivers.process_sim.fork_server import GUEST_DIR, ForkedProcess
+from weaklink.harness.drivers.process_sim.fs_isolation import FileSystemView
 from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.drivers.process_sim.scheduler import SeededScheduler
 
@@ -57,7 +58,7 @@ class VirtualHost:
 
     Attributes:
         clock_rate: The nanoseconds that its clock advances per simulated second.
-        node_dir: The directory of the node that it runs, or "" if it runs none.
+        node_dir: The real directory of the node that it runs, or "" if it runs none.
         disk: Tracks synced data if the plan has power failures, and is None otherwise.
         watch_flags: Whether triggers watch its log, and whether they watch its files.
         ports: The bound ports, by kind and number.
@@ -133,7 +134,9 @@ class GuestProcess:
         kill_point: A description of the kill point at which it was killed, or "".
     """
 
-    scheduler: SeededScheduler  # Set by the simulator.
+    # Set by the simulator.
+    scheduler: SeededScheduler
+    view: FileSystemView
 
     def __init__(self, sim_pid: int, host: VirtualHost, parent_pid: int, name: str) -> None:
         self.sim_pid, self.host, self.parent_pid, self.name = sim_pid, host, parent_pid, name
@@ -182,7 +185,9 @@ class GuestProcess:
         with open(self._log_path, "ab") as output:
             start_time = self.host.start_time
             forked = (
-                fork_server.fork_program(command, environment, cwd, self._log_path, start_time)
+                fork_server.fork_program(
+                    command, environment, cwd, self._log_path, start_time, self.view
+                )
                 if shim_path
                 else None
             )
@@ -191,7 +196,8 @@ class GuestProcess:
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
-                cwd=cwd or None,
+                cwd=self.view.to_real_path(cwd) or None,
+                preexec_fn=self.view.make_preexec_fn(cwd),
                 env=environment,
                 start_new_session=True,
             )

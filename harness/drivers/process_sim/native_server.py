@@ -174,7 +174,7 @@ class NativeServer(GuestProcess):
             raise error.with_context(
                 f"cannot attach {self.name} to the simulation", node=self.name
             ) from None
-        self._shim_dir = f"{environment['TMPDIR']}/{self.sim_pid}"
+        self._shim_dir = self.view.to_real_path(f"{environment['TMPDIR']}/{self.sim_pid}")
         os.makedirs(f"{self._shim_dir}/from")
         with open(f"{self._shim_dir}/page", "w+b") as file:
             file.truncate(PAGE_HEADER.size + SLOT_COUNT * PAGE_SLOT.size)
@@ -187,7 +187,7 @@ class NativeServer(GuestProcess):
             **environment,
             **({"HOME": environment["TMPDIR"]} if PRIVATE_HOME_VAR in environment else {}),
             "LD_PRELOAD": str(library),
-            "WEAKLINK_SERVER_SHIM": self._shim_dir,
+            "WEAKLINK_SERVER_SHIM": self.view.to_guest_path(self._shim_dir),
             "WEAKLINK_PARENT": str(os.getpid()),
         }
 
@@ -277,7 +277,8 @@ class NativeServer(GuestProcess):
                     stdin=subprocess.DEVNULL,
                     stdout=output,
                     stderr=output,
-                    cwd=self._cwd or None,
+                    cwd=self.view.to_real_path(self._cwd) or None,
+                    preexec_fn=self.view.make_preexec_fn(self._cwd),
                     env=environment,
                     start_new_session=True,
                 )
@@ -459,7 +460,7 @@ class NativeServer(GuestProcess):
             paths = dict.fromkeys(Path(list_path).read_text().splitlines())
             os.unlink(list_path)
             for path in paths if len(paths) < SYNC_ALL_THRESHOLD else ("",):
-                disk.sync(path)
+                disk.sync(self.view.to_real_path(path))
 
     def _clock_offset(self, now: Nanos) -> Nanos:
         """Return the offset that clock faults have applied to the server's wall clock.

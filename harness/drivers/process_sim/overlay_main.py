@@ -1,10 +1,11 @@
 r"""Create the file system view of simulated programs, and hold it until standard input ends.
 
-Usage: `overlay_main.py STORE KEPT... -- NEEDED... -- COVERED...` (see fs_isolation.py).
+Usage: `overlay_main.py STORE WORKSPACE RUN -- NEEDED... -- COVERED...` (see fs_isolation.py).
 
+- WORKSPACE also appears at STABLE_ROOT, and RUN at STABLE_RUN_DIR.
 - Changes in a COVERED directory go to an overlay whose upper layer is in STORE.
-- KEPT directories stay real. So does a NEEDED directory that no overlay covers.
-- Everything else is read-only.
+- WORKSPACE and RUN stay real. So does a NEEDED directory that no overlay covers.
+- Everything else is read-only, unless there is no NEEDED directory.
 
 Each problem is printed as a line "DIRECTORY\0REASON". This is a separate program with few imports,
 because only a single-threaded process can create a user namespace.
@@ -14,6 +15,7 @@ import ctypes
 import errno
 import os
 import re
+import stat
 import sys
 
 CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWIPC = (0x00020000, 0x10000000, 0x08000000)
@@ -22,6 +24,8 @@ RECURSIVE_BIND, RECURSIVE_PRIVATE = 0x1000 | 0x4000, 0x40000 | 0x4000
 MOUNT_SETATTR, AT_EMPTY_PATH, MOUNT_ATTR_RDONLY = 442, 0x1000, 1  # The same on all architectures.
 KERNEL_DIRECTORIES = ("proc", "sys", "dev")
 OTHER_MOUNTS = "*"  # Reported instead of a directory if another mount stays writable.
+STABLE_ROOT = "/tmp/weaklink-sim"
+STABLE_RUN_DIR = f"{STABLE_ROOT}/run"
 
 
 def main() -> None:
@@ -77,9 +81,10 @@ def _mount_overlays(
     """Redirect writes below the `covered` directories to overlays whose data is in `store`.
 
     Directories in `kept`, and those in `needed` that have no overlay, stay writable. All other
-    mounts become read-only.
+    mounts become read-only, unless `needed` is empty. The two `kept` directories also get their
+    stable paths.
     """
-    real_mounts = _open_all(writable_mounts())
+    real_mounts = _open_all(writable_mounts() if needed else [])
     overlaid = []
     fd_paths = {
         path: f"/proc/self/fd/{os.open(path, os.O_PATH)}" for path in (store, *kept, *covered)
@@ -99,18 +104,15 @@ def _mount_overlays(
             overlaid.append(directory)
     for directory in needed:
         if not any(os.path.commonpath([directory, other]) == other for other in overlaid):
-            _call_libc(
-                "mount", os.fsencode(directory), os.fsencode(directory), None, RECURSIVE_BIND, None
-            )
+            _bind(directory, directory)
+    try:
+        _create_stable_root(is_private=os.path.dirname(STABLE_ROOT) in overlaid)
+        for directory, target in zip(kept, (STABLE_ROOT, STABLE_RUN_DIR), strict=True):
+            _bind(fd_paths[directory], target)
+    except OSError as error:
+        _report(STABLE_ROOT, f"cannot mount {STABLE_ROOT}: {error.strerror}")
     for directory in kept:
-        _call_libc(
-            "mount",
-            fd_paths[directory].encode(),
-            os.fsencode(directory),
-            None,
-            RECURSIVE_BIND,
-            None,
-        )
+        _bind(fd_paths[directory], directory)
     attributes = (ctypes.c_uint64 * 4)(MOUNT_ATTR_RDONLY)
     size = ctypes.c_size_t(ctypes.sizeof(attributes))
     for path, fd in real_mounts.items():
@@ -119,6 +121,24 @@ def _mount_overlays(
         except OSError as error:
             if error.errno != errno.EINVAL:  # EINVAL means that a later mount hides this one.
                 _report(OTHER_MOUNTS, f"{path} cannot be made read-only: {error.strerror}")
+
+
+def _create_stable_root(*, is_private: bool) -> None:
+    """Create the mount point STABLE_ROOT, which concurrent simulations share.
+
+    Unless it `is_private` to an overlay, it must belong to this user, because its owner can
+    replace it during the run.
+    """
+    os.makedirs(STABLE_ROOT, exist_ok=True)
+    status = os.lstat(STABLE_ROOT)
+    if stat.S_ISLNK(status.st_mode) or not (is_private or status.st_uid == os.geteuid()):
+        raise OSError(errno.EPERM, "it is a link, or belongs to another user")
+    if os.listdir(STABLE_ROOT):
+        raise OSError(errno.ENOTEMPTY, "it is not empty")
+
+
+def _bind(source: str, target: str) -> None:
+    _call_libc("mount", os.fsencode(source), os.fsencode(target), None, RECURSIVE_BIND, None)
 
 
 def _open_all(paths: list[str]) -> dict[str, int]:

@@ -10,6 +10,7 @@ requires no privileges.
 from __future__ import annotations
 
 import ctypes
+import functools
 import platform
 import signal
 import socket
@@ -17,6 +18,7 @@ import struct
 import subprocess
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 from weaklink.harness.drivers.live.hosts.libc import LIBC
@@ -44,13 +46,28 @@ def popen(*args: Any, **kwargs: Any) -> subprocess.Popen[bytes]:
         return executor.submit(start, *args, **kwargs).result()
 
 
+@functools.cache
+def has_fixed_addresses() -> bool:
+    """Return whether the processes that `popen` starts have no ASLR. Containers often keep it."""
+    with ThreadPoolExecutor(1) as executor:  # The personality belongs to a thread.
+        if executor.submit(_disable_aslr).result():
+            return True
+    setting = Path("/proc/sys/kernel/randomize_va_space")
+    return setting.exists() and setting.read_text().strip() == "0"
+
+
+def _disable_aslr() -> bool:
+    """Disable ASLR for the processes that this thread starts, and return whether that worked."""
+    return bool(LIBC.personality(LIBC.personality(QUERY_PERSONALITY) | ADDR_NO_RANDOMIZE) != -1)
+
+
 def _install_filter() -> None:
     """Forbid network sockets and disable ASLR, for this thread and the processes it starts.
 
     Addresses must be reproducible, because programs derive names from them and they determine the
     order of Python's sets.
     """
-    LIBC.personality(LIBC.personality(QUERY_PERSONALITY) | ADDR_NO_RANDOMIZE)
+    _disable_aslr()
     if platform.machine() not in _SYSCALLS_BY_MACHINE:
         return
     audit_arch, sys_seccomp, sys_socket = _SYSCALLS_BY_MACHINE[platform.machine()]

@@ -24,8 +24,9 @@ from weaklink.harness.drivers.live.hosts.local import ReaperProcess
 from weaklink.harness.drivers.live.hosts.process_tree import MARK_VARIABLE
 from weaklink.harness.drivers.live.native_build import ensure_built
 from weaklink.harness.drivers.live.open_file_limit import ensure_open_file_limit
-from weaklink.harness.drivers.process_sim import seccomp
+from weaklink.harness.drivers.process_sim import nondeterminism, seccomp
 from weaklink.harness.drivers.process_sim.fork_server import GUEST_DIR, SIMULATOR_ENV_VAR
+from weaklink.harness.drivers.process_sim.fs_isolation import FileSystemView
 from weaklink.harness.drivers.process_sim.guest_acceptor import GuestAcceptor
 from weaklink.harness.drivers.process_sim.guest_requests import (
     LOCAL_LATENCY,
@@ -57,8 +58,11 @@ class ProcessSimulator:
         start_time: The initial value of the wall clocks.
         depth: The bug depth for `SeededScheduler`.
         choices: The scheduling choices to replay, or None for random ones.
+        run_dir: The directory of the nodes' files. None selects a temporary one.
+        isolates_writes: Whether writes to other directories go to an overlay.
 
     Attributes:
+        view: The file system as programs see it.
         shim_path: The path of the libc shim, or "" if it could not be built.
         shim_error: Why the shim could not be built.
         on_process_exit: Called with each process that has exited.
@@ -77,6 +81,8 @@ class ProcessSimulator:
         start_time: Nanos = DEFAULT_START_TIME,
         depth: int = 0,
         choices: Mapping[str, int] | None = None,
+        run_dir: Path | None = None,
+        isolates_writes: bool = False,
     ) -> None:
         """Create the hosts and network, build the libc shim if needed, and start a reaper."""
         ensure_open_file_limit(MIN_OPEN_FILES)
@@ -113,6 +119,7 @@ class ProcessSimulator:
         self._reaper = ReaperProcess()  # For children that are not simulated.
         self.directory = self._workspace.path
         self._acceptor = GuestAcceptor(self, self._workspace, seed, fsync)
+        self.view = FileSystemView(Path(self.directory), run_dir, isolates_writes=isolates_writes)
 
     def call_at(self, when: Nanos, callback: Callable[..., None], *args: Any) -> None:
         """Schedule `callback(*args)` at the simulated time `when`."""
@@ -135,6 +142,10 @@ class ProcessSimulator:
         """Return a hash of all input that processes have received, and of its timing."""
         return self._trace.hexdigest()[:16]
 
+    def find_nondeterminism(self) -> list[RunNote]:
+        """Return a note for each input of the programs so far that the seed does not determine."""
+        return nondeterminism.find_sources(Path(self.directory), self.view)
+
     def kill_all(self) -> None:
         """Kill every process."""
         for process in list(self.processes.values()):
@@ -149,6 +160,7 @@ class ProcessSimulator:
         for host in self.hosts.values():
             if host.disk:
                 host.disk.close()
+        self.view.close()
         self._workspace.close()
 
     # Hosts
@@ -161,6 +173,10 @@ class ProcessSimulator:
             for process in self.processes.values():  # They know only the older hosts.
                 self.call_at(self.now, self.deliver, process, [("host", name, host.address)])
         return self.hosts[name]
+
+    def home_directory(self, host: str) -> Path:
+        """Return the real path of a host's home directory, which is also its TMPDIR."""
+        return Path(self.directory, "home", host)
 
     def pause(self, host: VirtualHost) -> None:
         """Suspend all processes of a host."""
@@ -192,6 +208,8 @@ class ProcessSimulator:
     ) -> GuestProcess:
         """Start a program on a host.
 
+        `log_path` is a real path. All other paths are those that the program sees.
+
         Raises:
             InfrastructureError: If the program cannot be started or simulated. The default
                 `process_class` requires a Python program.
@@ -203,11 +221,11 @@ class ProcessSimulator:
                 node=name or host,
             )
         process = self._create_process(self.hosts[host], 0, name or host, process_class)
-        temp_dir = f"{self.directory}/{host}"
+        temp_dir = str(self.home_directory(host))
         os.makedirs(temp_dir, exist_ok=True)
         address = f"{self._workspace.socket_path}:{process.sim_pid}"
         environment = {
-            "TMPDIR": temp_dir,
+            "TMPDIR": self.view.to_guest_path(temp_dir),
             **environment,
             SIMULATOR_ENV_VAR: address,
             MARK_VARIABLE: self._reaper.mark,
@@ -263,7 +281,7 @@ class ProcessSimulator:
         """Create and register the handle of a process with a new simulated PID. Start nothing."""
         self._process_count += 1
         process = process_class(self._process_count, host, parent_pid, name)
-        process.scheduler = self.scheduler
+        process.scheduler, process.view = self.scheduler, self.view
         self.processes[process.sim_pid] = process
         return process
 

@@ -59,7 +59,7 @@ class SimulationWorkspace:
 
 def _parent_directory() -> str:
     """Return a temporary directory whose path is short enough to contain a Unix socket."""
-    default = tempfile.gettempdir()
+    default = os.path.realpath(tempfile.gettempdir())
     return default if len(default) <= MAX_PARENT_LENGTH else "/tmp"
 
 

@@ -224,3 +224,30 @@ def test_secret_reaches_the_program_but_is_never_saved(monkeypatch: pytest.Monke
     monkeypatch.delenv("TOKEN")
     with pytest.raises(PlanError, match="TOKEN"):
         build.load_built_plan(result.directory / "plan.yaml")
+
+
+@pytest.mark.parametrize("launcher", [[], ["sh", "-c", 'touch "$4/started" && exec "$@"', "sh"]])
+def test_program_sees_the_same_paths_in_any_results_directory(
+    launcher: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("weaklink.harness.runner.run._render_report", lambda *_: [])
+    on_start = "print(sys.argv, os.getcwd(), os.path.realpath(file), os.environ, flush=True)"
+    command = [*launcher, sys.executable, "store.py", "{client}", "{data}"]
+    plan = make_store_plan(on_start, system={"command": command}, time_limit="100ms")
+    first, second = (
+        run_plan(plan, RunOptions(results_dir=Path(name), retention=Retention.HISTORIES))
+        for name in ("results", "other/results")
+    )
+    assert "/n1/data" in read_node_log(first)
+    is_noted = any(note.code == NoteCode.UNSTABLE_PATHS for note in first.notes)
+    assert (read_node_log(first) == read_node_log(second)) != is_noted
+
+
+def test_crash_is_replayed_and_names_the_real_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("weaklink.harness.runner.run._render_report", lambda *_: [])
+    plan = make_store_plan(on_request="os._exit(os.write(1, b'bye'))", time_limit="300ms")
+    result = run_plan(plan, RunOptions(results_dir=Path("results"), replay_failure=True))
+    assert result.replay and result.replay.status == "identical"
+    assert result.directory and read_node_log(result) == "bye"
+    log_path = result.directory.resolve() / "n1/node.log"
+    assert str(log_path) in str(result.results["node-crashes"])

@@ -4,13 +4,14 @@
  * The shim has little logic. Python (guest/weaklink_guest) sets the weaklink_* variables: the
  * time, and the control files of the node's clock and disk, which have the same format as on
  * live nodes. Calls that must block or notify the simulator are forwarded to libc_hooks.py.
- * Until Python has set the time, all calls are real. Raw system calls and writes through stdio
- * are not intercepted. */
+ * Until Python has set the time, all calls are real. Raw system calls, except getrandom through
+ * syscall(2), and writes through stdio are not intercepted. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <link.h>
 #include <netdb.h>
 #include <poll.h>
 #include <pthread.h>
@@ -23,6 +24,7 @@
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/mman.h>
+#include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
@@ -124,28 +126,143 @@ int weaklink_serve_forks(void) {
     }
 }
 
-/* Return whether a mutex belongs to the interpreter, such as the one that protects the GIL. A
- * thread that waits for the simulator may hold these briefly. A thread that wants one is
- * entering Python, and so cannot call back into it. */
-static int is_interpreter_lock(const void *lock) {
-    Dl_info lock_info, runtime_info;
+/* Return whether a function or a static variable belongs to the interpreter. */
+static int is_in_interpreter(const void *address) {
+    Dl_info info, runtime_info;
     void *runtime = dlsym(RTLD_DEFAULT, "_PyRuntime");
-    return dladdr(lock, &lock_info) && dladdr(runtime, &runtime_info) &&
-           lock_info.dli_fbase == runtime_info.dli_fbase;
+    return dladdr(address, &info) && dladdr(runtime, &runtime_info) &&
+           info.dli_fbase == runtime_info.dli_fbase;
 }
 
 /* C code may hold a mutex while it waits for the simulator. Another thread that wants the mutex
- * must then yield, or the process would deadlock. */
+ * must then yield, or the process would deadlock. The interpreter's mutexes, such as the one that
+ * protects the GIL, are an exception. A thread that waits for the simulator may hold these
+ * briefly. A thread that wants one is entering Python, and so cannot call back into it. */
 int pthread_mutex_lock(pthread_mutex_t *lock) {
     static int (*real)(pthread_mutex_t *);
     if (!real) real = find_real("pthread_mutex_lock");
     while (has_turn && !in_callback && weaklink_callback &&
            threads_in_callback[lock->__data.__owner & (sizeof threads_in_callback - 1)]) {
         if (!pthread_mutex_trylock(lock)) return 0;
-        if (is_interpreter_lock(lock)) break;
+        if (is_in_interpreter(lock)) break;
         call_python(CALL_WAIT_FOR_MUTEX, -1, lock, 0, 0);
     }
     return real(lock);
+}
+
+/* Sources of nondeterminism are appended to a log, which nondeterminism.py reads. They are not
+ * reported through Python, because that would make its memory layout depend on real time. */
+
+char weaklink_native_log[PATH_MAX];
+
+static void log_native(const char *kind, const char *library) {
+    struct iovec line[] = {{(void *)kind, strlen(kind)}, {(void *)library, strlen(library)},
+                           {"\n", 1}};
+    int saved_errno = errno, flags = O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC;
+    int fd = syscall(SYS_openat, AT_FDCWD, weaklink_native_log, flags, 0600);
+    if (fd >= 0) syscall(SYS_writev, fd, line, 3), syscall(SYS_close, fd);
+    errno = saved_errno;
+}
+
+/* A callback of dl_iterate_phdr that logs all libraries if one was loaded since the last time. */
+static int log_library(struct dl_phdr_info *library, size_t size, void *is_first) {
+    static unsigned long long logged_loads;
+    (void)size;
+    if (*(int *)is_first && library->dlpi_adds == logged_loads) return 1;
+    *(int *)is_first = 0;
+    logged_loads = library->dlpi_adds;
+    if (strchr(library->dlpi_name, '/')) log_native("library ", library->dlpi_name);
+    return 0;
+}
+
+/* Threads that C code starts. Many libraries start a pool that stays idle, so a thread is logged
+ * only if it works: it sleeps, writes, ends without ever having waited, or uses more CPU time
+ * than starting and waking up occasionally take. */
+
+enum { MAX_NATIVE_THREADS = 512, IDLE_CPU_NS = 3000000, IDLE_CPU_DIVISOR = 500 };
+enum { THREAD_CHECK_INTERVAL_NS = 3000000 };
+static struct native_thread {
+    void *(*start)(void *), *argument;
+    const char *library;
+    int64_t started_at; /* 0 until the thread runs, and after it has been logged. */
+    clockid_t cpu_clock;
+    char is_used;
+} native_threads[MAX_NATIVE_THREADS];
+static int has_native_threads;
+static __thread struct native_thread *this_native_thread;
+
+static int64_t read_real_clock(clockid_t id) {
+    struct timespec now = {0, 0};
+    syscall(SYS_clock_gettime, id, &now);
+    return now.tv_sec * SECOND + now.tv_nsec;
+}
+
+static void log_working_thread(struct native_thread *thread) {
+    if (thread && __atomic_exchange_n(&thread->started_at, 0, __ATOMIC_SEQ_CST))
+        log_native("threads ", thread->library);
+}
+
+static void check_cpu_time(struct native_thread *thread, int64_t now) {
+    int64_t started_at = __atomic_load_n(&thread->started_at, __ATOMIC_SEQ_CST);
+    int64_t limit = IDLE_CPU_NS + (now - started_at) / IDLE_CPU_DIVISOR;
+    if (started_at && read_real_clock(thread->cpu_clock) > limit) log_working_thread(thread);
+}
+
+static void *run_native_thread(void *slot) {
+    struct native_thread *thread = this_native_thread = slot;
+    struct rusage usage;
+    pthread_getcpuclockid(pthread_self(), &thread->cpu_clock);
+    __atomic_store_n(&thread->started_at, read_real_clock(CLOCK_MONOTONIC), __ATOMIC_SEQ_CST);
+    void *result = thread->start(thread->argument);
+    if (!getrusage(RUSAGE_THREAD, &usage) && !usage.ru_nvcsw) log_working_thread(thread);
+    check_cpu_time(thread, read_real_clock(CLOCK_MONOTONIC));
+    this_native_thread = NULL;
+    thread->started_at = 0;
+    __atomic_clear(&thread->is_used, __ATOMIC_SEQ_CST);
+    return result;
+}
+
+/* Return the library that a thread belongs to. Every std::thread starts in libstdc++, with an
+ * object whose virtual table is in the library that created it. */
+static const char *find_thread_library(void *start, void *argument) {
+    Dl_info info, owner;
+    if (!dladdr(start, &info)) return "a callback";
+    if (strstr(info.dli_fname, "libstdc++") && argument && dladdr(*(void **)argument, &owner))
+        return owner.dli_fname;
+    return info.dli_fname;
+}
+
+int pthread_create(pthread_t *restrict id, const pthread_attr_t *restrict attributes,
+                   void *(*start)(void *), void *restrict argument) {
+    static int (*real)(pthread_t *, const pthread_attr_t *, void *(*)(void *), void *);
+    static void *(*python_start)(void *);
+    if (!real) real = find_real("pthread_create");
+    if (start != python_start && is_in_interpreter(start)) python_start = start;
+    if (start == python_start || !*weaklink_native_log)
+        return real(id, attributes, start, argument);
+    const char *library = find_thread_library(start, argument);
+    for (int i = 0; i < MAX_NATIVE_THREADS; i++) {
+        struct native_thread *thread = &native_threads[i];
+        if (__atomic_test_and_set(&thread->is_used, __ATOMIC_SEQ_CST)) continue;
+        thread->start = start, thread->argument = argument, thread->library = library;
+        has_native_threads = 1;
+        int error = real(id, attributes, run_native_thread, thread);
+        if (error) __atomic_clear(&thread->is_used, __ATOMIC_SEQ_CST);
+        return error;
+    }
+    log_native("threads ", library);
+    return real(id, attributes, start, argument);
+}
+
+/* Called before each message to the simulator, because the process may be killed after it. */
+static void log_nondeterminism(void) {
+    static int64_t last_check;
+    if (!*weaklink_native_log) return;
+    dl_iterate_phdr(log_library, &(int){1});
+    int64_t now = has_native_threads ? read_real_clock(CLOCK_MONOTONIC) : 0;
+    if (now - last_check < THREAD_CHECK_INTERVAL_NS) return;
+    last_check = now;
+    for (int i = 0; i < MAX_NATIVE_THREADS; i++) check_cpu_time(&native_threads[i], now);
 }
 
 /* Clocks. Time does not advance while a program computes, so a busy wait on the clock would
@@ -215,6 +332,7 @@ int timespec_get(struct timespec *out, int base) {
 static int sleep_for(int64_t ns) {
     struct timespec remaining = to_timespec(ns);
     if (ns <= 0) return 0;
+    log_working_thread(this_native_thread);
     if (weaklink_now < 0 || !has_turn || !weaklink_callback)
         return syscall(SYS_nanosleep, &remaining, NULL);
     call_python(CALL_SLEEP, -1, NULL, ns, 0);
@@ -386,6 +504,7 @@ int open(const char *path, int flags, ...) __attribute__((alias("open64")));
 /* Update the timestamps and triggers after a write. With O_DSYNC, a write is also a sync. */
 static ssize_t after_write(int fd, ssize_t size) {
     struct stat file;
+    log_working_thread(this_native_thread);
     if (size > 0 && fd > 2 && fd < FIRST_CHANNEL_FD && !fstat(fd, &file) && S_ISREG(file.st_mode))
         set_file_times(fd, NULL, NULL, 0);
     if (size > 0) after_change(NULL, fd, 0);
@@ -398,6 +517,7 @@ static int is_simulated_socket(int fd);
 static long socket_call(int call_id, int fd, const void *data, long size, long extra);
 
 ssize_t write(int fd, const void *buf, size_t size) {
+    if (fd >= FIRST_CHANNEL_FD && has_turn) log_nondeterminism();
     if (is_simulated_socket(fd)) return socket_call(CALL_SEND, fd, buf, size, 0);
     return before_change(NULL, fd, 1) ? after_write(fd, syscall(SYS_write, fd, buf, size)) : -1;
 }
@@ -460,6 +580,33 @@ ssize_t getrandom(void *buf, size_t size, unsigned flags) {
 }
 
 int getentropy(void *buf, size_t size) { return getrandom(buf, size, 0) < 0 ? -1 : 0; }
+
+/* DuckDB and older Rust libraries bypass the wrapper of getrandom. */
+long syscall(long number, ...) {
+    static long (*real)(long, ...);
+    long arg[6];
+    va_list args;
+    va_start(args, number);
+    for (int i = 0; i < 6; i++) arg[i] = va_arg(args, long);
+    va_end(args);
+    if (number == SYS_getrandom && has_turn) return getrandom((void *)arg[0], arg[1], arg[2]);
+    if (!real) real = dlsym(RTLD_NEXT, "syscall");
+    return real(number, arg[0], arg[1], arg[2], arg[3], arg[4], arg[5]);
+}
+
+/* glibc's versions make the system call directly. */
+void arc4random_buf(void *buf, size_t size) { getrandom(buf, size, 0); }
+uint32_t arc4random(void) {
+    uint32_t value;
+    return getrandom(&value, sizeof value, 0), value;
+}
+uint32_t arc4random_uniform(uint32_t bound) {
+    uint64_t value;
+    return getrandom(&value, sizeof value, 0), bound ? value % bound : 0;
+}
+
+/* std::random_device::_M_getval() of libstdc++, which would use RDSEED or RDRAND. */
+unsigned _ZNSt13random_device9_M_getvalEv(void *device) { return (void)device, arc4random(); }
 
 /* TCP sockets of C code, such as libpq's, are forwarded to Python's simulated sockets. */
 

@@ -69,7 +69,6 @@ for _name in _already_imported:  # They still refer to the original functions.
 def join_simulation() -> None:
     """Connect to the simulator, and apply the settings that it sends."""
     clock.initialize(channel.initialize())
-    files.enter_namespaces()
     threads.initialize()
     disks.initialize()
     libc_hooks.initialize()

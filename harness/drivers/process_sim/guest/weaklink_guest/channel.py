@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
         host: str
         folder: str
+        native_log: str
         is_kept: bool
         watched: tuple[bool, bool]
         address: str

@@ -45,25 +45,19 @@ _pollers: "dict[int, select.poll]" = {}  # Real poll objects, by descriptor.
 has_shared_pipes = False  # Whether other processes of this host may hold the same pipes.
 
 
-def enter_namespaces() -> None:
-    """Enter the namespaces that isolate the run's file changes, if they exist.
+def enter_namespaces(workspace: str) -> None:
+    """Enter the namespaces of the run's file system view, if they exist.
 
     The same calls are made when they do not exist, so that the memory layout is the same either
     way. See harness/drivers/process_sim/fs_isolation.py.
     """
-    ns_dir, cwd = os.path.join(os.path.dirname(channel.socket_path), "ns"), os.getcwdb()
     for namespace in ("user", "ipc", "mnt"):
-        fd = _libc.open(os.fsencode(f"{ns_dir}/{namespace}"), os.O_RDONLY)
-        has_entered = not _libc.setns(fd, 0)
+        fd = _libc.open(os.fsencode(f"{workspace}/ns/{namespace}"), os.O_RDONLY)
+        _libc.setns(fd, 0)
         _libc.close(fd)
-    _libc.chdir(cwd)
     # Drop the capabilities that entering a user namespace has granted.
     capabilities = (ctypes.c_uint32 * 8)(CAPABILITY_VERSION)
     _libc.capset(capabilities, ctypes.byref(capabilities, 8) if os.geteuid() else None)
-    # Inherited from the parent.
-    has_entered = has_entered or os.path.ismount(os.path.dirname(ns_dir))
-    if not has_entered and os.path.islink(ns_dir):
-        channel.add_note("the files that this process writes outside {data} remain after the run")
 
 
 def poll_fd(fd: int, timeout_ms: int = 0) -> int:

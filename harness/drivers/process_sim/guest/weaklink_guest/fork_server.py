@@ -335,6 +335,7 @@ def _set_up_child(
     mode: str, target: str, argv: list[str], environment: dict[str, str], cwd: str, log: str
 ) -> None:
     """Set up the descriptors, directory, environment, argv and path of a forked child."""
+    files.enter_namespaces(os.path.dirname(environment[channel.SIMULATOR_ENV_VAR]))
     for fd, (path, flags) in enumerate([(os.devnull, os.O_RDWR), *[(log, APPEND_FLAGS)] * 2]):
         new_fd = os.open(path, flags)
         channel._dup2(new_fd, fd)

@@ -201,7 +201,10 @@ def uninstall() -> None:
 
 
 def initialize() -> None:
-    """Pass the libc shim the node's data directory, and which writes can trigger faults."""
+    """Pass the libc shim its log, the node's data directory, and which writes trigger faults."""
+    if clock.has_shim:
+        log_path = os.fsencode(channel.settings["native_log"])
+        (ctypes.c_char * 4096).in_dll(clock.shim, "weaklink_native_log").value = log_path
     if clock.has_shim and channel.settings["folder"]:
         data_dir = os.fsencode(os.path.realpath(channel.settings["folder"] + "/data"))
         (ctypes.c_char * 4096).in_dll(clock.shim, "weaklink_data_dir").value = data_dir

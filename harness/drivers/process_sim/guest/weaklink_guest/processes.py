@@ -33,6 +33,7 @@ _execve, _spawn, _waitid = os.execve, os.posix_spawn, os.waitid
 _fork_exec = _posixsubprocess.fork_exec
 SYS_PIDFD_OPEN = 434  # conda's Python has no wrapper for this system call.
 INHERITED_SOCKETS_VAR, PRELOAD_VAR = "WEAKLINK_SOCKETS", "LD_PRELOAD"
+MARK_VAR = "WEAKLINK_NODE"  # Its random value lets the reaper find the processes of a run.
 GUEST_DIR = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 LAUNCHERS = (b"env", b"sh", b"bash", b"dash", b"nice", b"nohup", b"timeout", b"setsid")
 SHELL_SEPARATORS = bytes.maketrans(b"\"';&|()`", b" " * 8)  # Maps shell punctuation to spaces.
@@ -45,6 +46,7 @@ HELPER_TIMEOUT_MS = 30_000
 SIMULATOR_VARS = (channel.SIMULATOR_ENV_VAR, INHERITED_SOCKETS_VAR, PRELOAD_VAR)
 
 _simulator_env: dict[str, str] = {}  # The original values of SIMULATOR_VARS.
+_mark_env: dict[str, str] = {}  # MARK_VAR, if it is hidden from the program.
 _real_pids: dict[int, int] = {}  # By simulated PID.
 _real_children: dict[int, tuple[str, int]] = {}  # By PID: the program's name and its pidfd.
 _zombies: list[int] = []
@@ -59,6 +61,9 @@ def initialize() -> None:
     _simulator_env.update(
         {name: os.environ.pop(name) for name in SIMULATOR_VARS if name in os.environ}
     )
+    if channel.settings["is_scheduled"] and MARK_VAR in os.environ:  # The controller needs it.
+        _mark_env[MARK_VAR] = os.environ.pop(MARK_VAR)
+        os.putenv(MARK_VAR, _mark_env[MARK_VAR])  # Children still inherit it.
     # Use a private home directory, as on a new machine.
     if os.environ.pop("WEAKLINK_HOME", None):
         if site.ENABLE_USER_SITE:
@@ -200,6 +205,8 @@ def _simulated_fork_exec(*arguments: "Any") -> int:
     argv = [os.fsencode(arg) for arg in args[0]]
     if not _runs_python(argv, [os.fsencode(path) for path in args[1]]):
         files.real_child_fds.update(fd for fd in (args[7], args[8], args[10]) if fd >= 0)
+        if args[5] is not None:
+            args[5] = [*args[5], *(os.fsencode("=".join(item)) for item in _mark_env.items())]
         real_pid = _fork_exec(*args)
         _register_real_child(real_pid, argv[0], args[7], args[8])
         return real_pid
@@ -236,6 +243,7 @@ def _add_simulator_env(
     guest_dir = os.fsencode(GUEST_DIR)
     simulator_env = {
         **_simulator_env,
+        **_mark_env,
         channel.SIMULATOR_ENV_VAR: f"{channel.socket_path}:{sim_pid}",
         INHERITED_SOCKETS_VAR: repr([(fd, *state.to_tuple()) for fd, state in inherited.items()]),
     }
@@ -260,7 +268,7 @@ def execve(
     if not os.access(path, os.X_OK):
         _execve(path, args, env)  # Raises the appropriate error.
     if not _runs_python(args, [os.fsencode(path)]):
-        child = _spawn(path, args, env)
+        child = _spawn(path, args, {**env, **_mark_env})
         _register_real_child(child, path)
         status = waitpid(child, 0)[1]
         _exit_process(os.WEXITSTATUS(status) if os.WIFEXITED(status) else 128 + os.WTERMSIG(status))
