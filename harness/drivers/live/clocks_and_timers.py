@@ -14,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from weaklink.harness.base.durations import MS, SECOND, Nanos
-from weaklink.harness.drivers.live.control_file import map_slots, write_slots
+from weaklink.harness.drivers.live.shared_int_array import map_slots, write_slots
 
 CLOCK_CONTROL_FILE = "clock"  # In the node's directory.
 OFFSET_SLOT, STROBE_DELTA_SLOT, STROBE_PERIOD_SLOT = 0, 1, 2

@@ -25,10 +25,10 @@ from weaklink.harness.contracts.nemesis import ActionResult, ClockAction, Nemesi
 from weaklink.harness.drivers.live import clock_disk_faults, clocks_and_timers
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.control_channel import ClockReading
-from weaklink.harness.drivers.live.control_file import map_slots, read_slots
 from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.drivers.live.hosts.host import HostCapabilities
 from weaklink.harness.drivers.live.native_build import ensure_built
+from weaklink.harness.drivers.live.shared_int_array import map_slots, read_slots
 
 MAX_CLOCK_POLLS = 100  # How many times to check whether a program has read its clock.
 CLOCK_POLL_INTERVAL_S = 0.02

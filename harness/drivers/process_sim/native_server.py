@@ -32,10 +32,10 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import NAMESPACES_HINT
 from weaklink.harness.drivers.live import clocks_and_timers, faketime
-from weaklink.harness.drivers.live.control_file import map_slots
 from weaklink.harness.drivers.live.hosts.capability_probe import unshare_error
 from weaklink.harness.drivers.live.hosts.libc import pidfd_open, pidfd_send_signal
 from weaklink.harness.drivers.live.native_build import ensure_built
+from weaklink.harness.drivers.live.shared_int_array import map_slots
 from weaklink.harness.drivers.process_sim.disk import DurabilityTracker
 from weaklink.harness.drivers.process_sim.host import (
     PRIVATE_HOME_VAR,

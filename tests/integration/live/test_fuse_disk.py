@@ -15,7 +15,6 @@ from random import Random
 
 import pytest
 
-from weaklink.harness.drivers.live.control_file import read_slots
 from weaklink.harness.drivers.live.disks import fuse
 from weaklink.harness.drivers.live.disks.wal import (
     DELAYED_SYNCS_SLOT,
@@ -23,6 +22,7 @@ from weaklink.harness.drivers.live.disks.wal import (
     set_disk_full,
     set_sync_delay,
 )
+from weaklink.harness.drivers.live.shared_int_array import read_slots
 
 pytestmark = pytest.mark.needs("disk faults (databases)")
 

@@ -18,7 +18,6 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import FillDisk, Nemesis, PowerFailure, SlowDisk
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.control_file import read_slots
 from weaklink.harness.drivers.live.disks import fuse, seccomp, simulated
 from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE, REJECTED_WRITES_SLOT
 from weaklink.harness.drivers.live.hosts.host import (
@@ -29,6 +28,7 @@ from weaklink.harness.drivers.live.hosts.host import (
 )
 from weaklink.harness.drivers.live.hosts.simulated import SimulatedHosts
 from weaklink.harness.drivers.live.options import DiskBackend
+from weaklink.harness.drivers.live.shared_int_array import read_slots
 from weaklink.harness.history.node_state import NodeId
 
 SIMULATED_BACKEND = SimulatedHosts.kind

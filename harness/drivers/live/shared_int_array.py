@@ -1,4 +1,4 @@
-"""Control files: small arrays of integers that are shared through the file system.
+"""Memory-mapped arrays of integers that processes share through a file (a "control file").
 
 A process maps the file into its memory, so it can cheaply read values that other processes write.
 The values survive a crash of the process.
