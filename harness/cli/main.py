@@ -142,7 +142,10 @@ JUnitXmlOption = Annotated[
 def register_command(
     *examples: str, parent: typer.Typer = app, **settings: Any
 ) -> Callable[[CommandFunction], CommandFunction]:
-    """Return a decorator that adds a command to `parent`, with `examples` in its help."""
+    """Return a decorator that adds a command to `parent`, with `examples` in its help.
+
+    `settings` are passed on to `typer.Typer.command`.
+    """
     return parent.command(cls=CommandWithExamples, epilog="\n".join(examples), **settings)
 
 
@@ -906,6 +909,7 @@ def _invoke_command(
 
 
 def _print_json_error(error: BaseException, exit_code: int) -> None:
+    """Print an error and the command's exit code as one line of JSON, for `--json`."""
     from weaklink.harness.base.errors import PlanError, describe_exception
     from weaklink.harness.cli.terminal import echo_json
 

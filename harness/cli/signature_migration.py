@@ -350,6 +350,7 @@ def _replay(plan: Plan) -> tuple[RunResult, bytes]:
 
 
 def _read_traceback(run_dir: Path) -> str:
+    """Return the text of a run's weaklink.log, which has any traceback, or "" if it is missing."""
     return _read_if_present(run_dir / "weaklink.log").decode(errors="replace")
 
 

@@ -112,7 +112,9 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
 
 
 def format_status_line(exit_code: int, subject: str, details: Sequence[str] = ()) -> str:
-    """Format the first line of a summary.
+    """Format a summary's first line: a status such as PASS, `subject`, and `details`.
+
+    `subject` names what was tested, such as a plan or a history file.
 
     >>> format_status_line(EXIT_FAILED, "craq-kill-tail", ["sim", "seed 0"])
     'FAIL  craq-kill-tail  (sim, seed 0)'
@@ -198,7 +200,10 @@ def format_checks(
 
 
 def _find_repeated_unknowns(results: Mapping[str, CheckOutcome]) -> set[str]:
-    """Return the checks that only say that nothing succeeded, if the evidence check says why."""
+    """Return the checks to omit from a summary because they only report that nothing succeeded.
+
+    They are omitted only if the check named "evidence" reports the same, with the reason.
+    """
     code = FindingCode.NO_SUCCESSFUL_OPERATIONS
     if EVIDENCE_CHECK not in results or not results[EVIDENCE_CHECK].has_code(code):
         return set()
@@ -212,7 +217,10 @@ def _find_repeated_unknowns(results: Mapping[str, CheckOutcome]) -> set[str]:
 def _describe_check(
     name: str, check: CheckOutcome, results: Mapping[str, CheckOutcome]
 ) -> list[str]:
-    """Return the summary lines for one check: its verdict, followed by the reasons for it."""
+    """Return the summary lines for one check: its verdict, followed by the reasons for it.
+
+    `results` has the outcomes of all the run's checks, which show whether it was stopped early.
+    """
     statement = _format_statement(check)
     if check.verdict == Verdict.VALID:
         verdict = "valid until the run was stopped" if has_invariant_violation(results) else "valid"
@@ -240,7 +248,8 @@ def _describe_check(
 def _list_reasons(check: CheckOutcome, results: Mapping[str, CheckOutcome]) -> list[str]:
     """Return the lines that explain a check's verdict: its short summary and its full message.
 
-    If one of the two contains the other, only the longer is returned.
+    If one of the two contains the other, only the longer is returned. A quoted log keeps its line
+    breaks. `results` has the outcomes of all the run's checks.
     """
     headline = sanitize_line(check.summary)
     if check.anomalies:  # The report has the full descriptions.
@@ -324,7 +333,10 @@ def print_run_summary(
 
 
 def print_totals(outcomes: Sequence[RunResult], paragraphs: Sequence[str]) -> None:
-    """Print the paragraphs, and then a line such as "13 runs: 12 passed, 1 unknown"."""
+    """Print `paragraphs`, and then a line that counts the runs by status.
+
+    An example of that line is "13 runs: 12 passed, 1 unknown".
+    """
     for text in paragraphs:
         echo(text)
     counts = format_exit_counts([outcome.exit_code for outcome in outcomes])

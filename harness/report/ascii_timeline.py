@@ -113,7 +113,10 @@ def describe_start_states(start_states: Sequence[str]) -> str:
 def _build_rows(
     anomaly: Anomaly, op_indices: list[int], calls: Mapping[int, Call], timed: bool
 ) -> list[AsciiTimelineRow]:
-    """Build a row of the text timeline for each of the history indices `op_indices`."""
+    """Build a row of the text timeline for each of the history indices `op_indices`.
+
+    `calls` maps history indices to operations. If `timed` is false, times are omitted.
+    """
     ends = {i: get_return_time(calls[i]) for i in op_indices}
     events = sorted(
         [(calls[i].invoke.time, 0, i) for i in op_indices]
@@ -142,7 +145,10 @@ def _build_rows(
 
 
 def _format_remark(anomaly: Anomaly, index: int, call: Call, timed: bool) -> str:
-    """Format an operation's interval and its role in the anomaly, for the text timeline."""
+    """Format an operation's interval and its role in the anomaly, for the text timeline.
+
+    `index` is the history index of `call`. If `timed` is false, the interval is omitted.
+    """
     remarks = [format_call_interval(call)] if timed else []
     if index == anomaly.violating_op:
         remarks.append(sanitize_line(anomaly.violation_label) or "cannot be linearized")
@@ -180,6 +186,7 @@ def describe_edges(anomaly: Anomaly, row_numbers: Mapping[int, int]) -> list[str
 
 
 def _describe_cas_chain(fold: FoldedChain) -> str:
+    """Describe a sequence of compare-and-sets that a counterexample shows as a single edge."""
     return f"a chain of {len(fold.ops)} compare-and-sets leads from one operation to the other"
 
 

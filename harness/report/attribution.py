@@ -69,7 +69,10 @@ class FailureAttribution(Struct, frozen=True):
 
 
 def _is_resource_exhaustion(code: str, fields: Mapping[str, Any]) -> bool:
-    """Return whether an error shows that the machine ran out of space, memory, files or ports."""
+    """Return whether an error shows that the machine ran out of space, memory, files or ports.
+
+    `code` and `fields` are the error's code and structured details.
+    """
     return (
         code in _EXHAUSTION_CODES
         or fields.get("errno") in _EXHAUSTION_ERRNOS
@@ -120,7 +123,11 @@ def attribute_verdict(
     history: History,
     notes: Sequence[RunNote],
 ) -> FailureAttribution:
-    """Guess whether the system, plan, harness or machine caused a check's unexpected verdict."""
+    """Guess whether the system, plan, harness or machine caused a check's unexpected verdict.
+
+    `outcomes` has all the run's checks, including `check_name`. `anomaly` is that check's first
+    anomaly, if any.
+    """
     outcome = outcomes[check_name]
     if outcome.verdict == Verdict.VALID:
         if (faults := outcomes.get("faults-applied")) and faults.verdict != Verdict.VALID:

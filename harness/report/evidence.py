@@ -24,7 +24,10 @@ MAX_BRIEF_OPERATIONS, MAX_BRIEF_FAULTS = 5, 4
 def collect_evidence(
     plan: Plan, history: History, outcomes: Mapping[str, CheckOutcome]
 ) -> RunEvidence:
-    """Collect the evidence of a run from its history and from the `data` of its checks."""
+    """Summarize what a run tested: its operations, faults, warnings and disabled checks.
+
+    The facts come from the plan, the history and the `data` of each check's outcome.
+    """
     faults = find_fault_intervals(history)
     valid = {
         name: outcome
@@ -123,11 +126,14 @@ def describe_caveats(evidence: RunEvidence) -> dict[str, list[str]]:
 
 
 def _clean_rows(rows: Mapping[str, Sequence[str]]) -> dict[str, list[str]]:
+    """Make each line safe to print, and drop the labels that have no lines."""
     return {label: list(map(sanitize_line, lines)) for label, lines in rows.items() if lines}
 
 
 def _describe_counts(counts: OperationCounts, *, has_faults: bool) -> str:
-    """Describe an operation's outcomes.
+    """Describe how many operations of one type ended with each outcome.
+
+    `has_faults` is whether the run injected any faults.
 
     >>> _describe_counts(OperationCounts(96, 3, 0, 31, 34), has_faults=True)
     '96 ok (31 during faults), 3 failed'

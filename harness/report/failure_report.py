@@ -205,6 +205,9 @@ def write_failure_report(
     """Write the failure report of a run that had an unexpected verdict or an `error`.
 
     For any other run, delete an existing report. `plot_path` is the SVG of the first anomaly.
+
+    `results` are the checkers' results, and `outcomes` compares them with the plan's expectations.
+    `command` reproduces the run. `warning` is shown before the `notes`.
     """
     failures = {} if error else primary_failures(outcomes)
     if not failures and not error:
@@ -331,7 +334,11 @@ def _find_failure_time(
     findings: Sequence[Finding],
     history: History,
 ) -> Nanos:
-    """Return when the failure became visible, or the end of the history if that is not known."""
+    """Return when the failure became visible, or the end of the history if that is not known.
+
+    The time comes from the anomaly's violating operation, which is looked up in `calls` by history
+    index, or from the first of `findings`.
+    """
     times = [
         time for finding in findings[:1] if isinstance(time := finding.details.get("time_ns"), int)
     ]

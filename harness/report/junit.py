@@ -59,7 +59,10 @@ def _group_by_plan(results: Sequence[RunResult]) -> Mapping[str, list[RunResult]
 def _count_results(
     runs: Sequence[RunResult], skipped_exit_codes: Collection[int]
 ) -> dict[str, str]:
-    """Return the JUnit attributes that total `runs`: tests, failures, errors, skipped and time."""
+    """Return the JUnit attributes that total `runs`: tests, failures, errors, skipped and time.
+
+    A run whose exit code is in `skipped_exit_codes` counts as skipped.
+    """
     skipped = sum(run.exit_code in skipped_exit_codes for run in runs)
     return {
         "tests": str(len(runs)),
@@ -71,6 +74,10 @@ def _count_results(
 
 
 def _build_test_case(run: RunResult, skipped_exit_codes: Collection[int]) -> xml.Element:
+    """Build the JUnit `testcase` element of one run.
+
+    The run is marked as skipped if its exit code is in `skipped_exit_codes`.
+    """
     name = f"seed {run.seed} ({run.driver})"
     case = xml.Element("testcase", classname=run.plan, name=name, time=f"{run.duration_s:.3f}")
     if run.evidence.disabled:
@@ -105,6 +112,7 @@ def _build_problem(run: RunResult, skipped_exit_codes: Collection[int]) -> xml.E
 
 
 def _list_failure_reasons(run: RunResult) -> list[str]:
+    """Return a line for each unexpected verdict of a run, followed by its error and notes."""
     reasons = [
         f"{name}: {outcome.verdict} (expected {outcome.expected}): "
         f"{explain_outcome(outcome, run.results)}"
@@ -115,4 +123,5 @@ def _list_failure_reasons(run: RunResult) -> list[str]:
 
 
 def _sanitize_xml(text: str) -> str:
+    """Replace the characters that XML forbids with the Unicode replacement character."""
     return _INVALID_XML_CHARS.sub("\N{REPLACEMENT CHARACTER}", text)

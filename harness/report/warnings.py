@@ -225,6 +225,8 @@ class RenderErrorLog:
         """Call `render` and return whether it succeeded, recording any exception as a message.
 
         A rendering failure must not abort a run that already has its verdicts.
+
+        `name` says what is being rendered, and starts that message.
         """
         try:
             render()

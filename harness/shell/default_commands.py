@@ -70,6 +70,11 @@ class DefaultCommandSet:
     applied_heading = "data"
 
     def __init__(self, options: Mapping[str, Any], *, allow_unknown: bool) -> None:
+        """Create a command set, which has no commands until `prepare` is called.
+
+        If `allow_unknown`, operations that are not in KNOWN_COMMANDS get a command too. `options`
+        are the system options that the shell applies by default.
+        """
         self.options = options
         self.usages: tuple[CommandUsage, ...] = ()
         self._allow_unknown = allow_unknown

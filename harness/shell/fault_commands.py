@@ -116,6 +116,7 @@ def format_action_result(node: NodeId, verb: str, result: ActionResult) -> str:
 
 
 def format_heal_result(result: ActionResult) -> str:
+    """Format the response to `heal`: how many messages the partition dropped, if there was one."""
     if not result.applied:
         return "no partition is active"
     return f"healed: {result.evidence.get('dropped', 0)} messages were dropped"

@@ -206,6 +206,10 @@ def _validate_target(name: str, verb: str, nodes: Sequence[NodeId], targets: Seq
 def _parse_partition(
     args: Sequence[str], nodes: Sequence[NodeId], targets: Sequence[str]
 ) -> PartitionCommand:
+    """Parse the argument of `partition`, such as "n3|n1 n2", into groups of nodes.
+
+    `targets` are the symbolic names, such as "leader", that are accepted in addition to `nodes`.
+    """
     text = " ".join(shlex.split(args[0])) if args else ""  # The argument may be quoted.
     raw_groups = [group.replace(",", " ").split() for group in text.split("|")]
     if not all(raw_groups):

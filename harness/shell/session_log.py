@@ -38,6 +38,7 @@ class ShellSessionLog:
     """
 
     def __init__(self, command_set: CommandSet) -> None:
+        """Start an empty log of a shell session. `command_set` formats the system's responses."""
         self.entries: list[SessionLogEntry] = []
         self._command_set = command_set
         # The position of each item's latest acknowledged write.
@@ -79,6 +80,8 @@ class ShellSessionLog:
         """Add a fault or an asynchronous event to the table that the `history` command shows.
 
         Only the first line of `text` is kept. `command` is "" if no command caused the event.
+
+        `node` is the node involved and `position` is a formatted log position; either may be "".
         """
         self.entries.append(SessionLogEntry(time, node, command, text.split("\n")[0], position))
 
@@ -230,7 +233,11 @@ def format_node_table(
     command_set: CommandSet,
     partition: str,
 ) -> str:
-    """Format a table of each node's state, role, epoch, applied data and sessions."""
+    """Format a table of each node's state, role, epoch, applied data and sessions.
+
+    `applied` maps nodes to the results of `command_set.applied_state`. `partition` describes the
+    active partition, or is "".
+    """
     rows = [("node", "state", "role", "epoch", command_set.applied_heading, "sessions")]
     for node in (*view.nodes, *view.managers):
         sessions = " ".join(
@@ -274,16 +281,19 @@ def suggest_leader(view: ClusterView, *, has_roles: bool) -> str:
         return "try another node with `use`; the leader is unknown, because the plan has no `role`"
     leaders = view.nodes_with_role("leader")
     if not leaders:
-        return "there is no leader now: `wait 1`"
+        return "there is no leader now; try again after `wait 1`"
     return f"{leaders[0]} is the leader: `use {leaders[0]}`"
 
 
 def explain_no_response(node: NodeId, view: ClusterView, partition: str) -> str:
-    """Return a likely reason why a node did not respond, or "" if none is known."""
+    """Return a likely reason why a node did not respond, or "" if none is known.
+
+    `partition` describes the active partition, or is "".
+    """
     if node not in view.up:
-        return f"{node} is down: `start {node}`"
+        return f"{node} is down; restart it with `start {node}`"
     if node in view.paused:
-        return f"{node} is paused: `resume {node}`"
+        return f"{node} is paused; continue it with `resume {node}`"
     if partition:
         return (
             f"partition {partition} is active: requests that need the leader or a majority may "

@@ -132,6 +132,9 @@ class RunTally(Struct, omit_defaults=True):
         """Add one run's exit code, assertion coverage and failure to these statistics.
 
         `signature` is the string that identifies its failure, or "" if it had none.
+
+        `directory` is the run's directory relative to the results directory, or "" if it was not
+        kept.
         """
         self.started = min(self.started, start_time)  # The clocks of Dask workers may differ.
         self.exit_codes[run.exit_code] = self.exit_codes.get(run.exit_code, 0) + 1
@@ -340,8 +343,8 @@ def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
 def _merge_failure_stats(preferred: FailureStats, other: FailureStats) -> FailureStats:
     """Add up two sets of statistics for the same failure, keeping the better example run.
 
-    The preferred example is a run whose directory still exists, then a run of a shrunk plan, and
-    then that of `preferred`.
+    A run whose directory still exists is best, and then a run of a shrunk plan. In a tie, the
+    example of `preferred` is kept.
     """
     best = max(
         preferred,
@@ -369,7 +372,10 @@ def _list_subdirectories(directory: Path) -> list[Path]:
 
 
 def _load_run_summary(directory: Path, relative_path: str) -> SavedRunSummary | None:
-    """Load the summary of a run, or return None if `directory` is not a run directory."""
+    """Load the summary of a run, or return None if `directory` is not a run directory.
+
+    `relative_path` is the path of `directory` within the results directory.
+    """
     try:
         run = safe_read_json(directory / RESULTS_FILE, SavedRunSummary)
         run.read_error = ""

@@ -305,7 +305,11 @@ def _build_failure_group(
 def _explain_state(
     tracker: _FailureTracker, tallies: Sequence[RunTally], first_seen: datetime, runs: int
 ) -> list[str]:
-    """Return sentences on how often a failure occurred, and why it is new, resolved, etc."""
+    """Return sentences on how often a failure occurred, and why it is new, resolved, etc.
+
+    `tallies` holds the statistics of each test session, oldest first. `runs` is the total number of
+    runs that showed the failure.
+    """
     sightings = [
         session.failures[tracker.signature]
         for session in tallies
@@ -392,7 +396,10 @@ def _format_newly_failing_plans(
 
 
 def _expected_failures(failed: int, passed: int, runs: int) -> float:
-    """Return the expected number of failures in `runs` runs, at the observed failure rate."""
+    """Return the expected number of failures in `runs` runs, at the observed failure rate.
+
+    That rate is `failed` out of `failed + passed` earlier runs.
+    """
     return runs * failed / max(1, failed + passed)
 
 

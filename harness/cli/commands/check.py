@@ -138,6 +138,9 @@ def parse_check_options(
 ) -> CheckOptions:
     """Validate the flags of `weaklink check` and convert them to options.
 
+    Each parameter is the unparsed value of one flag, or its default if the flag was not
+    given. `time_limit` is `--timeout`, and `cas_mismatch` is `--failed-cas-means-mismatch`.
+
     Raises:
         UserError: If a flag is invalid or does not apply to the model.
     """
@@ -238,6 +241,9 @@ def _find_model(model: str, options: Mapping[str, str], value_format: str = "jso
 
     For zookeeper and bounded-staleness, which have dedicated checkers, return the name itself.
 
+    `options` are keyword arguments for a workload checker. `value_format` is the notation of the
+    history's values, such as "json".
+
     Raises:
         UserError: If the name is unknown.
     """
@@ -269,6 +275,9 @@ def _build_workload_checker(
 
     A colon may follow the name, and then either the first argument (`bank:100`) or a JSON object of
     keyword arguments (`bank:{"negative": true}`).
+
+    `extra_options` are further keyword arguments. `value_format` is the notation of the history's
+    values, such as "json".
 
     Raises:
         UserError: If the checker rejects the arguments.
@@ -353,6 +362,8 @@ def check_directories(
 
     A run is checked according to its plan, and a report against etcd's guarantees.
 
+    `time_limit` and `memory_limit` are the unparsed values of `--timeout` and `--memory-limit`.
+
     Raises:
         UserError: If a name refers to a history file, which needs a model.
     """
@@ -388,7 +399,10 @@ def _is_etcd_report(path: Path) -> bool:
 
 
 def _check_etcd_report(name: str, time_limit: int, memory_limit: int, *, as_json: bool) -> int:
-    """Check a report of etcd's robustness tests, print the verdict, and return the exit code."""
+    """Check a report of etcd's robustness tests, print the verdict, and return the exit code.
+
+    `name` is the report's path. `time_limit` is in nanoseconds, and `memory_limit` is in bytes.
+    """
     from weaklink.checker.base.budget import default_budget, with_limit_hint
     from weaklink.checker.etcd.checker import check_report, format_locations
     from weaklink.harness.history.formats.etcd_report import open_report
@@ -564,7 +578,11 @@ def _require_zookeeper_fields(history: History, path: Path) -> None:
 def _build_checker(
     options: CheckOptions, value_format: str, on_progress: KeyProgressCallback
 ) -> Checker:
-    """Build the checker for the model that `--model` selected."""
+    """Build the checker for the model that `--model` selected.
+
+    `value_format` is the notation of the history's values, such as "json". `on_progress` receives
+    the number of keys checked so far and their total.
+    """
     if options.model == STALENESS_MODEL:
         from weaklink.checker.bounded_staleness import BoundedStalenessChecker
 
@@ -597,6 +615,8 @@ def _run_checker(file: str, history: History, options: CheckOptions) -> tuple[Ch
     """Check the history, and return the result and the checker's name.
 
     The name is "" if the check ran out of memory or a user-defined model crashed.
+
+    `file` is used only to label the progress display.
     """
     from weaklink.checker.base.budget import default_budget, with_limit_hint
     from weaklink.harness.cli.progress import show_count_progress

@@ -29,6 +29,8 @@ def report_host_capabilities(
     """Print which Weaklink features each host supports. No `hosts` means this machine.
 
     Return EXIT_ERROR if any host is unusable, and EXIT_OK otherwise.
+
+    `set_options` are `--set KEY=VALUE` assignments of SSH options.
     """
     ssh_options = convert_options(
         SshOptions, plan_loader.options_from_flags(set_options, "driver_options", struct=SshOptions)

@@ -212,6 +212,11 @@ class _Campaign:
         description: str,
         first_seed: int,
     ) -> None:
+        """Set up a campaign (one execution of `fuzz` or `chaos`), and print its first line.
+
+        `retention` selects which runs keep their files. `max_time` is the unparsed value of
+        `--max-time`, which counts from now. `description` tells the user what is being tested.
+        """
         max_time_ns = plan_loader.parse_duration_option("--max-time", max_time)
         seeds = (
             f"seeds from {first_seed}, for {format_duration(max_time_ns)}"
@@ -301,7 +306,10 @@ class _Campaign:
         )
 
     def _load_saved_outcome(self, task: RunTask) -> RunResult | None:
-        """Recover the result of a run whose worker was killed while rendering plots, if any."""
+        """Load the saved result of a task whose worker was killed after the checks had finished.
+
+        Return None if the run did not get as far as saving a result.
+        """
         return recover_run_result(
             self._overrides.results_dir, task.plan.name, task.command, self._started_at
         )
@@ -438,6 +446,8 @@ class _Campaign:
         """Add a finished run to the statistics and the coverage.
 
         If it shows a new failure, also print and save that failure, and queue it for shrinking.
+
+        `settings` are the random values that `fuzz` chose for the program's settings in this run.
         """
         self._in_flight.pop(task.command, None)
         if task.is_shrunk_example and outcome.exit_code == EXIT_UNKNOWN:
@@ -554,7 +564,11 @@ def _excuse_rejected_settings(
 def _execute_task(
     results_dir: Path, retention: Retention, task: RunTask | ShrinkTask
 ) -> RunResult | ShrinkResult | None:
-    """Run or shrink a plan in a worker process. Return None if shrinking fails."""
+    """Run or shrink a plan in a worker process, and return the result.
+
+    `retention` selects which runs keep their files. Return None if shrinking found no smaller plan
+    or ended in an error.
+    """
     if isinstance(task, RunTask):
         retention = Retention.FAILURES if task.is_shrunk_example else retention
         return run_catching_errors(

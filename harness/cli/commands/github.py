@@ -139,7 +139,10 @@ class _GitHubClient:
         )
 
     def request(self, path: str, **body: Any) -> Any:
-        """Send a GET request, or a POST request if `body` is given, and return the JSON response.
+        """Call the GitHub REST API at `path`, and return the decoded JSON response.
+
+        Keyword arguments are sent as the JSON body of a POST request. Without any, the request is a
+        GET.
 
         Raises:
             InfrastructureError: If the request fails.

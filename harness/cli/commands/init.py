@@ -494,7 +494,11 @@ def _write_plan_file(
     profile: ProgramProfile | None,
     driver: str,
 ) -> None:
-    """Write a starter plan with faults that suit the detected behavior of the user's program."""
+    """Write a starter plan with faults that suit the detected behavior of the user's program.
+
+    `profile` is that behavior, or None if the program was not probed. `name` is the program's name,
+    and `driver` is the text of the plan's `driver` key.
+    """
     workload = profile.protocol.workload if profile and profile.protocol else "register"
     loses_data = profile is not None and profile.loses_data
     faults = (

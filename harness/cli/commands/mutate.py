@@ -167,6 +167,11 @@ class _MutationTester:
     """Mutation testing of one plan."""
 
     def __init__(self, plan: Plan, overrides: PlanOverrides, executor: ExecutorConfig) -> None:
+        """Prepare to test whether `plan` detects injected anomalies.
+
+        `overrides` holds the command-line options, and `executor` says where the runs execute.
+        Raise UserError if the plan expects any check to fail.
+        """
         if non_valid := [name for name, verdict in plan.expect.items() if verdict != Verdict.VALID]:
             message = (
                 f"mutation testing needs a plan that passes, but this one expects {non_valid[0]} "
@@ -263,7 +268,10 @@ class _MutationTester:
         return EXIT_FAILED if suggestion and not detected else exit_code
 
     def _summarize(self, mutation: str, outcomes: Sequence[MutationOutcome]) -> _MutationSummary:
-        """Summarize whether the plan detected a mutation."""
+        """Summarize how often the plan detected the injected anomaly named `mutation`.
+
+        `outcomes` has one entry for each run into which it was to be injected.
+        """
         mutated = [outcome.run for outcome in outcomes if outcome.effect]
         exit_codes = Counter(run.exit_code for run in mutated)
         if not mutated:
@@ -391,5 +399,6 @@ def _unknown_reason(run: RunResult) -> str:
 
 
 def _print_mutation_line(mutation: str, text: str) -> None:
+    """Print one row of the results table: the injected anomaly's name, followed by `text`."""
     width = max(len(kind.description) for kind in MUTATIONS.values())
     echo(f"  {MUTATIONS[mutation].description:<{width}}  {text}")

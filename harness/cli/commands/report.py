@@ -29,6 +29,8 @@ def regenerate_report(name: str) -> int:
     """Render the report and plots of a saved run again, even if the run was interrupted.
 
     Return 0 regardless of the verdicts.
+
+    `name` is a run directory, or a name such as "latest".
     """
     from weaklink.harness import report
 
@@ -87,7 +89,10 @@ def _ensure_report_writable(run_dir: Path) -> None:
 
 
 def check_saved_run(name: str, time_limit: Nanos, *, as_json: bool) -> int:
-    """Check a saved run according to its plan, print the verdicts, and return the exit code."""
+    """Check a saved run according to its plan, print the verdicts, and return the exit code.
+
+    `name` is a run directory, or a name such as "latest". `time_limit` limits the checkers.
+    """
     run_dir = plan_loader.find_run_directory(name)
     rechecked = recheck_run(run_dir, time_limit)
     if not rechecked.outcomes:

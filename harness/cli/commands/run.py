@@ -137,7 +137,11 @@ def run_and_print(
     command: str | None = None,
     more_follows: bool = False,
 ) -> RunResult:
-    """Run a plan once and print its outcome."""
+    """Run a plan once and print its outcome.
+
+    `command` is the reproduction command to show; None derives it from the plan. If `more_follows`,
+    a blank line separates the summary from the next output.
+    """
     outcome = run_in_user_namespace(partial(_run_with_progress, overrides, command), runnable)
     _print_outcome(outcome, as_plan(runnable), as_json=as_json, more_follows=more_follows)
     return outcome
@@ -150,7 +154,10 @@ def _run_with_progress(
     *,
     replay_failure: bool = True,
 ) -> RunResult:
-    """Run a plan once while showing a progress line on the terminal."""
+    """Run a plan once while showing a progress line on the terminal.
+
+    `command` is the reproduction command to record; None derives it from the plan.
+    """
     plan = as_plan(runnable)
     with show_run_progress(plan, f"{plan.name} (seed {plan.seed})") as progress_display:
         return _run_silently(
@@ -166,7 +173,11 @@ def _run_silently(
     *,
     replay_failure: bool = True,
 ) -> RunResult:
-    """Run a plan once without printing its outcome."""
+    """Run a plan once without printing its outcome.
+
+    `command` is the reproduction command to record; None derives it from the plan. `on_status` is
+    called periodically with the driver's status and the operations so far.
+    """
     plan = as_plan(runnable)
     return run_catching_errors(
         runnable,
@@ -181,6 +192,10 @@ def _run_silently(
 
 
 def _print_outcome(outcome: RunResult, plan: Plan, *, as_json: bool, more_follows: bool) -> None:
+    """Print a run's result, as one line of JSON or as a summary for the terminal.
+
+    If `more_follows`, a blank line separates the summary from the next output.
+    """
     if as_json:
         error = {"error": asdict(outcome.error)} if outcome.error else {}
         replay = {"replay": outcome.replay} if outcome.replay else {}
@@ -234,6 +249,9 @@ def replay_run(
     A simulated run must reproduce its history; otherwise the exit code is at least 1. If
     `debug_node` is given, that node's program stops in the debugger at the simulated time
     `debug_time`.
+
+    `name` is a run directory, or a name such as "latest". The new run is saved in `results_dir`,
+    which defaults to the results directory of the original.
     """
     run_dir = plan_loader.find_run_directory(name, results_dir or Path("results"))
     plan = load_saved_plan(run_dir / "plan.yaml", ["test_count=1"]).plan
@@ -285,9 +303,10 @@ def _parse_breakpoint(plan: Plan, node: str, time_text: str) -> tuple[str, Nanos
 
 
 def _compare_histories(run_dir: Path, outcome: RunResult) -> tuple[int, str]:
-    """Compare the replayed history with the recorded one. Return an exit code and a message.
+    """Compare the history saved in `run_dir` with that of its replay, whose result is `outcome`.
 
-    The code is EXIT_FAILED if they differ, and EXIT_OK if they match or either is missing.
+    Return an exit code and a message. The code is EXIT_FAILED if the histories differ, and EXIT_OK
+    if they match or either is missing.
     """
     recorded_path = run_dir / HISTORY_FILE
     if outcome.directory is None or not recorded_path.is_file():

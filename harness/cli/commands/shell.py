@@ -56,6 +56,8 @@ def run_shell(
 
     Return EXIT_USAGE if a command was invalid and the input is not a terminal, and EXIT_OK
     otherwise.
+
+    `set_options` are the `--set KEY=VALUE` assignments, and `hosts` is the value of `--hosts`.
     """
     target = (
         _target_from_plan(system_or_plan, node_count, set_options, hosts)
@@ -156,6 +158,12 @@ class InteractiveShell:
         terminal: ShellTerminal,
         no_partition_reason: str,
     ) -> None:
+        """Create a shell for `system`, without connecting to its nodes yet.
+
+        `name` is the system's name as shown to the user. `command_set` defines the requests that
+        the user can type. `no_partition_reason` says why partitions are unavailable, or is "" if
+        they work.
+        """
         self._name = name
         self._command_set = command_set
         self._no_partition_reason = no_partition_reason  # Empty if partitions are supported.
@@ -234,7 +242,10 @@ class InteractiveShell:
         self._terminal.write_line(self._format_node_table())
 
     def _execute(self, command: parser.ShellCommand, text: str) -> str:
-        """Execute a command, and return the text to print."""
+        """Execute a parsed shell command, and return the text to print.
+
+        `text` is the line as the user typed it, which is recorded for the `history` command.
+        """
         if isinstance(command, parser.RequestCommand):
             node = self._clients[self._current].node
             invocation, completion = self._send_request(self._current, command.request)
@@ -355,6 +366,7 @@ class InteractiveShell:
         return []
 
     def _format_node_table(self) -> str:
+        """Format the table of each node's current state, role, data and client sessions."""
         states = self._cluster.fetch_node_states() if self._system.reports_state else {}
         applied = {
             n: self._command_set.applied_state(states[n]) for n in self._system.nodes if n in states

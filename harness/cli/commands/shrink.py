@@ -124,6 +124,8 @@ def run_shrink(name: str, *, max_time: str, results_dir: Path) -> int:
 
     If nothing smaller is found, return the original run's exit code.
 
+    `name` is a run directory, or a name such as "latest" in `results_dir`.
+
     Raises:
         UserError: If no check of the run is invalid.
     """
@@ -189,7 +191,7 @@ def shrink_saved_run(run_dir: Path, time_limit: Nanos, results_dir: Path) -> Shr
     except KeyboardInterrupt as interrupt:
         if trials.best is not original:
             save_plan(trials.best.plan)
-            interrupt.add_note(f"the smallest plan so far: {path}")
+            interrupt.add_note(f"the smallest plan so far is saved in {path}")
         raise
     if best == target_plan:
         return None
@@ -384,6 +386,11 @@ class _TrialRunner:
     def __init__(
         self, signature: FailureSignature, original: FailingRun, *, timeout_s: float
     ) -> None:
+        """Create a runner that tests whether smaller plans still show the failure `signature`.
+
+        `original` is the failing run that is being shrunk. `timeout_s` limits the wall-clock time
+        of each trial run.
+        """
         self._signature, self._timeout_s = signature, timeout_s
         self._original = self.best = original
         self.run_count = 0

@@ -119,6 +119,9 @@ def _distribute_tasks(
     """Submit `fn(item)` for each item to Dask, and yield `(index, item, result)` as each ends.
 
     At most `jobs` tasks are in flight; 0 means two for each worker thread.
+
+    `plugin_name` names the worker plugin that executes the tasks. `timeout_s` returns an item's
+    time limit in seconds.
     """
     running: dict[Future, tuple[int, T]] = {}
     pending, known_workers = enumerate(items), set[str]()
@@ -209,6 +212,7 @@ class _RelativePathPickler(pickle.Pickler):
     """
 
     def __init__(self, out: BytesIO) -> None:
+        """Create a pickler that writes to `out`, and records the directories that it encounters."""
         super().__init__(out)
         self.directories: set[str] = set()
         self.runs_project_files = False
@@ -279,6 +283,7 @@ class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]
     """A Dask worker plugin that executes tasks in a pool of Weaklink subprocesses."""
 
     def __init__(self, archive: ssh_upload.CodeArchive) -> None:
+        """Create a Dask worker plugin that carries `archive`, this machine's Weaklink code."""
         self._archive_name, self._archive_data = archive.name, archive.to_zip_bytes()
 
     def setup(self, worker: Any) -> None:

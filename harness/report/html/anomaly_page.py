@@ -88,6 +88,7 @@ def build_page_context(
 def write_anomaly_page(
     page_info: AnomalyPageInfo, anomaly: Anomaly, context: AnomalyPageContext
 ) -> None:
+    """Write an anomaly's interactive HTML page to `page_info.path`."""
     write_atomic(page_info.path, render_anomaly_page(page_info, anomaly, context))
 
 
@@ -208,7 +209,8 @@ def _tabulate_linearization(
 ) -> dict[str, Any]:
     """Return the template data for the static HTML table that shows a partial linearization.
 
-    `index` is its position among the anomaly's partial linearizations.
+    `linearization` is a `PartialLinearization`, and `index` is its position among those of the
+    anomaly. `calls` maps history indices to operations.
     """
     end = len(linearization.steps)
     return {
@@ -323,7 +325,11 @@ def build_viewer_data(
     histogram: OutcomeHistogram,
     timed: bool,
 ) -> ViewerData:
-    """Build the data for an anomaly page's script from the selected operations."""
+    """Build the data for an anomaly page's script from the selected operations.
+
+    `histogram` counts the whole run's operations over time, for the overview strip. `timed` is
+    false if the history has no real timestamps.
+    """
     involved = {c.invoke.index: c for c in selection.calls if c.invoke.index in selection.involved}
     emphasis = dict.fromkeys(involved, 1) | {
         i: 2 for i in _collect_counterexample_ops(anomaly) if i in involved
@@ -381,7 +387,11 @@ def _collect_counterexample_ops(anomaly: Anomaly) -> set[int]:
 def _build_lanes(
     calls: Sequence[Call], emphasis: Mapping[int, int], window: tuple[Nanos, Nanos]
 ) -> tuple[tuple[ViewerLane, ...], dict[Any, int]]:
-    """Build a timeline row (lane) for each client process, and a map from process to row index."""
+    """Build a timeline row (lane) for each client process, and a map from process to row index.
+
+    `emphasis` maps history indices to highlight levels. Each lane records whether it has an
+    operation in `window`, the anomaly's time range.
+    """
     by_process: dict[Any, list[Call]] = {}
     for call in calls:
         by_process.setdefault(call.invoke.process, []).append(call)
@@ -587,6 +597,9 @@ def compute_time_span(calls: Iterable[Call], window: tuple[Nanos, Nanos]) -> tup
 
 def build_nav_links(stem: str, stems: Sequence[str]) -> tuple[tuple[str, str], ...]:
     """Return a page's `(text, href)` links to the index, the previous page and the next page.
+
+    `stem` is the page's file name without its suffix, and `stems` lists those of all anomaly pages
+    in order. A single page gets no links.
 
     >>> build_nav_links("b", ["a", "b", "c d"])
     (('all 3 errors', 'index.html'), ('previous: a', 'a.html'), ('next: c d', 'c%20d.html'))

@@ -67,6 +67,8 @@ class RunTableRow(Struct, frozen=True):
 def write_index_pages(results_dir: Path, executable: str) -> Path:
     """Write index.html and runs.html, and return the path of index.html.
 
+    The commands that the pages show start with `executable`.
+
     Raises:
         UserError: If either path is a link that leads out of `results_dir`, or a file that Weaklink
             did not create.
@@ -126,6 +128,7 @@ def format_triage_title(triage: TriageReport) -> str:
 
 
 def _build_run_row(results_dir: Path, run: SavedRunSummary) -> RunTableRow:
+    """Build a saved run's row for the table in runs.html."""
     is_finished = run.exit_code in EXIT_DESCRIPTIONS
     has_report = os.path.exists(f"{results_dir}/{run.directory}/report.html")
     return RunTableRow(

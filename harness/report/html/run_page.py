@@ -218,6 +218,7 @@ def summarize_verdicts(outcomes: Mapping[str, CheckOutcome]) -> tuple[str, str]:
 
 
 def _describe_pass(outcomes: Mapping[str, CheckOutcome]) -> str:
+    """Return the heading of a passing run, which says "enabled checks" if any is disabled."""
     has_disabled = any(outcome.is_disabled for outcome in outcomes.values())
     return ENABLED_PASSED_MESSAGE if has_disabled else ALL_PASSED_MESSAGE
 
@@ -316,7 +317,11 @@ def write_run_page(
     notes: Sequence[str],
     warning: str = "",
 ) -> None:
-    """Write report.html into the run directory."""
+    """Write report.html into the run directory.
+
+    `plots` are `(name, SVG path)` pairs, and `facts` are extra `(label, value)` rows about the
+    run. `command` reproduces the run. `warning` is a caveat about the whole report, or "".
+    """
     from markupsafe import Markup
 
     rows, faults = build_verdict_rows(outcomes), list_display_events(history)

@@ -97,6 +97,11 @@ class _AnomalyPlot:
         title: str,
         timed: bool,
     ) -> None:
+        """Lay out and draw the plot of one anomaly.
+
+        `calls` is keyed by invocation index. `observations` are events that clients observed, such
+        as watch events. If `timed` is false, times are line numbers in the history.
+        """
         self.anomaly, self.calls, self.timed = anomaly, calls, timed
         self.counterexample = frozenset(select_counterexample_ops(anomaly, calls))
         has_graph = bool(anomaly.edges)
@@ -167,6 +172,7 @@ class _AnomalyPlot:
             axes.text(_MARGIN, notes_top + 13 * i, note, size=9, va="center", color=MUTED_COLOR)
 
     def _draw_faults(self, faults: Sequence[FaultInterval]) -> None:
+        """Draw a labeled strip for each fault, and shade its interval behind the operations."""
         span = (self.left, self.right)
         panels.draw_fault_strips(self.axes, self.fault_rows, self._time_to_x, *span, self.top)
         y_range = (self.lanes_top - 6, self.lanes_bottom)
@@ -177,6 +183,7 @@ class _AnomalyPlot:
         self.axes.text(_MARGIN, y, caption, size=8, va="center", color=MUTED_COLOR)
 
     def _draw_lanes(self) -> None:
+        """Draw the row of each client process, with lines between the rows."""
         y = self.lanes_top
         bottom = self.lanes_bottom
         for lane, height in zip(self.lanes, self.lane_heights, strict=True):
@@ -250,6 +257,7 @@ class _AnomalyPlot:
             self._draw_violation_guides(bar, y)
 
     def _draw_bar_label(self, bar: OperationBar, y: float, is_bold: bool) -> None:
+        """Draw an operation's text inside or above its bar, which is centered at height `y`."""
         label_y = y - _BAR_HEIGHT / 2 - _ROW_HEIGHT * (bar.text_row + 0.5)
         self.axes.text(
             bar.text_x,
@@ -435,7 +443,10 @@ def _build_window_scale(
     left: float,
     right: float,
 ) -> PiecewiseTimeScale:
-    """Map the time `window` onto x from `left` to `right`, keeping the counterexample legible."""
+    """Map the time `window` onto x from `left` to `right`, keeping the counterexample legible.
+
+    `counterexample` holds the history indices of those `shown_calls` that must stay legible.
+    """
     calls = [call for call in shown_calls if call.invoke.index in counterexample]
     ends = [end for call in calls if (end := get_return_time(call)) is not None]
     return build_time_scale([*window, *(call.invoke.time for call in calls), *ends], left, right)

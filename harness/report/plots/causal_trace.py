@@ -42,7 +42,10 @@ def plot_causal_trace(
     steps: Sequence[TraceStep],
     faults: Sequence[FaultInterval],
 ) -> None:
-    """Plot a causal trace as an SVG file at `path`, and as a PNG file with the same stem."""
+    """Plot a causal trace as an SVG file at `path`, and as a PNG file with the same stem.
+
+    `sentence` describes the violation, and is shown below `title`.
+    """
     with use_plot_style():
         save_figure(
             _CausalTracePlot(title, sentence, _select_steps(steps), exclude_epochs(faults)).figure,
@@ -64,7 +67,10 @@ class _CausalTracePlot:
     def __init__(
         self, title: str, sentence: str, steps: Sequence[TraceStep], faults: Sequence[FaultInterval]
     ) -> None:
-        """Lay out the steps and faults, and draw the whole plot into `figure`."""
+        """Lay out the steps and faults, and draw the whole plot into `figure`.
+
+        `sentence` describes the violation, and is shown below `title`.
+        """
         names = {step.node for step in steps} | {step.source for step in steps if step.source}
         lane_width = min(MAX_LANE_WIDTH, MAX_LANES_WIDTH / len(names))
         sorted_names = sorted(names, key=lambda name: (name[:1] == "c", len(name), name))
@@ -143,6 +149,7 @@ class _CausalTracePlot:
             )
 
     def _draw_fault(self, label: str, y: float, color: str) -> None:
+        """Draw a fault as a labeled, colored band across the plot at height `y`."""
         self.axes.axhspan(y - 8, y + 8, 0.015, 0.985, color=color, alpha=0.35, lw=0, zorder=0)
         label = truncate_to_width(
             sanitize_line(label)[-MAX_LINE_CHARS:], WIDTH - MARGIN - self.text_x, FONT_SIZE

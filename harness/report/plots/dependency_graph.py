@@ -458,6 +458,10 @@ def _draw_arrow(
     boxes: Mapping[int, BoundingBox],
     bold: bool,
 ) -> None:
+    """Draw a dependency edge as an arrow along `curve`, solid if `bold` and otherwise dashed.
+
+    `boxes` maps history indices to the operations' boxes, at whose borders the arrow ends.
+    """
     from matplotlib.patches import FancyArrowPatch
     from matplotlib.path import Path
 
@@ -486,7 +490,11 @@ def _draw_edge_label(
     other_curves: Sequence[Sequence[Point]],
     area: tuple[float, float, float, float],
 ) -> BoundingBox:
-    """Draw an edge's label where it covers the least, and return the label's bounding box."""
+    """Draw an edge's label where it covers the least, and return the label's bounding box.
+
+    `curve` is the edge's path. The label avoids the `occupied` boxes and `other_curves`, and stays
+    within `area` if possible.
+    """
     color = EDGE_STYLES.get(edge.kind, DEFAULT_EDGE_STYLE)[0]
     lines = wrap_to_width(_format_edge_label(edge), 118, _EDGE_FONT_SIZE, max_lines=3)
     w = max(measure_text(line, _EDGE_FONT_SIZE) for line in lines) + 8

@@ -120,7 +120,10 @@ def _downsample(
 def _draw_points(
     panel: Axes, series: LatencySeries, sample: dict[str, Any], rasterized: bool
 ) -> None:
-    """Draw a latency dot for each operation in `sample`, which maps outcomes to series indices."""
+    """Draw a latency dot for each operation in `sample`, which maps outcomes to series indices.
+
+    If `rasterized`, the dots are embedded as a bitmap, which keeps the SVG small.
+    """
     for order, (outcome, indices) in enumerate(sample.items()):
         panel.plot(
             series.start_times_s[indices],

@@ -101,6 +101,7 @@ def create_time_panels(
 
 
 def _draw_header(axes: Axes, title: str, note: str, legend: Sequence[tuple[str, str]]) -> None:
+    """Draw a figure's title, a `note` after it, and a legend of `(color, label)` pairs."""
     axes.text(_LEFT_MARGIN, 14, title, size=11, weight="bold", va="center")
     x = _LEFT_MARGIN + measure_text(title, 11, "bold") + 14
     axes.text(
@@ -130,6 +131,7 @@ def _style_panel(panel: Axes, is_last: bool) -> None:
 
 
 def _shade_faults(panel: Axes, faults: Sequence[FaultInterval], end: Nanos) -> None:
+    """Shade each fault's interval in a panel. A fault that was never healed extends to `end`."""
     for band in merge_bands(faults):
         x1 = (band.end if band.ended else end) / SECOND
         panel.axvspan(

@@ -180,6 +180,8 @@ def lay_out_lanes(
     """Lay out a timeline row for each client process, with a bar for each of its operations.
 
     The counterexample's operations are always labeled, and others only if their labels fit.
+
+    `counterexample` holds history indices. `left` and `right` are the x limits of the rows.
     """
     by_process: dict[int, list[Call]] = {}
     for call in shown_calls:
@@ -265,6 +267,9 @@ def _find_label_x(
     """Return the left edge of a free position for a label above its bar, or None.
 
     The label is centered on the bar if possible, and otherwise aligned with one of its ends.
+
+    `span` is the bar's left and right x. `occupied` describes the space that is already taken. The
+    label must stay between `left` and `right`.
     """
     x0, x1 = span
     for start in ((x0 + x1 - label_width) / 2, x0, x1 - label_width):

@@ -105,7 +105,10 @@ def select_nearest_calls(calls: Sequence[Call], time: Nanos, max_calls: int) -> 
 
 
 def _format_op_count_note(shown_count: int, total: int, has_error: bool) -> str:
-    """Return the caption that says how many of a run's operations the timeline shows, and which."""
+    """Return the caption that says how many of a run's operations the timeline shows, and which.
+
+    `has_error` means that the run has an anomaly, around which the operations were selected.
+    """
     if shown_count == total:
         return pluralize(total, "operation") if total else "no operations"
     selection = "those nearest to the first error" if has_error else "the first ones"
@@ -123,6 +126,7 @@ def _assign_lanes(calls: Sequence[Call], concurrency: int) -> list[int]:
 
 
 def _get_end_time(call: Call, default: Nanos) -> Nanos:
+    """Return when a call completed, or `default` if it has no completion."""
     return call.completion.time if call.completion is not None else default
 
 
@@ -177,6 +181,10 @@ def _style_panel(panel: Axes, lane_ids: Sequence[int], lane_height: float) -> No
 
 
 def _mark_first_error(panel: Axes, call: Call, span: tuple[Nanos, Nanos]) -> None:
+    """Draw a labeled red line where the first anomaly's operation, `call`, was invoked.
+
+    `span` is the panel's time range, which decides on which side the label goes.
+    """
     x = call.invoke.time / SECOND
     panel.axvline(x, color=RED, lw=1.4, zorder=8)
     is_late = call.invoke.time > (span[0] + span[1]) / 2

@@ -329,15 +329,24 @@ def test_node_table_marks_a_stale_leader() -> None:
 
 def test_leader_hint_is_given_only_if_nodes_report_roles() -> None:
     assert suggest_leader(make_view(), has_roles=True) == "n2 is the leader: `use n2`"
-    assert suggest_leader(make_view(up=()), has_roles=True) == "there is no leader now: `wait 1`"
+    assert (
+        suggest_leader(make_view(up=()), has_roles=True)
+        == "there is no leader now; try again after `wait 1`"
+    )
     assert suggest_leader(make_view(up=()), has_roles=False).startswith(
         "try another node with `use`; "
     )
 
 
 def test_timeout_hint_names_the_active_fault() -> None:
-    assert explain_no_response("n3", make_view(up=("n1",)), "") == "n3 is down: `start n3`"
-    assert explain_no_response("n3", make_view(paused=("n3",)), "x") == "n3 is paused: `resume n3`"
+    assert (
+        explain_no_response("n3", make_view(up=("n1",)), "")
+        == "n3 is down; restart it with `start n3`"
+    )
+    assert (
+        explain_no_response("n3", make_view(paused=("n3",)), "x")
+        == "n3 is paused; continue it with `resume n3`"
+    )
     assert "[n3] | [n1 n2]" in explain_no_response("n3", make_view(), "[n3] | [n1 n2]")
     assert explain_no_response("n1", make_view(up=("n1",)), "") == "no majority is up"
     assert explain_no_response("n1", make_view(), "") == ""
