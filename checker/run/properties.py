@@ -1,14 +1,14 @@
 """Check user-defined properties against the query results recorded in a history.
 
-The properties are defined in `harness/contracts/properties.py`.
+Their semantics are in `harness/properties/`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from typing import Any
 
-from weaklink.checker.base.op_queries import filter_calls, sort_by_completion
+from weaklink.checker.base.op_queries import filter_calls
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
 from weaklink.harness.analysis.fault_intervals import (
     find_fault_and_epoch_intervals,
@@ -16,17 +16,16 @@ from weaklink.harness.analysis.fault_intervals import (
 )
 from weaklink.harness.base.durations import format_duration
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.contracts.properties import (
-    MAX_LISTED_VALUES,
-    AcknowledgedOps,
-    PropertyKind,
-    PropertyViolation,
-    QueryProperty,
-    format_query_value,
-)
+from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.properties import PropertyKind, QueryProperty
+from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
-from weaklink.harness.history.op import PROPERTY_F
+from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
+from weaklink.harness.properties.evaluations import Evaluation, EvaluationPhase, decode_evaluation
+from weaklink.harness.properties.expectations import assess_evaluation
+from weaklink.harness.properties.operations import OperationLog, get_fields
+from weaklink.harness.properties.timing import AlwaysJudge, EventuallyJudge, PropertyJudge
+from weaklink.harness.properties.values import MAX_LISTED_VALUES, equality_key
 from weaklink.harness.store.signature import normalize_message, normalize_summary
 
 MAX_OPS_PER_ID = 3  # A value shared by more operations than this does not identify them.
@@ -40,71 +39,82 @@ class QueryPropertyChecker:
         self._property = prop
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the recorded results of the property's query, and report the first violation.
-
-        The verdict is unknown if the query never returned a result.
-        """
-        evaluated = failed = 0
-        last_error = ""
-        for evaluation, acked in self._iter_evaluations(history):
-            if evaluation.get("error"):
-                failed, last_error = failed + 1, str(evaluation["error"])
-                continue
-            evaluated += 1
-            if failure := self._property.find_violation(evaluation.get("answer"), acked):
-                return self._explain_violation(
-                    history, evaluation, failure, {"evaluated": evaluated, "failed_queries": failed}
-                )
-        data = {"evaluated": evaluated, "failed_queries": failed}
-        if not evaluated:
-            reason = f"every query failed: {last_error}" if failed else "the query never ran"
-            code = (
-                FindingCode.PROPERTY_QUERY_FAILED if failed else FindingCode.PROPERTY_NOT_EVALUATED
-            )
-            return CheckResult.unknown(code.finding(reason), data)
-        return CheckResult(Verdict.VALID, None, data)
-
-    def _iter_evaluations(
-        self, history: History
-    ) -> Iterator[tuple[Mapping[str, Any], AcknowledgedOps]]:
-        """Yield each evaluation of the property's query, with the client operations so far.
-
-        These are the operations that were acknowledged before the query was sent, and those that
-        were invoked before it returned. The same `AcknowledgedOps` is updated in place.
-        """
-        calls = history.calls
-        by_start = sorted(calls, key=lambda call: call.invoke.time)
-        completed = sort_by_completion(call for call in calls if call.completion)
-        acked, start_i, end_i = AcknowledgedOps(), 0, 0
+        """Decide the property from the recorded evaluations of its query."""
+        prop, log = self._property, OperationLog()
         for op in history.ops:
-            if op.f != PROPERTY_F or not isinstance(op.value, dict):
+            log.add(op)
+        judge = AlwaysJudge(prop) if prop.kind is PropertyKind.ALWAYS else EventuallyJudge(prop)
+        baseline = None
+        for evaluation in filter(None, (decode_evaluation(prop, op) for op in history.ops)):
+            if evaluation.phase is EvaluationPhase.BASELINE:
+                baseline = evaluation.answer
+            else:
+                judge.add(evaluation, assess_evaluation(prop, evaluation, log, baseline))
+
+        conclusion = judge.conclude()
+        assessment, last = conclusion.assessment, conclusion.evaluation
+        data: dict[str, Any] = {"evaluated": judge.evaluated, "failed_queries": judge.failed}
+        if last and assessment.status is AssessmentStatus.WRONG:
+            return self._explain_violation(history, last, assessment, data)
+        gap = self._find_missing_evidence(log, judge.compared) if last else None
+        if gap and (not assessment.code or gap.code == FindingCode.PROPERTY_SHAPE_MISMATCH):
+            return CheckResult.unknown(gap, data)
+        if assessment.code:
+            return CheckResult.unknown(assessment.code.finding(assessment.message), data)
+        return CheckResult(Verdict.VALID, None, data | self._summarize_evidence(judge, last))
+
+    def _find_missing_evidence(self, log: OperationLog, compared: int) -> Finding | None:
+        """Return why a property about operations has not compared their values, if it has not."""
+        name = self._property.counted_operation or self._property.for_each
+        succeeded = [call for call in log.calls(name) if call.is_ok]
+        for field in self._property.required_fields:
+            lacking = [call for call in succeeded if get_fields(call).get(field) is None]
+            if not lacking:
                 continue
-            if op.value.get("promise") != self._property.name:
-                continue
-            while start_i < len(by_start) and by_start[start_i].invoke.time <= op.time:
-                invoke = by_start[start_i].invoke
-                acked.record(invoke.f, invoke.index, invoke.value, is_acknowledged=False)
-                start_i += 1
-            while end_i < len(completed) and completed[end_i].end_time <= op.value.get(
-                "asked", op.time
-            ):
-                _record_completion(acked, completed[end_i])
-                end_i += 1
-            yield op.value | {"at": op.time}, acked
+            error = lacking[0].last_op.error
+            reason = f": {error[-1]}" if isinstance(error, (list, tuple)) else ""
+            message = (
+                f"{len(lacking):,} of {len(succeeded):,} successful {name} operations have no "
+                f"`{field}`{reason}; correct the operation's `capture`, or classify these "
+                "responses as failures"
+            )
+            if len(lacking) == len(succeeded):
+                return FindingCode.PROPERTY_SHAPE_MISMATCH.finding(message)
+            return FindingCode.MISSING_FIELD.finding(message, field=field)
+        if not name or compared:
+            return None
+        reason = (
+            f"no result contained a value that a {name} operation sent; check the query"
+            if succeeded
+            else f"no {name} operation succeeded; check its request, and the errors in the history"
+        )
+        return FindingCode.PROPERTY_NOTHING_COMPARED.finding(f"nothing was compared: {reason}")
+
+    def _summarize_evidence(self, judge: PropertyJudge, last: Evaluation | None) -> dict[str, Any]:
+        """Return the data that says what a valid verdict rests on."""
+        prop, data, parts = self._property, dict[str, Any](), []
+        if judge.compared:
+            data["compared"] = judge.compared
+            parts.append(f"{pluralize(judge.compared, 'value')} compared")
+        if prop.kind is PropertyKind.EVENTUALLY and last and last.phase and prop.settle:
+            data["settle_ns"] = prop.settle
+            parts.append(f"held for {format_duration(prop.settle)}")
+        else:
+            parts.append(f"evaluated {pluralize(judge.evaluated, 'time')}")
+        if judge.failed:
+            parts.append(f"{pluralize(judge.failed, 'evaluation')} failed")
+        return data | {"evidence": "; ".join(parts)}
 
     def _explain_violation(
-        self,
-        history: History,
-        evaluation: Mapping[str, Any],
-        failure: PropertyViolation,
-        data: dict[str, Any],
+        self, history: History, evaluation: Evaluation, failure: Assessment, data: dict[str, Any]
     ) -> CheckResult:
         """Build the invalid result for a query result that violates the property.
 
         It includes a plot of the client operations that involve the offending values, if there are
         any.
         """
-        time = int(evaluation["at"])
+        assert failure.code is not None
+        time = evaluation.returned
         is_eventual = self._property.kind is PropertyKind.EVENTUALLY
         when = (
             f"still after {format_duration(self._property.within)}"
@@ -112,6 +122,7 @@ class QueryPropertyChecker:
             else f"at {format_duration(time)}"
         )
         cause = f"{failure.message}, {when}"
+        hint = f"; {failure.hint}" if failure.hint else ""
         headline = f'"{self.name}" is broken: {failure.message}'
         if failure.summary:
             headline = f'{failure.summary}, which breaks "{self.name}"'
@@ -126,16 +137,16 @@ class QueryPropertyChecker:
         }
         if not related:
             fault_context = format_fault_context(
-                find_fault_and_epoch_intervals(history), int(evaluation.get("asked", time)), time
+                find_fault_and_epoch_intervals(history), evaluation.asked, time
             )
             return result_from_violations(
-                history, [Violation(rule, cause + fault_context, fields=fields)], data
+                history, [Violation(rule, cause + fault_context + hint, fields=fields)], data
             )
         first, *others = related[: MAX_LISTED_VALUES + 1]
         similar = [call.invoke.index for call in filter_calls(others, first.invoke.f)]
         lost = first if first.is_ok else None
         violation = Violation(
-            rule, cause, first, others, lost_write=lost, similar_ops=similar, fields=fields
+            rule, cause + hint, first, others, lost_write=lost, similar_ops=similar, fields=fields
         )
         return result_from_violations(history, [violation], data)
 
@@ -166,23 +177,13 @@ class FunctionPropertyChecker:
         return result_from_violations(history, [Violation(rule, str(problem), fields=fields)], {})
 
 
-def _record_completion(acked: AcknowledgedOps, call: Call) -> None:
-    """Mark a successful call as acknowledged in `acked`, or remove a failed call from it."""
-    if call.is_failed:
-        acked.discard(call.invoke.f, call.invoke.index)
-    elif call.is_ok:
-        acked.record(call.invoke.f, call.invoke.index, call.result, is_acknowledged=True)
-
-
 def _find_related_calls(calls: Sequence[Call], values: Sequence[Any]) -> list[Call]:
     """Return the calls that contain one of `values`, ignoring values that many calls share."""
-    wanted = {format_query_value(value) for value in values if value is not None}
-    by_value: dict[str, list[Call]] = {}
+    wanted = {equality_key(value) for value in values if value is not None}
+    by_value: dict[Hashable, list[Call]] = {}
     for call in calls:
-        payload = call.result if call.is_ok else call.invoke.value
-        if isinstance(payload, dict):
-            for text in {format_query_value(value) for value in payload.values()} & wanted:
-                by_value.setdefault(text, []).append(call)
+        for key in wanted.intersection(map(equality_key, get_fields(call).values())):
+            by_value.setdefault(key, []).append(call)
     related = [
         call for group in by_value.values() if len(group) <= MAX_OPS_PER_ID for call in group
     ]

@@ -114,6 +114,8 @@ class FindingCode(StrEnum):
     # Properties
     PROPERTY_ITEMS_MISSING = "property-items-missing"
     PROPERTY_ITEMS_DUPLICATED = "property-items-duplicated"
+    PROPERTY_REJECTED_APPLIED = "property-rejected-applied"
+    PROPERTY_ITEMS_INVENTED = "property-items-invented"
     PROPERTY_NOT_EMPTY = "property-not-empty"
     PROPERTY_EMPTY = "property-empty"
     PROPERTY_WRONG_VALUE = "property-wrong-value", "found"
@@ -121,6 +123,10 @@ class FindingCode(StrEnum):
     PROPERTY_FUNCTION_FAILED = "property-function-failed", "message"
     PROPERTY_QUERY_FAILED = "property-query-failed"
     PROPERTY_NOT_EVALUATED = "property-not-evaluated"
+    PROPERTY_SHAPE_MISMATCH = "property-shape-mismatch"
+    PROPERTY_NO_BASELINE = "property-no-baseline"
+    PROPERTY_NOTHING_COMPARED = "property-nothing-compared"
+    PROPERTY_STILL_CONVERGING = "property-still-converging"
 
     # Linearizability and bounded staleness
     NOT_LINEARIZABLE = "not-linearizable", "operation", "outcome"

@@ -1,19 +1,11 @@
 """User-defined properties: named queries with an expected result.
 
-An `always` query is evaluated during the run. An `eventually` query is polled after the last fault,
-until the property holds. The results are recorded in the history, so a history can be checked again
-without the system.
-
-An expectation may refer to custom operations. With `contains_each: "{order.id}"`, the id of every
-acknowledged order must be in the result, and the id of an order with an unknown outcome may be.
-Rejected orders, and values that no order sent, are ignored.
+This module has their syntax and validation. `harness/properties/` has their semantics.
 """
 
 from __future__ import annotations
 
-import json
 import re
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from difflib import get_close_matches
 from enum import StrEnum
@@ -21,7 +13,6 @@ from math import inf
 from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, Struct, UnsetType
-from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.options import (
@@ -35,14 +26,15 @@ from weaklink.harness.base.options import (
     convert_options,
     raise_errors,
 )
-from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.op_templates import COUNT_FIELD, OperationTemplate, check_reference
 from weaklink.harness.contracts.requests import EXIT_STATUS, ServiceRequest, check_one_of
+from weaklink.harness.contracts.sql_aggregates import returns_one_aggregate
 from weaklink.harness.contracts.system import is_import_path
-from weaklink.harness.history.formatting import join_truncated
 
 FIELD_REFERENCE = re.compile(r"\{([a-z][\w-]*)\.(\w+)\}")  # {order.id}
-MAX_LISTED_VALUES = 5
+# The default settling periods. Waiting costs no real time in simulation.
+SIMULATED_SETTLE = 30 * SECOND
+LIVE_SETTLE = 2 * SECOND
 
 
 class PropertyKind(StrEnum):
@@ -97,11 +89,11 @@ class ExpectRange(Options):
         if self.min is not UNSET and self.max is not UNSET and self.min > self.max:
             yield OptionError(("min",), "must not be greater than `max`", OptionCode.CONFLICT)
 
-    def contains(self, number: float) -> bool:
-        """Return whether a number is in the range."""
+    def distance_to(self, number: float) -> float:
+        """Return how far a number is outside the range, or 0 if it is inside."""
         low = -inf if self.min is UNSET else self.min
         high = inf if self.max is UNSET else self.max
-        return low <= number <= high
+        return 0 if low <= number <= high else max(low - number, number - high)
 
     def describe(self) -> str:
         """Describe the range in words, such as "at least 1 and at most 5"."""
@@ -144,14 +136,24 @@ class PropertyQuery(ServiceRequest):
             `{contains_each: "{order.id}"}`. Without it, a `run` command must exit with 0.
         occurs: How often each value of `contains_each` must occur. The default is
             `exactly_once`.
-        within: For `eventually`: the property is violated after this time without progress.
+        distinct: For `contains_each`: operations with the same value share one element, as with
+            upserts, sets and idempotent creates.
+        ignore_others: For `contains_each`: the result may contain values that no successful
+            operation sent.
+        within: An `eventually` property is violated after this time without progress. A query that
+            fails at the end of the run is retried for this long.
+        settle: For `eventually`: how long the property must keep holding. The default is 30 s in
+            simulation and 2 s in a live run.
         every: For `always`: the interval between evaluations.
     """
 
     # This replaces the condition of a multi-request operation, which a query cannot have.
     expect: Expectation | UnsetType = UNSET  # type: ignore[assignment]
     occurs: Occurrence | UnsetType = UNSET
+    distinct: bool = False
+    ignore_others: bool = False
     within: Duration = 30 * SECOND
+    settle: Duration | UnsetType = UNSET
     every: PositiveDuration = SECOND
 
     def find_errors(self) -> Iterator[OptionError]:
@@ -166,9 +168,22 @@ class PropertyQuery(ServiceRequest):
             literal = f"{{equals: {self.expect!r}}}"
             message = f"did you mean {keyword!r}? To expect this exact text, write {literal}"
             yield OptionError(("expect",), message)
-        if self.occurs is not UNSET and not isinstance(self.expect, ExpectEach):
-            message = "requires `expect: {contains_each: ...}`"
-            yield OptionError(("occurs",), message, OptionCode.CONFLICT)
+        for key in ("occurs", "distinct", "ignore_others"):
+            if getattr(self, key) and not isinstance(self.expect, ExpectEach):
+                message = "requires `expect: {contains_each: ...}`"
+                yield OptionError((key,), message, OptionCode.CONFLICT)
+        statement = self.sql if isinstance(self.sql, str) else self.sql[-1]
+        if (
+            isinstance(self.expect, Emptiness)
+            and not self.value_path
+            and returns_one_aggregate(statement)
+        ):
+            fixes = ("0", "false") if self.expect is Emptiness.EMPTY else ("{min: 1}", "true")
+            message = (
+                "the statement always returns one row, so its result is never empty; write "
+                f"`expect: {fixes[0]}` for a number, or `expect: {fixes[1]}` for a boolean"
+            )
+            yield OptionError(("expect",), message, OptionCode.CONFLICT)
 
 
 class PropertyOptions(Options):
@@ -177,7 +192,8 @@ class PropertyOptions(Options):
     Attributes:
         name: A sentence that states the property. It is also the name of the property's checker.
         always: A safety property. The query is evaluated during the run, and once at the end.
-        eventually: A liveness property. The query is polled after the last fault, until it holds.
+        eventually: A liveness property. The query is polled after the last fault, until it has
+            held for the settling period.
         python: A `module:function` that takes the history and describes a violation, if any.
     """
 
@@ -191,6 +207,9 @@ class PropertyOptions(Options):
     def find_errors(self) -> Iterator[OptionError]:
         """Yield an error unless exactly one of `always`, `eventually` and `python` is set."""
         yield from check_one_of(self)
+        if self.always and self.always.settle is not UNSET:
+            message = "only an `eventually` property has a settling period"
+            yield OptionError(("always", "settle"), message, OptionCode.CONFLICT)
         if self.python and not is_import_path(self.python):
             yield OptionError(("python",), f"expected module:function, got {self.python!r}")
 
@@ -214,6 +233,10 @@ class QueryProperty(Struct, frozen=True):
         within: How long an `EVENTUALLY` property may go without progress, in nanoseconds.
         every: The interval between evaluations of an `ALWAYS` property, in nanoseconds.
         for_each: If not empty, the query is sent for each acknowledged operation of this name.
+        lookup_fields: The fields of that operation that the query refers to.
+        distinct: Whether operations with the same value share one element of the result.
+        ignore_others: Whether the result may contain rejected and unknown values.
+        settle: How long an `EVENTUALLY` property must keep holding, in nanoseconds.
     """
 
     name: str
@@ -224,283 +247,41 @@ class QueryProperty(Struct, frozen=True):
     within: Nanos = 30 * SECOND
     every: Nanos = SECOND
     for_each: str = ""
+    lookup_fields: tuple[str, ...] = ()
+    distinct: bool = False
+    ignore_others: bool = False
+    settle: Nanos = LIVE_SETTLE
 
-    def find_violation(
-        self, result: Any, acknowledged: AcknowledgedOps
-    ) -> PropertyViolation | None:
-        """Return how a result violates the property, or None if the property holds."""
-        if self.for_each:
-            return self._check_each_operation(result, acknowledged)
-        if isinstance(self.expect, ExpectEach):
-            name, _, field = self.expect.contains_each[1:-1].partition(".")
-            return self._check_contains_each(result, name, acknowledged.field_values(name, field))
-        if isinstance(self.expect, str) and (reference := FIELD_REFERENCE.fullmatch(self.expect)):
-            return _check_count(result, acknowledged, reference[1])
-        return _compare_result(result, self.expect)
+    @property
+    def counted_operation(self) -> str:
+        """The operation that `contains_each` or a count refers to, or "" for other expectations."""
+        return self._split_reference()[0]
 
-    def _check_each_operation(
-        self, results: Any, acknowledged: AcknowledgedOps
-    ) -> PropertyViolation | None:
-        """Check a query that ran once per acknowledged operation, and summarize any violations.
+    @property
+    def counted_field(self) -> str:
+        """The field that `contains_each` refers to, or ""."""
+        return self._split_reference()[1] if isinstance(self.expect, ExpectEach) else ""
 
-        `results` holds `(the operation's field values, the query's result)` pairs. Returns None if
-        every result is as expected.
-        """
-        violations = []
-        for fields, result in results:
-            expect = _bind_expectation(self.expect, self.for_each, fields)
-            if violation := _compare_result(result, expect):
-                violations.append((fields, violation))
-        if not violations:
-            return None
-        fields, first = violations[0]
-        operation = f"{self.for_each} {format_query_value(fields)}"
-        total_suffix = (
-            f" ({len(violations):,} of {len(results):,} in all)" if len(violations) > 1 else ""
-        )
-        related_values = [value for fields, _ in violations for value in fields.values()]
-        summary = (
-            f"{len(violations):,} of {len(results):,} acknowledged "
-            f"{_pluralize_name(self.for_each)} violated the property"
-        )
-        return replace(
-            first,
-            message=f"{operation}: {first.message}{total_suffix}",
-            related_values=related_values,
-            label="unexpected result",
-            summary=summary,
-        )
+    def _split_reference(self) -> tuple[str, str]:
+        text = self.expect.contains_each if isinstance(self.expect, ExpectEach) else self.expect
+        reference = FIELD_REFERENCE.fullmatch(text) if isinstance(text, str) else None
+        return (reference[1], reference[2]) if reference and not self.for_each else ("", "")
 
-    def _check_contains_each(
-        self, result: Any, name: str, values: Mapping[str, bool]
-    ) -> PropertyViolation | None:
-        """Return a violation if expected values are missing or duplicated in a query result.
-
-        `values` maps each value that an operation called `name` sent to whether that operation was
-        acknowledged. Only acknowledged values must be present.
-        """
-        occurrences = Counter(map(format_query_value, _iter_items(result)))
-        missing = [
-            value
-            for value, is_acknowledged in values.items()
-            if is_acknowledged and not occurrences[value]
-        ]
-        duplicated = [value for value in values if occurrences[value] > 1]
-        if missing and self.occurs is not Occurrence.AT_MOST_ONCE:
-            total = sum(values.values())
-            message = f"{len(missing):,} of {total:,} missing: {_format_sample(missing)}"
-            status = "lost" if self.kind is PropertyKind.EVENTUALLY else "missing"
-            summary = f"{len(missing):,} of {total:,} acknowledged {_pluralize_name(name)} {status}"
-            return PropertyViolation(
-                FindingCode.PROPERTY_ITEMS_MISSING,
-                message,
-                missing,
-                "missing",
-                len(missing),
-                summary,
-            )
-        if duplicated and self.occurs is not Occurrence.AT_LEAST_ONCE:
-            message = f"{len(duplicated):,} found more than once: {_format_sample(duplicated)}"
-            summary = f"{len(duplicated):,} of {len(values):,} {_pluralize_name(name)} duplicated"
-            return PropertyViolation(
-                FindingCode.PROPERTY_ITEMS_DUPLICATED,
-                message,
-                duplicated,
-                "found more than once",
-                summary=summary,
-            )
-        return None
-
-
-class PropertyViolation(Struct, frozen=True):
-    """The way in which a query result violates a property.
-
-    Attributes:
-        code: The code of the finding.
-        message: The explanation.
-        related_values: Values that identify the operations involved.
-        label: A word or two that says what is wrong with these operations.
-        missing_count: The number of expected values that have not appeared yet.
-        summary: A headline in the user's terms, such as "19 of 336 acknowledged jobs lost".
-        found: The query result, if it is a single wrong value.
-    """
-
-    code: FindingCode
-    message: str
-    related_values: Sequence[Any] = ()
-    label: str = "found"
-    missing_count: int = 0
-    summary: str = ""
-    found: str | None = None
-
-
-class AcknowledgedOps:
-    """The values of the acknowledged and indeterminate operations so far, by operation name."""
-
-    def __init__(self) -> None:
-        self._ops: dict[str, dict[int, tuple[Mapping[str, Any], bool]]] = {}
-
-    def record(self, name: str, op_index: int, values: Any, *, is_acknowledged: bool) -> None:
-        """Record an operation that was acknowledged, or that may have taken effect."""
-        if isinstance(values, Mapping):
-            self._ops.setdefault(name, {})[op_index] = values, is_acknowledged
-
-    def discard(self, name: str, op_index: int) -> None:
-        """Forget an operation that definitely failed."""
-        self._ops.get(name, {}).pop(op_index, None)
-
-    def field_values(self, name: str, field: str) -> dict[str, bool]:
-        """Return the values that operations called `name` had in `field`, as strings.
-
-        Each maps to True if an acknowledged operation had it, and to False if only operations with
-        an unknown outcome did.
-        """
-        acknowledged_by_value: dict[str, bool] = {}
-        for values, is_acknowledged in self._ops.get(name, {}).values():
-            if field in values:
-                text = format_query_value(values[field])
-                acknowledged_by_value[text] = is_acknowledged or acknowledged_by_value.get(
-                    text, False
-                )
-        return acknowledged_by_value
-
-    def count_bounds(self, name: str) -> tuple[int, int]:
-        """Return the minimum and maximum number of operations called `name` that took effect."""
-        ops = self._ops.get(name, {}).values()
-        return sum(is_acknowledged for _, is_acknowledged in ops), len(ops)
-
-    def acknowledged_values(self, name: str) -> list[Mapping[str, Any]]:
-        """Return the field values of each acknowledged operation with this name."""
-        return [
-            values
-            for values, is_acknowledged in self._ops.get(name, {}).values()
-            if is_acknowledged
-        ]
-
-
-def _compare_result(result: Any, expect: Expectation) -> PropertyViolation | None:
-    """Return a violation if a query result differs from `expect`, or else None.
-
-    A row or a list with a single value counts as that value.
-    """
-    if isinstance(expect, Emptiness):
-        is_empty = result in (None, "", False, 0) or result == [] or result == {}
-        if is_empty == (expect is Emptiness.EMPTY):
-            return None
-        cells = [cell for row in _to_rows(result) for cell in row]
-        if is_empty:
-            return PropertyViolation(FindingCode.PROPERTY_EMPTY, "nothing was found", cells)
-        return PropertyViolation(
-            FindingCode.PROPERTY_NOT_EMPTY, f"found {_format_sample(_to_rows(result))}", cells
-        )
-    value = _unwrap_single(result)
-    if isinstance(expect, ExpectRange):
-        expected = expect.describe()
-        holds = (number := _to_number(value)) is not None and expect.contains(number)
-    else:
-        expected = format_query_value(expect.equals if isinstance(expect, ExpectEqual) else expect)
-        holds = format_query_value(value) == expected
-    if holds:
-        return None
-    message = f"found {format_query_value(value)}, not {expected}"
-    return PropertyViolation(
-        FindingCode.PROPERTY_WRONG_VALUE, message, [value], found=format_query_value(value)
-    )
-
-
-def _check_count(result: Any, acknowledged: AcknowledgedOps, name: str) -> PropertyViolation | None:
-    """Return a violation unless `result` could be the number of `name` operations that happened."""
-    value = _unwrap_single(result)
-    number, (min_count, max_count) = _to_number(value), acknowledged.count_bounds(name)
-    if number is not None and min_count <= number <= max_count:
-        return None
-    bounds = f"{min_count:,}" if min_count == max_count else f"{min_count:,} to {max_count:,}"
-    message = f"found {format_query_value(value)}, but {bounds} {name} operations took effect"
-    return PropertyViolation(FindingCode.PROPERTY_WRONG_COUNT, message)
-
-
-def _pluralize_name(name: str) -> str:
-    """Return the English plural of an operation name.
-
-    >>> [_pluralize_name(name) for name in ("job", "batch", "entry", "pay", "orders")]
-    ['jobs', 'batches', 'entries', 'pays', 'orders']
-    """
-    if re.search(r"(ss|x|z|ch|sh)$", name):
-        return name + "es"
-    return re.sub(r"(?<![aeiou])y$", "ie", name).removesuffix("s") + "s"
-
-
-def _bind_expectation(expect: Expectation, name: str, fields: Mapping[str, Any]) -> Expectation:
-    """Resolve an expectation such as "{order.id}" to the value in one invocation's `fields`.
-
-    `name` is that invocation's operation. Any other expectation is returned unchanged.
-    """
-    reference = FIELD_REFERENCE.fullmatch(expect) if isinstance(expect, str) else None
-    if reference and reference[1] == name:
-        return ExpectEqual(equals=fields.get(reference[2]))
-    return expect
-
-
-def _unwrap_single(result: Any) -> Any:
-    """Strip enclosing one-element lists from a query result, so that `[[5]]` becomes 5."""
-    while isinstance(result, (list, tuple)) and len(result) == 1:
-        result = result[0]
-    return result
-
-
-def _to_number(value: Any) -> float | None:
-    """Convert a number or a numeric string to a float. Return None for anything else."""
-    try:
-        return None if isinstance(value, bool) else float(value)
-    except (TypeError, ValueError):
-        return None
-
-
-def _iter_items(result: Any) -> Iterator[Any]:
-    """Yield the elements of a list, the keys of a mapping, or the first column of rows."""
-    for item in result if isinstance(result, (list, tuple, Mapping)) else ():
-        yield item[0] if isinstance(item, (list, tuple)) and item else item
-
-
-def _to_rows(result: Any) -> list[Any]:
-    """Convert a query result to a list of rows, treating each scalar as a row with one column."""
-    rows = result if isinstance(result, (list, tuple)) else [result]
-    return [row if isinstance(row, (list, tuple)) else [row] for row in rows]
-
-
-def format_query_value(value: Any) -> str:
-    """Format a value for display and comparison, so that 5 and "5" are equal.
-
-    >>> format_query_value(5) == format_query_value("5")
-    True
-    >>> format_query_value(None), format_query_value({"a": 1})
-    ('nothing', '{"a": 1}')
-    """
-    if value is None:
-        return "nothing"
-    return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, default=str)
-
-
-def _format_sample(values: Sequence[Any]) -> str:
-    """Format the first few values or rows as a comma-separated list.
-
-    >>> _format_sample([[5, 2], [6, 2]]), _format_sample([7])
-    ('(5, 2), (6, 2)', '7')
-    """
-    formatted = [
-        f"({', '.join(map(format_query_value, value))})"
-        if isinstance(value, (list, tuple))
-        else format_query_value(value)
-        for value in map(_unwrap_single, values)
-    ]
-    return join_truncated(formatted, MAX_LISTED_VALUES)
+    @property
+    def required_fields(self) -> tuple[str, ...]:
+        """The fields that each acknowledged operation must have for it to be compared."""
+        expected = [field for _, _, field in _find_references(self.expect) if self.for_each]
+        return tuple(filter(None, (self.counted_field, *self.lookup_fields, *expected)))
 
 
 Property = QueryProperty | PythonProperty
 
 
 def parse_properties(
-    entries: Sequence[Mapping[str, Any]], operations: Mapping[str, OperationTemplate] | None
+    entries: Sequence[Mapping[str, Any]],
+    operations: Mapping[str, OperationTemplate] | None,
+    *,
+    is_simulated: bool = False,
 ) -> list[Property]:
     """Validate and parse a plan's `properties`.
 
@@ -508,14 +289,17 @@ def parse_properties(
         entries: The properties as the plan has them.
         operations: The plan's custom operations. None if they are invalid; references to them are
             not checked in that case.
+        is_simulated: Whether the run is simulated, which selects the default settling period.
 
     Raises:
         OptionErrors: With paths that start with the index of the property.
     """
     properties, errors = list[Property](), list[OptionError]()
+    default_settle = SIMULATED_SETTLE if is_simulated else LIVE_SETTLE
     for index, entry in enumerate(entries):
         with collect_errors(errors, index):
-            properties.append(_parse_property(convert_options(PropertyOptions, entry), operations))
+            options = convert_options(PropertyOptions, entry)
+            properties.append(_parse_property(options, operations, default_settle))
         if "name" in entry and entry["name"] in [other.get("name") for other in entries[:index]]:
             message = "another property has the same name"
             errors.append(OptionError((index, "name"), message, OptionCode.DUPLICATE_KEY))
@@ -524,7 +308,9 @@ def parse_properties(
 
 
 def _parse_property(
-    options: PropertyOptions, operations: Mapping[str, OperationTemplate] | None
+    options: PropertyOptions,
+    operations: Mapping[str, OperationTemplate] | None,
+    default_settle: Nanos,
 ) -> Property:
     """Convert one entry of a plan's `properties` to a query property or a Python property.
 
@@ -549,6 +335,10 @@ def _parse_property(
         within=query.within,
         every=query.every,
         for_each=next((name for _, name, _ in _find_references(request)), ""),
+        lookup_fields=tuple(dict.fromkeys(field for _, _, field in _find_references(request))),
+        distinct=query.distinct,
+        ignore_others=query.ignore_others,
+        settle=default_settle if query.settle is UNSET else query.settle,
     )
     raise_errors(_check_references(parsed, request, operations))
     return parsed

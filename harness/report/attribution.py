@@ -187,6 +187,10 @@ def _attribute_unknown(check_name: str, outcome: CheckOutcome) -> FailureAttribu
         return FailureAttribution(
             HARNESS, "A checker crashed. Please report it, unless it is a custom checker."
         )
+    if outcome.has_code(FindingCode.PROPERTY_SHAPE_MISMATCH):
+        return FailureAttribution(
+            PLAN, "The property's expectation does not fit the result of its query."
+        )
     peers_down = any(finding.details.get("peers_down") for finding in outcome.findings)
     if _has_resource_exhaustion(outcome) or (check_name == "node-crashes" and not peers_down):
         return FailureAttribution(

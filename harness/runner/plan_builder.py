@@ -277,7 +277,12 @@ class PlanBuilder:
         operations = None
         with suppress(OptionErrors):  # They are reported for the workload.
             operations = parse_custom_operations(self.plan.workload.options)
-        parse = partial(parse_properties, self.plan.properties, operations)
+        parse = partial(
+            parse_properties,
+            self.plan.properties,
+            operations,
+            is_simulated=self.plan.driver.deterministic,
+        )
         self._properties = self._try_build(("properties",), parse) or ()
         if system and operations is not None:
             check = validation.check_queries

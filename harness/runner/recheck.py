@@ -14,7 +14,7 @@ from weaklink.harness.base.errors import ErrorInfo, PlanError
 from weaklink.harness.base.exit_codes import EXIT_ERROR
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.checker import CheckResult, Verdict
-from weaklink.harness.contracts.findings import Finding
+from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.runner import build
 from weaklink.harness.runner.run import checkers_for_partial_run, run_checkers
@@ -100,11 +100,22 @@ def _early_end_notes(run: StoredRun) -> tuple[str, ...]:
     if not run.results:
         end_time = format_duration(run.history.end_time)
         return (f"this run did not finish: only its history up to {end_time} was checked",)
-    if run.results.get("exit_code") == EXIT_ERROR:
+    if _has_ended_with_error(run):
         error, _ = saved_error_and_notes(run)
         first_line = error.message.splitlines()[:1] if error else []
         return (": ".join(["this run ended with an error", *first_line]),)
     return ()
+
+
+def _has_ended_with_error(run: StoredRun) -> bool:
+    """Return whether a saved run has the status ERROR for another reason than a shape error."""
+    has_shape_error = any(
+        finding.get("code") == FindingCode.PROPERTY_SHAPE_MISMATCH
+        for result in run.results.get("results", {}).values()
+        for finding in result.get("findings", ())
+    )
+    is_error = run.results.get("exit_code") == EXIT_ERROR
+    return is_error and (bool(run.results.get("error")) or not has_shape_error)
 
 
 def saved_error_and_notes(run: StoredRun) -> tuple[ErrorInfo | None, list[RunNote]]:
@@ -117,6 +128,6 @@ def saved_error_and_notes(run: StoredRun) -> tuple[ErrorInfo | None, list[RunNot
         for note in run.results.get("notes", ())
     ]
     error = convert(run.results.get("error"), ErrorInfo | None)
-    if error is None and notes and run.results.get("exit_code") == EXIT_ERROR:
+    if error is None and notes and _has_ended_with_error(run):
         error = ErrorInfo(ErrorCode.UNCLASSIFIED, notes.pop(0).message)
     return error, notes

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TypeVar
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.options import OptionErrors
+from weaklink.harness.contracts.properties import QueryProperty, parse_properties
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.plan.schema import Plan
+from weaklink.harness.properties.timing import max_polling_time
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.process_pool import imap_unordered
 from weaklink.systems import REGISTRY
@@ -21,8 +25,14 @@ def run_timeout(plan: Plan) -> float:
 
     A simulated run gets twice as long, because it is replayed if it fails.
     """
-    run_count = 2 if plan.driver.deterministic else 1
-    return run_count * (300 + 5 * (plan.time_limit + plan.recovery_time) / SECOND)
+    timeout_s = 300 + 5 * (plan.time_limit + plan.recovery_time) / SECOND
+    if plan.driver.deterministic:
+        return 2 * timeout_s
+    queries = []
+    with suppress(OptionErrors):  # The run reports them.
+        properties = parse_properties(plan.properties, None)
+        queries = [prop for prop in properties if isinstance(prop, QueryProperty)]
+    return timeout_s + max(map(max_polling_time, queries), default=0) / SECOND
 
 
 def run_in_user_namespace(fn: Callable[[Plan | BuiltPlan], R], runnable: Plan | BuiltPlan) -> R:

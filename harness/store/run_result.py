@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from weaklink.harness.analysis.state_coverage import CoveragePoint
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
-from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
+from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, EXIT_UNKNOWN
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.checker import (
     CheckResult,
@@ -77,7 +77,12 @@ class CheckOutcome(Struct, frozen=True):
 
     @property
     def exit_code(self) -> int:
-        """0 if the verdict is as expected, 1 if it is not, and 2 if it is unknown."""
+        """0 if the verdict is as expected, 1 if it is not, and 2 if it is unknown.
+
+        It is 255 if the plan's property cannot be compared with the result of its query.
+        """
+        if self.has_code(FindingCode.PROPERTY_SHAPE_MISMATCH):
+            return EXIT_ERROR
         if self.verdict == Verdict.UNKNOWN:
             return EXIT_UNKNOWN
         return EXIT_OK if self.verdict == self.expected else EXIT_FAILED

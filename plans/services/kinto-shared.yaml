@@ -33,7 +33,7 @@ workload:
     add: {patch: *d, headers: *me, json: {data: {"{unique}": bought}}}
 properties:
   - name: what was added is in the document
-    eventually: {get: *d, headers: *me, value_path: data,
+    eventually: {get: *d, headers: *me, value_path: keys(data),
                  expect: {contains_each: "{add.unique}"}, within: 5s}
 expect: {what was added is in the document: invalid}
 driver: live

@@ -109,6 +109,13 @@ class LiveEnvironment:
                 self.cluster.fabric.client_addresses(), self.cluster.secret
             )
 
+    async def query_baselines(self) -> None:
+        """Run the queries that must precede the workload, without using up its time limit."""
+        if self.property_poller:
+            started = time.monotonic_ns()
+            await self.property_poller.query_baselines()
+            self.cluster.origin += time.monotonic_ns() - started
+
     async def close(self) -> None:
         """Close the clients and stop all processes. Cancellation does not interrupt this."""
         self.clients.close()

@@ -14,6 +14,8 @@ from concurrent.futures import CancelledError, Future, wait
 from pathlib import Path
 from typing import Any
 
+from msgspec.structs import replace
+
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
@@ -119,6 +121,7 @@ class _LiveRun:
             await environment.open()
             startup_s = time.monotonic() - started
             await asyncio.sleep(options.warmup / SECOND)
+            await environment.query_baselines()
             self._clock.start(cluster.origin + options.warmup)
             await self._run_with_properties()
             missed_time = self._clock.missed_time()
@@ -158,13 +161,8 @@ class _LiveRun:
         poller = self._environment.property_poller
         if poller is None:
             await self._run_until_stop()
-            return
-        always_task = self._loop.create_task(poller.poll_always())
-        try:
-            await self._run_until_stop()
-        finally:
-            always_task.cancel()
-        await poller.poll_eventually()
+        else:
+            await poller.poll_during(self._run_until_stop)
 
     async def _run_until_stop(self) -> None:
         """Run the workload and the faults until they end, and report progress periodically."""
@@ -199,6 +197,8 @@ class _LiveRun:
     def _execute_command(self, command: DriverCommand) -> None:
         """Invoke an operation, set the wake-up timer, start a fault, or finish the run."""
         if isinstance(command, InvokeCommand):
+            if self._environment.property_poller:
+                self._environment.property_poller.operations.add(command.op)
             self._environment.clients.invoke(command)
         elif isinstance(command, WakeCommand):
             self._wake_timers.set("wake", max(0, command.time - self._clock.now()))
@@ -211,9 +211,10 @@ class _LiveRun:
 
     def _on_completion(self, op: Op) -> None:
         """Report a completed operation to the generator interpreter, and execute its commands."""
+        now = self._clock.now()
         if self._environment.property_poller:
-            self._environment.property_poller.on_completion(op)
-        self._execute_commands(self._interpreter.on_completion(op, self._clock.now()))
+            self._environment.property_poller.operations.add(replace(op, time=now))
+        self._execute_commands(self._interpreter.on_completion(op, now))
 
     def _on_observation(self, op: Op) -> None:
         """Report an event, such as a new leader, to the interpreter, and execute its commands."""

@@ -1,37 +1,55 @@
-"""Run the queries of a plan's properties, during the run and after all faults are healed."""
+"""Run the queries of a plan's properties: before, during and after the workload."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
-from math import inf
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
+from msgspec.structs import replace
+
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.contracts.external_system import (
     NodeAddresses,
     SupportsQueries,
     format_client_error,
 )
-from weaklink.harness.contracts.properties import AcknowledgedOps, PropertyKind, QueryProperty
+from weaklink.harness.contracts.properties import PropertyKind, QueryProperty
 from weaklink.harness.drivers.live.clocks_and_timers import MonotonicClock
-from weaklink.harness.history.op import INFO, OK, PROPERTY_F, Op, observation
+from weaklink.harness.history.op import Op
+from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
+from weaklink.harness.properties.evaluations import (
+    Evaluation,
+    EvaluationPhase,
+    QueryAnswer,
+    QueryLookup,
+    encode_evaluation,
+)
+from weaklink.harness.properties.expectations import assess_evaluation
+from weaklink.harness.properties.operations import OperationLog, get_fields
+from weaklink.harness.properties.timing import (
+    MIN_POLL_INTERVAL,
+    AlwaysJudge,
+    EventuallyJudge,
+    PropertyJudge,
+)
 
 QUERY_TIMEOUT_S = 10.0
 MAX_CONCURRENT_QUERIES = 10  # For each property.
-MAX_DEADLINE_FACTOR = 10  # Progress extends the deadline to at most this multiple of `within`.
-MIN_POLL_INTERVAL_S = 0.5  # Between polls of an `eventually` property that does not hold yet.
-# The interval grows to this fraction of the elapsed time. In simulation, waiting is free and only
-# the queries take real time.
-BACKOFF_FRACTION = 0.2
+BASELINE_ATTEMPTS = 3
+_RETRY_INTERVAL_S = MIN_POLL_INTERVAL / SECOND
 
 
 class PropertyPoller:
-    """Polls the properties of a run.
+    """Polls the properties of a run, and records the evaluations that their verdicts depend on.
 
     Args:
         addresses: Node addresses that bypass all injected faults.
-        on_observation: Called with each result, as an entry for the history.
+        on_observation: Called with each entry for the history.
+
+    Attributes:
+        operations: The client operations so far. The driver adds each invocation and completion.
     """
 
     def __init__(
@@ -44,95 +62,123 @@ class PropertyPoller:
     ) -> None:
         self._properties, self._system, self._addresses = properties, system, addresses
         self._clock, self._on_observation = clock, on_observation
-        self._acknowledged, self._op_count = AcknowledgedOps(), 0
+        self.operations = OperationLog()
+        self._baselines: dict[str, QueryAnswer] = {}
+        self._always = [
+            (prop, AlwaysJudge(prop)) for prop in properties if prop.kind is PropertyKind.ALWAYS
+        ]
 
-    def on_completion(self, op: Op) -> None:
-        """Remember an `ok` or `info` client operation, so that property queries can refer to it."""
-        if op.is_client and op.type in (OK, INFO):
-            self._op_count += 1
-            self._acknowledged.record(op.f, self._op_count, op.value, is_acknowledged=op.type == OK)
+    async def query_baselines(self) -> None:
+        """Run each counting query before the workload starts. `poll_during` records the results."""
 
-    async def poll_always(self) -> None:
-        """Poll each `always` property at its interval until cancelled."""
-        always = [prop for prop in self._properties if prop.kind is PropertyKind.ALWAYS]
-        await asyncio.gather(*map(self._poll_forever, always))
+        async def query_baseline(prop: QueryProperty) -> None:
+            answer = await self._run_query(prop, {})
+            for _ in range(BASELINE_ATTEMPTS - 1):
+                if answer.error is not None:
+                    await asyncio.sleep(_RETRY_INTERVAL_S)
+                    answer = await self._run_query(prop, {})
+            self._baselines[prop.name] = answer
 
-    async def _poll_forever(self, prop: QueryProperty) -> None:
-        """Query a property periodically until cancelled, recording each result in the history."""
-        while True:
-            self._on_observation(await self._observe_property(prop))
-            await asyncio.sleep(prop.every / SECOND)
+        await asyncio.gather(*(query_baseline(p) for p in self._properties if p.counted_operation))
 
-    async def poll_eventually(self) -> None:
-        """Poll each `eventually` property until it holds or its deadline passes.
+    async def poll_during(self, run_workload: Callable[[], Awaitable[None]]) -> None:
+        """Poll the properties while the workload runs, and afterwards until each is decided.
 
-        Then query each `always` property once more, because a recovering system often repeats work.
+        `always` properties are evaluated last, because a recovering system often repeats work.
         """
+        for prop in self._properties:
+            if answer := self._baselines.get(prop.name):
+                baseline = Evaluation(EvaluationPhase.BASELINE, 0, 0, answer)
+                self._on_observation(encode_evaluation(prop, baseline))
         eventual = [prop for prop in self._properties if prop.kind is PropertyKind.EVENTUALLY]
-        clock_task = asyncio.create_task(self._keep_clock_running())
+        polls = [asyncio.create_task(self._poll_always(*pair)) for pair in self._always]
+        tasks = [*polls]
         try:
-            await asyncio.gather(*map(self._poll_until_satisfied, eventual))
-            for prop in self._properties:
-                if prop.kind is PropertyKind.ALWAYS:
-                    self._on_observation(await self._observe_property(prop))
+            await run_workload()
+            tasks.append(asyncio.create_task(self._keep_clock_running()))
+            await asyncio.gather(*map(self._poll_eventually, eventual))
+            for task in polls:
+                if not task.cancel():
+                    task.result()  # A poll ends only with an exception.
+            await asyncio.gather(*(self._evaluate_finally(*pair) for pair in self._always))
         finally:
-            clock_task.cancel()
+            for task in tasks:
+                task.cancel()
 
     async def _keep_clock_running(self) -> None:
         """Read the run's clock regularly, so that it does not treat idle time as a stall."""
         while True:
             self._clock.now()
-            await asyncio.sleep(MIN_POLL_INTERVAL_S)
+            await asyncio.sleep(_RETRY_INTERVAL_S)
 
-    async def _poll_until_satisfied(self, prop: QueryProperty) -> None:
-        """Query an `eventually` property until it holds or times out, and record the last result.
+    async def _poll_always(self, prop: QueryProperty, judge: AlwaysJudge) -> None:
+        task = asyncio.current_task()
+        while task and not task.cancelling():  # A client library may swallow a cancellation.
+            await self._evaluate(prop, judge)
+            await asyncio.sleep(prop.every / SECOND)
 
-        The deadline is extended while the number of missing items keeps falling.
-        """
-        started = self._clock.now()
-        deadline, fewest_missing = started + prop.within, inf
+    async def _evaluate_finally(self, prop: QueryProperty, judge: AlwaysJudge) -> None:
+        """Evaluate an `always` property for the last time, and retry for `within` if that fails."""
+        deadline = self._clock.now() + prop.within
         while True:
-            observation, violation = await self._observe_property(prop), None
-            if "error" not in observation.value:
-                violation = prop.find_violation(observation.value["answer"], self._acknowledged)
-            now = self._clock.now()
-            # Extend the deadline while the system makes progress.
-            if violation and violation.missing_count < fewest_missing:
-                deadline = min(now + prop.within, started + MAX_DEADLINE_FACTOR * prop.within)
-                fewest_missing = violation.missing_count
-            if not (violation or "error" in observation.value) or now >= deadline:
-                self._on_observation(observation)
+            evaluation = await self._run_queries(prop, EvaluationPhase.FINAL)
+            assessment = self._assess(prop, evaluation)
+            judge.add(evaluation, assessment)
+            if assessment.status is not AssessmentStatus.FAILED or evaluation.asked >= deadline:
+                self._record(prop, judge, evaluation)
                 return
-            await asyncio.sleep(
-                max(
-                    MIN_POLL_INTERVAL_S,
-                    min(BACKOFF_FRACTION * (now - started), deadline - now) / SECOND,
-                )
-            )
+            await asyncio.sleep(_RETRY_INTERVAL_S)
 
-    async def _observe_property(self, prop: QueryProperty) -> Op:
-        """Query a property once, and return a history entry with the result or the error."""
-        started = self._clock.now()
-        fields = {"promise": prop.name, "asked": started}
-        try:
-            return observation(PROPERTY_F, {**fields, "answer": await self._run_queries(prop)})
-        except Exception as error:  # A client library can raise anything.
-            return observation(PROPERTY_F, {**fields, "error": format_client_error(error)})
+    async def _poll_eventually(self, prop: QueryProperty) -> None:
+        judge = EventuallyJudge(prop)
+        await self._evaluate(prop, judge)
+        while judge.conclusion is None:
+            await asyncio.sleep(judge.next_poll_delay(self._clock.now()) / SECOND)
+            await self._evaluate(prop, judge)
 
-    async def _run_queries(self, prop: QueryProperty) -> Any:
-        """Run a property's query, and return the result.
+    async def _evaluate(self, prop: QueryProperty, judge: PropertyJudge) -> None:
+        """Poll a property once, and record the evaluation if the verdict may depend on it."""
+        evaluation = await self._run_queries(prop, EvaluationPhase.POLL)
+        if judge.add(evaluation, self._assess(prop, evaluation)):
+            self._record(prop, judge, evaluation)
 
-        With `for_each`, the query runs once per acknowledged operation, and the result is a list of
-        `[bindings, result]` pairs.
-        """
-        semaphore = asyncio.Semaphore(MAX_CONCURRENT_QUERIES)
+    def _assess(self, prop: QueryProperty, evaluation: Evaluation) -> Assessment:
+        return assess_evaluation(prop, evaluation, self.operations, self._baselines.get(prop.name))
 
-        async def run_query(bindings: Mapping[str, Any]) -> Any:
-            async with semaphore, asyncio.timeout(QUERY_TIMEOUT_S):
-                return (await self._system.run_query(prop.query, self._addresses, bindings)).value
+    def _record(self, prop: QueryProperty, judge: PropertyJudge, evaluation: Evaluation) -> None:
+        counted = replace(evaluation, evaluated=judge.evaluated, failed=judge.failed)
+        self._on_observation(encode_evaluation(prop, counted))
 
+    async def _run_queries(self, prop: QueryProperty, phase: EvaluationPhase) -> Evaluation:
+        """Run a property's query once, or for a lookup once per acknowledged operation."""
+        asked = self._clock.now()
         if not prop.for_each:
-            return await run_query({})
-        all_bindings = self._acknowledged.acknowledged_values(prop.for_each)
-        results = await asyncio.gather(*map(run_query, all_bindings))
-        return [[bindings, result] for bindings, result in zip(all_bindings, results, strict=True)]
+            answer = await self._run_query(prop, {})
+            return Evaluation(phase, asked, self._clock.now(), answer)
+        semaphore, failures = asyncio.Semaphore(MAX_CONCURRENT_QUERIES), list[QueryAnswer]()
+        give_up_at = asked + QUERY_TIMEOUT_S * SECOND
+
+        async def look_up(fields: Mapping[str, Any]) -> QueryLookup:
+            async with semaphore:
+                # If the service hangs, do not wait for a timeout for every operation.
+                if len(failures) >= MAX_CONCURRENT_QUERIES and self._clock.now() > give_up_at:
+                    return QueryLookup(fields, failures[-1])
+                answer = await self._run_query(prop, fields)
+                failures[:] = [*failures, answer] if answer.error is not None else []
+                return QueryLookup(fields, answer)
+
+        acknowledged = [get_fields(c) for c in self.operations.calls(prop.for_each) if c.is_ok]
+        required = prop.required_fields
+        complete = [f for f in acknowledged if all(f.get(name) is not None for name in required)]
+        lookups = await asyncio.gather(*map(look_up, complete))
+        return Evaluation(phase, asked, self._clock.now(), lookups=tuple(lookups))
+
+    async def _run_query(self, prop: QueryProperty, fields: Mapping[str, Any]) -> QueryAnswer:
+        try:
+            async with asyncio.timeout(QUERY_TIMEOUT_S):
+                result = await self._system.run_query(prop.query, self._addresses, fields)
+        except PathNotFoundError as error:
+            return QueryAnswer(error.document, path_missing=True)
+        except Exception as error:  # A client library can raise anything.
+            return QueryAnswer(error=format_client_error(error))
+        return QueryAnswer(result.value, result.is_text, result.not_found)

@@ -1,0 +1,89 @@
+"""The conclusion that is drawn from one evaluation of a property."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from enum import Enum, auto
+from math import inf
+from typing import Any
+
+from msgspec import Struct
+
+from weaklink.harness.contracts.findings import FindingCode
+
+
+class AssessmentStatus(Enum):
+    """Whether an evaluation satisfies its property."""
+
+    HOLDS = auto()
+    WRONG = auto()
+    UNDECIDED = auto()  # The query returned a result, but it proves nothing.
+    FAILED = auto()  # The query returned no result.
+
+
+class Assessment(Struct, frozen=True):
+    """How one evaluation compares with the expectation.
+
+    Attributes:
+        status: Whether the property holds.
+        code: The code of the finding, unless the property holds.
+        message: The explanation.
+        distance: How far the result is from the expectation. A new minimum is progress.
+        compared: The number of operations whose values were compared.
+        has_shape: Whether the result shows that the query can return the expected shape.
+        if_shape_known: Replaces this shape error if another evaluation has the expected shape.
+        related_values: Values that identify the operations involved.
+        label: A word or two that says what is wrong with these operations.
+        missing_count: The number of expected values that are missing.
+        summary: A headline in the user's terms, such as "19 of 336 acknowledged jobs lost".
+        hint: The change to the plan that would allow this result.
+        found: The result, if it is a single wrong value.
+    """
+
+    status: AssessmentStatus
+    code: FindingCode | None = None
+    message: str = ""
+    distance: float = inf
+    compared: int = 0
+    has_shape: bool = False
+    if_shape_known: Assessment | None = None
+    related_values: Sequence[Any] = ()
+    label: str = "found"
+    missing_count: int = 0
+    summary: str = ""
+    hint: str = ""
+    found: str | None = None
+
+    def resolve(self, *, is_shape_known: bool) -> Assessment:
+        """Return the assessment that applies, given what other evaluations have shown."""
+        return self.if_shape_known if is_shape_known and self.if_shape_known else self
+
+
+HOLDS = Assessment(AssessmentStatus.HOLDS, distance=0)
+
+
+def wrong_result(code: FindingCode, message: str, **fields: Any) -> Assessment:
+    """Return the assessment of a result that violates the property."""
+    return Assessment(AssessmentStatus.WRONG, code, message, **fields)
+
+
+def undecided(code: FindingCode, message: str, **fields: Any) -> Assessment:
+    """Return the assessment of a result that neither satisfies nor violates the property."""
+    return Assessment(AssessmentStatus.UNDECIDED, code, message, **fields)
+
+
+def failed_query(message: str) -> Assessment:
+    """Return the assessment of a query that returned no result."""
+    return Assessment(AssessmentStatus.FAILED, FindingCode.PROPERTY_QUERY_FAILED, message)
+
+
+def pluralize_name(name: str) -> str:
+    """Return the English plural of an operation name.
+
+    >>> [pluralize_name(name) for name in ("job", "batch", "entry", "pay", "orders")]
+    ['jobs', 'batches', 'entries', 'pays', 'orders']
+    """
+    if re.search(r"(ss|x|z|ch|sh)$", name):
+        return name + "es"
+    return re.sub(r"(?<![aeiou])y$", "ie", name).removesuffix("s") + "s"

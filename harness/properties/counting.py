@@ -1,0 +1,258 @@
+"""Count the values in a result against the operations that sent them.
+
+There are four rules, each of which returns the offending occurrences: `find_lost`,
+`find_duplicated`, `find_applied_after_rejection` and `find_invented`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Hashable, Sequence
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.properties import Occurrence, PropertyKind, QueryProperty
+from weaklink.harness.properties.assessment import (
+    HOLDS,
+    Assessment,
+    pluralize_name,
+    undecided,
+    wrong_result,
+)
+from weaklink.harness.properties.operations import OperationStates, select_field
+from weaklink.harness.properties.values import equality_key, format_query_value, format_sample
+
+Multiset = Counter[Hashable]
+_DISTINCT_HINT = "if operations with the same value share one element, set `distinct: true`"
+_OTHERS_HINT = "if the result may contain other values, set `ignore_others: true`"
+
+
+class ValueTally(Struct, frozen=True):
+    """How often each value was sent and seen. The keys are those of `equality_key`.
+
+    Attributes:
+        acked: The values of acknowledged operations.
+        open: The values of open operations.
+        rejected: The values of rejected operations.
+        result: The elements of the result.
+        baseline: The elements that were there before the workload began.
+        seen: The result less the baseline.
+        allowance: The number of acknowledged or open operations whose value is unknown.
+        values_repeat: Whether two successful operations have the same value.
+        distinct: Whether operations with the same value share one element.
+    """
+
+    acked: Multiset
+    open: Multiset
+    rejected: Multiset
+    result: Multiset
+    baseline: Multiset
+    seen: Multiset
+    allowance: int
+    values_repeat: bool
+    distinct: bool
+
+    def is_known(self, key: Hashable) -> bool:
+        """Return whether an acknowledged or open operation has this value."""
+        return key in self.acked or key in self.open
+
+
+def tally_values(
+    prop: QueryProperty, states: OperationStates, elements: Sequence[Any], baseline: Sequence[Any]
+) -> ValueTally:
+    """Count the values of the operations, the result and the baseline."""
+    acked, open_, rejected, succeeded = (
+        _count(select_field(operations, prop.counted_field))
+        for operations in (states.acknowledged, states.open, states.rejected, states.succeeded)
+    )
+    result, initial = _count(elements), _count(baseline)
+    return ValueTally(
+        acked=acked,
+        open=open_,
+        rejected=rejected,
+        result=result,
+        baseline=initial,
+        seen=result - initial,
+        allowance=len(states.acknowledged) + len(states.open) - acked.total() - open_.total(),
+        values_repeat=succeeded.total() > len(succeeded),
+        distinct=prop.distinct,
+    )
+
+
+def _count(values: Sequence[Any]) -> Multiset:
+    return Counter(equality_key(value) for value in values if value is not None)
+
+
+def find_lost(tally: ValueTally) -> Multiset:
+    """Return the acknowledged occurrences that the result lacks."""
+    if tally.distinct:
+        return Counter(key for key in tally.acked if key not in tally.result)
+    return tally.acked - tally.seen
+
+
+def find_duplicated(tally: ValueTally) -> Multiset:
+    """Return the occurrences of known values beyond those that operations can explain."""
+    extra = _find_extra_occurrences(tally)
+    return Counter() if extra.total() <= _allowance_for_repeats(tally) else extra
+
+
+def find_applied_after_rejection(tally: ValueTally) -> Multiset:
+    """Return the occurrences of values that only rejected operations have."""
+    keys = (key for key in tally.seen if key in tally.rejected and not tally.is_known(key))
+    return Counter({key: tally.seen[key] for key in keys})
+
+
+def find_invented(tally: ValueTally, *, may_repeat: bool) -> Multiset:
+    """Return the occurrences of values that no operation has, if they exceed the allowance."""
+    keys = (key for key in tally.seen if key not in tally.rejected and not tally.is_known(key))
+    others = Counter({key: 1 if may_repeat else tally.seen[key] for key in keys})
+    spent = 0 if may_repeat else _find_extra_occurrences(tally).total()
+    allowance = tally.allowance - min(spent, _allowance_for_repeats(tally))
+    return Counter() if others.total() <= allowance else others
+
+
+def _find_extra_occurrences(tally: ValueTally) -> Multiset:
+    sent = tally.acked + tally.open
+    if tally.distinct:
+        return +Counter({key: tally.result[key] - max(1, tally.baseline[key]) for key in sent})
+    return +Counter({key: tally.seen[key] - sent[key] for key in sent})
+
+
+def _allowance_for_repeats(tally: ValueTally) -> int:
+    """Return how many extra occurrences of known values operations without a value can explain."""
+    return tally.allowance if tally.values_repeat and not tally.distinct else 0
+
+
+def assess_elements(
+    prop: QueryProperty,
+    states: OperationStates,
+    elements: Sequence[Any],
+    baseline: Sequence[Any] | None,
+) -> Assessment:
+    """Apply the counting rules that a `contains_each` property selects.
+
+    Args:
+        prop: The property.
+        states: The operations at the time of the query.
+        elements: The elements of the result.
+        baseline: The elements before the workload began, or None if they are unknown.
+
+    Returns:
+        The assessment of the first rule that is violated, or that the property holds.
+    """
+    tally, none = tally_values(prop, states, elements, baseline or ()), Multiset()
+    may_lose = prop.occurs is Occurrence.AT_MOST_ONCE
+    may_repeat = prop.occurs is Occurrence.AT_LEAST_ONCE
+    lost = none if may_lose else find_lost(tally)
+    duplicated = none if may_repeat else find_duplicated(tally)
+    applied = none if prop.ignore_others else find_applied_after_rejection(tally)
+    invented = none if prop.ignore_others else find_invented(tally, may_repeat=may_repeat)
+
+    values = [*elements, *select_field(states.acknowledged, prop.counted_field)]
+    if lost:
+        assessment = _describe_lost(prop, tally, lost, _select(values, lost))
+    elif duplicated:
+        assessment = _describe_duplicated(prop, tally, _select(values, duplicated))
+    elif applied:
+        assessment = _describe_applied(prop, tally, _select(values, applied))
+    elif invented:
+        assessment = _describe_invented(prop, tally, _select(values, invented))
+    else:
+        assessment = HOLDS
+    is_certain = lost or (duplicated and not tally.values_repeat)
+    if baseline is None and assessment is not HOLDS and not is_certain:
+        assessment = _without_baseline(assessment)
+
+    compared = len(tally.acked) if tally.distinct else tally.acked.total()
+    if may_lose and compared:
+        compared = sum(count for key, count in tally.result.items() if tally.is_known(key))
+    distance = sum(offending.total() for offending in (lost, duplicated, applied, invented))
+    return replace(assessment, compared=compared, distance=distance)
+
+
+def assess_count(
+    prop: QueryProperty, states: OperationStates, count: float, baseline: float | None
+) -> Assessment:
+    """Check that a count, less the baseline, could be the number of operations that took effect."""
+    low = len(states.acknowledged)
+    high, added = low + len(states.open), count - (baseline or 0)
+    if low <= added <= high:
+        return replace(HOLDS, compared=low)
+    bounds = f"{low:,}" if low == high else f"{low:,} to {high:,}"
+    initial = f" ({format_query_value(baseline)} before the workload)" if baseline else ""
+    assessment = wrong_result(
+        FindingCode.PROPERTY_WRONG_COUNT,
+        f"found {format_query_value(count)}{initial}, but {bounds} {prop.counted_operation} "
+        "operations took effect",
+        distance=max(low - added, added - high),
+    )
+    return _without_baseline(assessment) if baseline is None and added > high else assessment
+
+
+def _without_baseline(surplus: Assessment) -> Assessment:
+    message = (
+        f"{surplus.message}, which initial data could explain; make the query succeed before the "
+        "workload starts"
+    )
+    return undecided(FindingCode.PROPERTY_NO_BASELINE, message, distance=surplus.distance)
+
+
+def _select(values: Sequence[Any], keys: Multiset) -> list[Any]:
+    """Return one value for each of the keys."""
+    by_key = {equality_key(value): value for value in values}
+    return [by_key[key] for key in keys]
+
+
+def _describe_lost(
+    prop: QueryProperty, tally: ValueTally, lost: Multiset, values: list[Any]
+) -> Assessment:
+    total = len(tally.acked) if tally.distinct else tally.acked.total()
+    fraction = f"{lost.total():,} of {total:,}"
+    status = "lost" if prop.kind is PropertyKind.EVENTUALLY else "missing"
+    return wrong_result(
+        FindingCode.PROPERTY_ITEMS_MISSING,
+        f"{fraction} missing: {format_sample(values)}",
+        related_values=values,
+        label="missing",
+        missing_count=lost.total(),
+        summary=f"{fraction} acknowledged {pluralize_name(prop.counted_operation)} {status}",
+        hint=_DISTINCT_HINT if all(tally.result[key] == 1 for key in lost) else "",
+    )
+
+
+def _describe_duplicated(prop: QueryProperty, tally: ValueTally, values: list[Any]) -> Assessment:
+    sent, names = tally.acked + tally.open, pluralize_name(prop.counted_operation)
+    how = "more often than sent" if tally.values_repeat and not tally.distinct else "more than once"
+    return wrong_result(
+        FindingCode.PROPERTY_ITEMS_DUPLICATED,
+        f"{len(values):,} found {how}: {format_sample(values)}",
+        related_values=values,
+        label=f"found {how}",
+        summary=f"{len(values):,} of {sent.total():,} {names} duplicated",
+        hint="to allow repeats, set `occurs: at_least_once`" if tally.distinct else "",
+    )
+
+
+def _describe_applied(prop: QueryProperty, tally: ValueTally, values: list[Any]) -> Assessment:
+    names = pluralize_name(prop.counted_operation)
+    return wrong_result(
+        FindingCode.PROPERTY_REJECTED_APPLIED,
+        f"{len(values):,} found although rejected: {format_sample(values)}",
+        related_values=values,
+        label="rejected, but applied",
+        summary=f"{len(values):,} of {tally.rejected.total():,} rejected {names} took effect",
+        hint=_OTHERS_HINT,
+    )
+
+
+def _describe_invented(prop: QueryProperty, tally: ValueTally, values: list[Any]) -> Assessment:
+    name, allowance = prop.counted_operation, tally.allowance
+    explained = f" (unknown outcomes explain at most {allowance:,})" if allowance else ""
+    return wrong_result(
+        FindingCode.PROPERTY_ITEMS_INVENTED,
+        f"{len(values):,} found that no {name} operation has{explained}: {format_sample(values)}",
+        hint=_OTHERS_HINT,
+    )

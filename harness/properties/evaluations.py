@@ -1,0 +1,130 @@
+"""The evaluations of a property's query, and their format in a history."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Any
+
+from msgspec import Struct
+
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.contracts.properties import ExpectEach, QueryProperty
+from weaklink.harness.history.op import PROPERTY_F, Op, observation
+
+_FLAGS = ("is_text", "not_found", "path_missing")
+
+
+class EvaluationPhase(StrEnum):
+    """The purpose of an evaluation."""
+
+    BASELINE = "baseline"
+    POLL = "poll"
+    FINAL = "final"  # The last evaluation of an `always` property.
+    LEGACY = ""  # Earlier releases recorded no phase.
+
+
+class QueryAnswer(Struct, frozen=True):
+    """The outcome of one query.
+
+    Attributes:
+        value: The result. With `path_missing`, it is the whole response.
+        is_text: Whether the protocol has only text.
+        not_found: Whether the response says that the resource does not exist.
+        path_missing: Whether `value_path` names a key that does not exist.
+        error: Why the query failed, or None if it succeeded.
+    """
+
+    value: Any = None
+    is_text: bool = False
+    not_found: bool = False
+    path_missing: bool = False
+    error: str | None = None
+
+
+class QueryLookup(Struct, frozen=True):
+    """The answer to the query for the operation with these `fields`."""
+
+    fields: Mapping[str, Any]
+    answer: QueryAnswer
+
+
+class Evaluation(Struct, frozen=True):
+    """One evaluation of a property.
+
+    Attributes:
+        phase: The purpose of the evaluation.
+        asked: The time when the query began.
+        returned: The time when the query returned.
+        answer: The outcome of the query. For a lookup, see `lookups`.
+        lookups: The outcome of the query for each acknowledged operation.
+        evaluated: The number of successful evaluations so far, whether recorded or not.
+        failed: The number of failed evaluations so far.
+    """
+
+    phase: EvaluationPhase
+    asked: Nanos
+    returned: Nanos
+    answer: QueryAnswer = QueryAnswer()
+    lookups: tuple[QueryLookup, ...] = ()
+    evaluated: int = 0
+    failed: int = 0
+
+
+def encode_evaluation(prop: QueryProperty, evaluation: Evaluation) -> Op:
+    """Return the history event that records an evaluation."""
+    record: dict[str, Any] = {
+        "promise": prop.name,
+        "phase": evaluation.phase.value,
+        "asked": evaluation.asked,
+        "returned": evaluation.returned,
+        "evaluated": evaluation.evaluated,
+        "failed": evaluation.failed,
+    }
+    if prop.for_each:
+        record["lookups"] = [
+            {"fields": item.fields, **_encode_answer(item.answer)} for item in evaluation.lookups
+        ]
+    else:
+        record |= _encode_answer(evaluation.answer)
+    return observation(PROPERTY_F, record)
+
+
+def decode_evaluation(prop: QueryProperty, op: Op) -> Evaluation | None:
+    """Return the evaluation of `prop` that an event records, or None for any other event."""
+    record = op.value
+    if op.f != PROPERTY_F or not isinstance(record, dict) or record.get("promise") != prop.name:
+        return None
+    if "phase" not in record:
+        record = _upgrade_record(prop, record)
+    return Evaluation(
+        EvaluationPhase(record.get("phase", "")),
+        record.get("asked", op.time),
+        record.get("returned", op.time),
+        _decode_answer(record),
+        tuple(QueryLookup(i["fields"], _decode_answer(i)) for i in record.get("lookups", ())),
+        record.get("evaluated", 0),
+        record.get("failed", 0),
+    )
+
+
+def _encode_answer(answer: QueryAnswer) -> dict[str, Any]:
+    if answer.error is not None:
+        return {"error": answer.error}
+    return {"answer": answer.value} | {flag: True for flag in _FLAGS if getattr(answer, flag)}
+
+
+def _decode_answer(record: Mapping[str, Any]) -> QueryAnswer:
+    flags = {flag: bool(record.get(flag)) for flag in _FLAGS}
+    error = str(record["error"]) if "error" in record else None
+    return QueryAnswer(record.get("answer"), error=error, **flags)
+
+
+def _upgrade_record(prop: QueryProperty, record: dict[str, Any]) -> dict[str, Any]:
+    """Convert a record of an earlier release, in which lookups are pairs and keys are elements."""
+    answer = record.get("answer")
+    if prop.for_each and answer:
+        return record | {"lookups": [{"fields": f, "answer": value} for f, value in answer]}
+    if isinstance(prop.expect, ExpectEach) and isinstance(answer, dict):
+        return record | {"answer": [*answer]}
+    return record

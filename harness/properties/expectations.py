@@ -1,0 +1,371 @@
+"""Compare one evaluation of a property with the property's expectation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import zip_longest
+from typing import Any
+
+from msgspec.structs import replace
+
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.properties import (
+    FIELD_REFERENCE,
+    Emptiness,
+    Expectation,
+    ExpectEach,
+    ExpectEqual,
+    ExpectRange,
+    QueryProperty,
+)
+from weaklink.harness.contracts.requests import RequestKind, ServiceRequest
+from weaklink.harness.properties import counting, shapes
+from weaklink.harness.properties.assessment import (
+    HOLDS,
+    Assessment,
+    AssessmentStatus,
+    failed_query,
+    pluralize_name,
+    wrong_result,
+)
+from weaklink.harness.properties.evaluations import Evaluation, QueryAnswer, QueryLookup
+from weaklink.harness.properties.operations import OperationLog, OperationStates, select_field
+from weaklink.harness.properties.values import (
+    are_equal,
+    equality_key,
+    format_query_value,
+    format_sample,
+    is_empty,
+    is_number,
+    parse_like,
+    unwrap_single,
+)
+
+_NOTHING = QueryAnswer()
+_NOT_FOUND = "the resource was not found; if that means an empty result, set `not_found_on: 404`"
+
+
+def assess_evaluation(
+    prop: QueryProperty, evaluation: Evaluation, log: OperationLog, baseline: QueryAnswer | None
+) -> Assessment:
+    """Compare an evaluation with the property's expectation.
+
+    Args:
+        prop: The property.
+        evaluation: The result of its query.
+        log: The client operations, at least up to the time when the query returned.
+        baseline: The result before the workload began, or None if there is none.
+    """
+    answer = evaluation.answer
+    if answer.error is not None:
+        return failed_query(answer.error)
+    if prop.for_each:
+        return _assess_lookups(prop, evaluation.lookups)
+    if answer.not_found and not (prop.query.not_found_on or prop.query.not_found_if):
+        return failed_query(_NOT_FOUND)
+    if not prop.counted_operation:
+        return _assess_answer(prop.query, answer, prop.expect)
+    if baseline and baseline.error is not None:
+        baseline = None
+    elif baseline and baseline.path_missing:
+        baseline = _NOTHING
+    states = log.classify(prop.counted_operation, evaluation.asked, evaluation.returned)
+    assess = _assess_contains_each if isinstance(prop.expect, ExpectEach) else _assess_count
+    return assess(prop, answer, states, baseline)
+
+
+def _assess_answer(query: ServiceRequest, answer: QueryAnswer, expect: Expectation) -> Assessment:
+    """Compare a result with an expectation that does not refer to operations."""
+    if isinstance(expect, Emptiness):
+        return _assess_emptiness(query, answer, expect)
+    if isinstance(expect, ExpectRange):
+        bound = expect.min if is_number(expect.min) else expect.max
+        return _assess_single(
+            query, answer, bound, expect.describe(), lambda value: _check_range(value, expect)
+        )
+    expected = expect.equals if isinstance(expect, ExpectEqual) else expect
+    if isinstance(expected, list):
+        return _assess_list(query, answer, expected)
+    return _assess_single(
+        query,
+        answer,
+        expected,
+        shapes.show_value(expected),
+        lambda value: _check_equal(value, expected),
+    )
+
+
+def _assess_single(
+    query: ServiceRequest,
+    answer: QueryAnswer,
+    example: Any,
+    description: str,
+    check: Callable[[Any], Assessment],
+) -> Assessment:
+    """Apply `check` to a result that must be a single value of the same type as `example`."""
+
+    def shape_error(if_shape_known: Assessment | None, advice: str = "") -> Assessment:
+        return shapes.shape_error(
+            query,
+            answer,
+            description,
+            examples=[example],
+            advice=advice,
+            if_shape_known=if_shape_known,
+        )
+
+    if answer.path_missing:
+        return shape_error(check(None))
+    value = unwrap_single(answer.value)
+    if is_empty(value) or example is None:
+        return check(value)
+    parsed = parse_like(value, example)
+    if not shapes.are_comparable([parsed if answer.is_text else value], [example]):
+        is_object = isinstance(value, dict) or isinstance(example, dict)
+        rows = answer.value if isinstance(answer.value, list) else []
+        has_columns = any(isinstance(unwrap_single(row), (list, dict)) for row in rows)
+        return shape_error(None if is_object or has_columns else check(value))
+    assessment = check(parsed if answer.is_text else value)
+    if assessment.status is not AssessmentStatus.HOLDS:
+        is_numeral_expected = not are_equal(example, parse_like(example, value))
+        if check(parsed).status is AssessmentStatus.HOLDS or (
+            is_numeral_expected and are_equal(parsed, parse_like(example, value))
+        ):
+            return shape_error(None, shapes.suggest_conversion(query))
+        assessment = replace(assessment, distance=check(parsed).distance)
+    return replace(assessment, has_shape=True)
+
+
+def _check_equal(value: Any, expected: Any) -> Assessment:
+    if are_equal(value, expected) or (is_empty(value) and is_empty(expected)):
+        return HOLDS
+    wrong = _wrong_value(value, format_query_value(expected))
+    if is_number(value) and is_number(expected):
+        return replace(wrong, distance=abs(value - expected))
+    if isinstance(value, dict) and isinstance(expected, dict):
+        pairs = [(value.get(name), expected.get(name)) for name in value | expected]
+    elif isinstance(value, list) and isinstance(expected, list):
+        pairs = [*zip_longest(value, expected)]
+    else:
+        return wrong
+    return replace(wrong, distance=sum(not are_equal(*pair) for pair in pairs))
+
+
+def _check_range(value: Any, bounds: ExpectRange) -> Assessment:
+    number = _read_number(value)
+    if number is None:
+        return _wrong_value(value, bounds.describe())
+    distance = bounds.distance_to(number)
+    return replace(_wrong_value(value, bounds.describe()), distance=distance) if distance else HOLDS
+
+
+def _read_number(value: Any) -> float | None:
+    """Return the number that equals `value`, or None if there is none."""
+    number = parse_like(value, 0)
+    return number if is_number(number) and are_equal(number, value) else None
+
+
+def _wrong_value(value: Any, expected: str) -> Assessment:
+    found = format_query_value(value)
+    return wrong_result(
+        FindingCode.PROPERTY_WRONG_VALUE,
+        f"found {found}, not {expected}",
+        related_values=[value],
+        found=found,
+    )
+
+
+def _assess_list(query: ServiceRequest, answer: QueryAnswer, expected: list[Any]) -> Assessment:
+    """Compare a result with a literal list. A result with one row may stand for that row."""
+    elements = None if answer.path_missing else shapes.list_elements(answer)
+    wanted, description = [unwrap_single(item) for item in expected], shapes.show_value(expected)
+    if elements and len(elements) == 1 and isinstance(elements[0], list):
+        is_row_expected = not any(isinstance(item, list) for item in wanted)
+        elements = elements[0] if is_row_expected else elements
+    if elements is not None:
+        parsed = parse_like(elements, wanted)
+        elements = parsed if answer.is_text else elements
+        if are_equal(elements, wanted) or not are_equal(parsed, parse_like(wanted, elements)):
+            if shapes.are_comparable(elements, wanted):
+                return replace(_check_equal(elements, wanted), has_shape=bool(elements))
+        else:
+            advice = shapes.suggest_conversion(query, wants_list=True)
+            return shapes.shape_error(query, answer, description, advice=advice)
+    if_missing = _check_equal(None, expected) if answer.path_missing else None
+    return shapes.shape_error(
+        query, answer, description, examples=wanted, wants_list=True, if_shape_known=if_missing
+    )
+
+
+def _assess_emptiness(query: ServiceRequest, answer: QueryAnswer, expect: Emptiness) -> Assessment:
+    value, wants_empty = answer.value, expect is Emptiness.EMPTY
+    description = "an empty list" if wants_empty else "a list that is not empty"
+    is_zero_text = answer.is_text and value in ("0", "false") and query.kind != RequestKind.REDIS
+    if answer.path_missing:
+        if_known = None if wants_empty else _check_emptiness(_NOTHING, expect)
+    elif isinstance(value, (int, float)) or is_zero_text:
+        number = "0" if wants_empty else "{min: 1}"
+        is_boolean = isinstance(value, bool) or value == "false"
+        fixed = str(not wants_empty).lower() if is_boolean else number
+        return shapes.shape_error(query, answer, description, advice=f"write `expect: {fixed}`")
+    elif isinstance(value, dict) and value and not answer.is_text:
+        if_known = _check_emptiness(answer, expect) if wants_empty else None
+    else:
+        return _check_emptiness(answer, expect)
+    has_list = shapes.find_matching_path(value, (), wants_list=True) or answer.path_missing
+    advice = "" if has_list else "select a member with `value_path`, and expect its value"
+    return shapes.shape_error(
+        query, answer, description, wants_list=True, advice=advice, if_shape_known=if_known
+    )
+
+
+def _check_emptiness(answer: QueryAnswer, expect: Emptiness) -> Assessment:
+    rows = shapes.list_elements(answer)
+    rows = [answer.value] if rows is None else rows
+    if bool(rows) == (expect is Emptiness.NOT_EMPTY):
+        return replace(HOLDS, has_shape=True)
+    if not rows:
+        return wrong_result(FindingCode.PROPERTY_EMPTY, "nothing was found")
+    return wrong_result(
+        FindingCode.PROPERTY_NOT_EMPTY,
+        f"found {format_sample(rows)}",
+        related_values=[cell for row in rows for cell in (row if isinstance(row, list) else [row])],
+        distance=len(answer.value) if isinstance(answer.value, dict) else len(rows),
+    )
+
+
+def _assess_count(
+    prop: QueryProperty, answer: QueryAnswer, states: OperationStates, baseline: QueryAnswer | None
+) -> Assessment:
+    initial = unwrap_single(baseline.value) if baseline else None
+    initial = _read_number(0 if is_empty(initial) else parse_like(initial, 0)) if baseline else None
+
+    def check(value: Any) -> Assessment:
+        count = 0 if is_empty(value) else _read_number(value)
+        if count is None:
+            message = f"found {format_query_value(value)}, which is not a count"
+            return wrong_result(FindingCode.PROPERTY_WRONG_COUNT, message)
+        return counting.assess_count(prop, states, count, initial)
+
+    example = len(states.acknowledged) + (initial or 0)
+    return _assess_single(prop.query, answer, example, f"a count such as {example}", check)
+
+
+def _assess_contains_each(
+    prop: QueryProperty, answer: QueryAnswer, states: OperationStates, baseline: QueryAnswer | None
+) -> Assessment:
+    sent = select_field([*states.acknowledged, *states.open], prop.counted_field)
+    such_as = f" such as {shapes.show_value(sent[0])}" if sent else ""
+    # Text is read as the type of the operations' values, unless some of these are strings.
+    example = sent[0] if sent and not any(isinstance(value, str) for value in sent) else None
+
+    def shape_error(if_shape_known: Assessment | None = None, advice: str = "") -> Assessment:
+        return shapes.shape_error(
+            prop.query,
+            answer,
+            f"a list of values{such_as}",
+            examples=sent,
+            wants_list=True,
+            advice=advice,
+            if_shape_known=if_shape_known,
+        )
+
+    def read_elements(source: QueryAnswer | None, *, as_text: bool = False) -> list[Any] | None:
+        elements = shapes.list_elements(source) if source else None
+        if source and elements and (source.is_text or as_text):
+            return [parse_like(element, example) for element in elements]
+        return elements
+
+    elements, initial = read_elements(answer), read_elements(baseline)
+    if answer.path_missing:
+        return shape_error(counting.assess_elements(prop, states, [], initial))
+    if elements is None:
+        return shape_error()
+    initial_keys = set(map(equality_key, initial or ()))
+    added = [element for element in elements if equality_key(element) not in initial_keys]
+    if not shapes.are_comparable(added, sent):
+        return shape_error()
+    assessment = counting.assess_elements(prop, states, elements, initial)
+    if assessment.status is not AssessmentStatus.HOLDS and added:
+        as_numbers = counting.assess_elements(
+            prop,
+            _parse_field(states, prop.counted_field, added[0]),
+            read_elements(answer, as_text=True) or [],
+            read_elements(baseline, as_text=True),
+        )
+        if as_numbers.status is AssessmentStatus.HOLDS:
+            return shape_error(advice=shapes.suggest_conversion(prop.query, wants_list=True))
+    return replace(assessment, has_shape=bool(added))
+
+
+def _parse_field(states: OperationStates, field: str, example: Any) -> OperationStates:
+    """Return the operations with the text in `field` read as the type of `example`."""
+    groups = (states.acknowledged, states.open, states.rejected, states.succeeded)
+    return OperationStates(
+        *([{field: parse_like(op.get(field), example)} for op in group] for group in groups)
+    )
+
+
+def _assess_lookups(prop: QueryProperty, lookups: tuple[QueryLookup, ...]) -> Assessment:
+    """Combine the lookups of an evaluation: losses, wrong results, shape errors, then failures."""
+    assessments = [_assess_lookup(prop, lookup) for lookup in lookups]
+    has_shape = any(assessment.has_shape for assessment in assessments)
+    problems = [
+        (lookup, resolved)
+        for lookup, assessment in zip(lookups, assessments, strict=True)
+        if (resolved := assessment.resolve(is_shape_known=has_shape)).code
+    ]
+    combined = HOLDS
+    if lost := [i for i, found in problems if found.code is FindingCode.PROPERTY_ITEMS_MISSING]:
+        combined = _describe_lost_lookups(prop, lost, len(lookups))
+    elif wrong := [pair for pair in problems if pair[1].status is AssessmentStatus.WRONG]:
+        combined = _describe_wrong_lookups(prop, wrong, len(lookups))
+    elif problems:
+        _, first = min(problems, key=lambda pair: pair[1].status is AssessmentStatus.FAILED)
+        combined = replace(first, if_shape_known=None)
+    return replace(combined, distance=len(problems), compared=len(lookups), has_shape=has_shape)
+
+
+def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
+    answer, expect = lookup.answer, prop.expect
+    if answer.error is not None:
+        return failed_query(answer.error)
+    reference = FIELD_REFERENCE.fullmatch(expect) if isinstance(expect, str) else None
+    if reference:
+        expect = ExpectEqual(equals=lookup.fields.get(reference[2]))
+    record = answer.value if isinstance(answer.value, dict) and not answer.path_missing else None
+    if isinstance(expect, Emptiness) and record:
+        if not shapes.is_empty_wrapper(record, [*lookup.fields.values()]):
+            return _check_emptiness(answer, expect)
+        return replace(_assess_emptiness(prop.query, answer, expect), if_shape_known=None)
+    assessment = _assess_answer(prop.query, answer, expect)
+    if assessment.status is AssessmentStatus.WRONG and is_empty(answer.value):
+        return wrong_result(FindingCode.PROPERTY_ITEMS_MISSING, "not found")
+    return assessment
+
+
+def _describe_lost_lookups(prop: QueryProperty, lost: list[QueryLookup], total: int) -> Assessment:
+    keys = [[lookup.fields.get(name) for name in prop.lookup_fields] for lookup in lost]
+    fraction = f"{len(lost):,} of {total:,}"
+    return wrong_result(
+        FindingCode.PROPERTY_ITEMS_MISSING,
+        f"{fraction} not found: {format_sample(keys)}",
+        related_values=[value for key in keys for value in key],
+        label="missing",
+        missing_count=len(lost),
+        summary=f"{fraction} acknowledged {pluralize_name(prop.for_each)} lost",
+    )
+
+
+def _describe_wrong_lookups(
+    prop: QueryProperty, wrong: list[tuple[QueryLookup, Assessment]], total: int
+) -> Assessment:
+    (lookup, first), fraction = wrong[0], f"{len(wrong):,} of {total:,}"
+    suffix = f" ({fraction} in all)" if len(wrong) > 1 else ""
+    return replace(
+        first,
+        message=f"{prop.for_each} {format_query_value(lookup.fields)}: {first.message}{suffix}",
+        related_values=[value for lookup, _ in wrong for value in lookup.fields.values()],
+        label="unexpected result",
+        summary=f"{fraction} acknowledged {pluralize_name(prop.for_each)} violated the property",
+    )

@@ -1,0 +1,177 @@
+"""Decide whether a result can be compared with an expectation, and suggest a path if it cannot."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from weaklink.harness.base.errors import truncate_middle
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.requests import RequestKind, ServiceRequest
+from weaklink.harness.properties.assessment import Assessment, undecided
+from weaklink.harness.properties.evaluations import QueryAnswer
+from weaklink.harness.properties.values import (
+    equality_key,
+    is_empty,
+    is_number,
+    parse_numeral,
+    unwrap_single,
+)
+
+_MAX_SEARCH_DEPTH = 5
+_MAX_SEARCHED_KEYS = 50  # Of each object.
+_MAX_SHOWN_CHARS = 60
+
+
+def list_elements(answer: QueryAnswer) -> list[Any] | None:
+    """Return the elements, one-column rows or lines of a result, or None if it is not a list."""
+    value = answer.value
+    if is_empty(value):
+        return []
+    if isinstance(value, list):
+        return [unwrap_single(element) for element in value]
+    if isinstance(value, str) and answer.is_text:
+        return [line.strip() for line in value.splitlines() if line.strip()]
+    return None
+
+
+def are_comparable(found: Sequence[Any], expected: Sequence[Any]) -> bool:
+    """Return whether any found value has the type of an expected one, or if either list is empty.
+
+    >>> are_comparable(["7"], [1]), are_comparable(["ord-7"], [1]), are_comparable([{}], [1])
+    (True, False, False)
+    """
+    found_types, expected_types = (
+        {name for value in values for name in _list_types(value)} for values in (found, expected)
+    )
+    return not found_types or not expected_types or not found_types.isdisjoint(expected_types)
+
+
+def _list_types(value: Any) -> tuple[str, ...]:
+    if value is None:
+        return ()
+    if isinstance(value, str):
+        return ("str",) if parse_numeral(value) is None else ("str", "number")
+    return ("number" if is_number(value) else type(value).__name__,)
+
+
+def is_empty_wrapper(record: dict[str, Any], sent_values: Sequence[Any]) -> bool:
+    """Return whether the object that a lookup returned may mean "no match" instead of a record.
+
+    >>> is_empty_wrapper({"items": []}, [7]), is_empty_wrapper({"id": 7, "tags": []}, [7])
+    (True, False)
+    """
+    sent = set(map(equality_key, sent_values))
+    if any(equality_key(unwrap_single(value)) in sent for _, value in _walk_paths(record, "")):
+        return False
+    return [] in record.values() or not any(record.values())
+
+
+def shape_error(
+    query: ServiceRequest,
+    answer: QueryAnswer,
+    expected: str,
+    *,
+    examples: Sequence[Any] = (),
+    wants_list: bool = False,
+    advice: str = "",
+    if_shape_known: Assessment | None = None,
+) -> Assessment:
+    """Return the assessment of a result that cannot be compared with the expectation.
+
+    Args:
+        query: The query that returned the result.
+        answer: The result.
+        expected: A description of the expected result, such as "a number".
+        examples: Expected values, for which the result is searched.
+        wants_list: Whether a list is expected.
+        advice: What to change. By default, a path is suggested.
+        if_shape_known: The assessment if another evaluation has the expected shape.
+    """
+    value = answer.value
+    if answer.path_missing:
+        problem = f"`value_path: {query.value_path}` selects nothing from {show_value(value)}"
+    elif isinstance(value, list) and len(value) > 1:
+        problem = f"the query returned {len(value):,} elements such as {show_value(value[0])}"
+    else:
+        problem = f"the query returned {show_value(unwrap_single(value))}"
+    advice = advice or _suggest_fix(query, answer, examples, wants_list=wants_list)
+    return undecided(
+        FindingCode.PROPERTY_SHAPE_MISMATCH,
+        f"{problem}, but the plan expects {expected}; {advice}",
+        if_shape_known=if_shape_known,
+    )
+
+
+def suggest_conversion(query: ServiceRequest, *, wants_list: bool = False) -> str:
+    """Return the advice for a result that is right only if its strings are read as numbers."""
+    path = query.value_path or "@"
+    fixed = f"map(&to_number(@), {path})" if wants_list else f"to_number({path})"
+    return f"write the same type on both sides, or convert the result with `value_path: {fixed}`"
+
+
+def show_value(value: Any) -> str:
+    """Format a value as short JSON, which shows its type."""
+    return truncate_middle(json.dumps(value, ensure_ascii=False, default=str), _MAX_SHOWN_CHARS)
+
+
+def _suggest_fix(
+    query: ServiceRequest, answer: QueryAnswer, examples: Sequence[Any], *, wants_list: bool
+) -> str:
+    if query.kind is RequestKind.SQL and not query.value_path:
+        return "select a single column" if wants_list else "select one row and column of that type"
+    prefix = "" if answer.path_missing else query.value_path.removesuffix("[*]")
+    path = find_matching_path(answer.value, examples, prefix, wants_list=wants_list)
+    if path is None or path == query.value_path:
+        return "change `expect`, or select the value with `value_path`"
+    return f"try `value_path: {path!r}`"
+
+
+def find_matching_path(
+    document: Any, examples: Sequence[Any], prefix: str = "", *, wants_list: bool
+) -> str | None:
+    """Return the path in `document` whose value best resembles the expected `examples`.
+
+    >>> find_matching_path({"items": [{"n": 1, "id": 7}]}, [7, 8], wants_list=True)
+    'items[*].id'
+    >>> find_matching_path({"state": "ok", "total": 99}, [100], wants_list=False)
+    'total'
+    """
+    wanted, best, best_matches = set(map(equality_key, examples)), None, -1
+    for path, value in _walk_paths(document, prefix):
+        is_list = isinstance(value, list)
+        if is_list and not wants_list and len(value) == 1 and path.count("[*]") == 1:
+            path, value, is_list = path.replace("[*]", "[0]"), value[0], False
+        values = value if is_list else [value]
+        if path != prefix and is_list == wants_list and are_comparable(values, examples):
+            matches = len(wanted.intersection(map(equality_key, values)))
+            if matches > best_matches and (matches or not path.startswith("keys(")):
+                best, best_matches = path, matches
+    return best
+
+
+def _walk_paths(value: Any, path: str, depth: int = 0) -> Iterator[tuple[str, Any]]:
+    """Yield JMESPath expressions that begin with `path`, each with the value that it selects."""
+    yield path, value
+    if depth == _MAX_SEARCH_DEPTH:
+        return
+    if isinstance(value, dict):
+        for name in [*value][:_MAX_SEARCHED_KEYS]:
+            yield from _walk_paths(value[name], _append_key(path, name), depth + 1)
+        yield f"keys({path or '@'})", [*value]
+    elif isinstance(value, list) and value:
+        projection = path if "[*]" in path else f"{path}[*]"
+        if isinstance(value[0], dict):
+            for name in [*value[0]][:_MAX_SEARCHED_KEYS]:
+                column = [item[name] for item in value if isinstance(item, dict) and name in item]
+                yield from _walk_paths(column, _append_key(projection, name), depth + 1)
+        elif isinstance(value[0], list):
+            for index in range(min(len(value[0]), _MAX_SEARCHED_KEYS)):
+                column = [row[index] for row in value if isinstance(row, list) and index < len(row)]
+                yield f"{projection}[{index}]", column
+
+
+def _append_key(path: str, name: str) -> str:
+    key = name if name.isidentifier() and name.isascii() else json.dumps(name)
+    return f"{path}.{key}" if path else key

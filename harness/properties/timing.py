@@ -1,0 +1,216 @@
+"""Turn a series of evaluations into the verdict of an `always` or `eventually` property.
+
+A judge receives the evaluations in order, and says which of them the history needs. Given only
+those, another judge reaches the same conclusion.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from math import inf
+
+from msgspec import Struct
+
+from weaklink.harness.base.durations import SECOND, Nanos, format_duration
+from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.properties import PropertyKind, QueryProperty
+from weaklink.harness.properties.assessment import (
+    Assessment,
+    AssessmentStatus,
+    failed_query,
+    undecided,
+)
+from weaklink.harness.properties.evaluations import Evaluation, EvaluationPhase
+
+MAX_WITHIN_FACTOR = 20  # Progress extends the wait to at most this multiple of `within`.
+MIN_POLL_INTERVAL = SECOND // 2
+# The interval grows to this fraction of the elapsed time, and of the settling period. In
+# simulation, waiting is free and only the queries take real time.
+_BACKOFF_DIVISOR = 5
+_RECORDED_PROBLEMS = 4  # Of each kind. After these, the intervals between records double.
+
+
+def max_polling_time(prop: QueryProperty) -> Nanos:
+    """Return about how long a property can be polled after the workload."""
+    if prop.kind is PropertyKind.ALWAYS:
+        return prop.within
+    return 2 * (MAX_WITHIN_FACTOR * prop.within + prop.settle)  # The limit restarts once.
+
+
+class PropertyConclusion(Struct, frozen=True):
+    """The assessment that gives a property its verdict, and the evaluation that it is about."""
+
+    assessment: Assessment
+    evaluation: Evaluation | None = None
+
+
+class PropertyJudge:
+    """The state that both kinds of property keep.
+
+    Attributes:
+        evaluated: The number of evaluations that returned a result.
+        failed: The number of evaluations that did not.
+        compared: The highest number of operations that an evaluation compared.
+    """
+
+    def __init__(self, prop: QueryProperty) -> None:
+        self.evaluated = self.failed = self.compared = 0
+        self._property = prop
+        self._is_shape_known = False
+        self._last: PropertyConclusion | None = None
+
+    def add(self, evaluation: Evaluation, assessment: Assessment) -> bool:
+        """Consider the next evaluation, and return whether the history needs it."""
+        is_needed = (
+            self._last is None
+            or (assessment.has_shape and not self._is_shape_known)
+            or (assessment.compared > 0 and not self.compared)
+        )
+        has_failed = assessment.status is AssessmentStatus.FAILED
+        self.evaluated = max(self.evaluated + (not has_failed), evaluation.evaluated)
+        self.failed = max(self.failed + has_failed, evaluation.failed)
+        self.compared = max(self.compared, assessment.compared)
+        self._is_shape_known |= assessment.has_shape
+        self._last = PropertyConclusion(assessment, evaluation)
+        return self._advance(evaluation, assessment) or is_needed
+
+    def conclude(self) -> PropertyConclusion:
+        """Return the conclusion, given that no more evaluations follow."""
+        raise NotImplementedError
+
+    def _advance(self, evaluation: Evaluation, assessment: Assessment) -> bool:
+        """Update the state, and return whether the evaluation can affect the conclusion."""
+        raise NotImplementedError
+
+    def _conclude_incomplete(self) -> PropertyConclusion:
+        """Return the conclusion for evaluations that end without a deciding one."""
+        if self._last and self._last.assessment.status is AssessmentStatus.FAILED:
+            which = "the last query" if self.evaluated else "every query"
+            return PropertyConclusion(
+                failed_query(f"{which} failed: {self._last.assessment.message}")
+            )
+        reason = "the run ended before the last query" if self._last else "the query never ran"
+        return PropertyConclusion(undecided(FindingCode.PROPERTY_NOT_EVALUATED, reason))
+
+
+class AlwaysJudge(PropertyJudge):
+    """Decides an `always` property: no result may be wrong, and the final query must succeed."""
+
+    def __init__(self, prop: QueryProperty) -> None:
+        super().__init__(prop)
+        self._problems: list[PropertyConclusion] = []
+        self._problem_counts = Counter[tuple[FindingCode | None, FindingCode | None]]()
+
+    def _advance(self, evaluation: Evaluation, assessment: Assessment) -> bool:
+        if assessment.status in (AssessmentStatus.HOLDS, AssessmentStatus.FAILED):
+            return False
+        # One record is not enough: an operation that was in progress may later capture a value
+        # that explains the result.
+        kind = assessment.code, assessment.resolve(is_shape_known=True).code
+        self._problem_counts[kind] += 1
+        count = self._problem_counts[kind]
+        is_needed = count <= _RECORDED_PROBLEMS or count.bit_count() == 1
+        if is_needed:
+            self._problems.append(PropertyConclusion(assessment, evaluation))
+        return is_needed
+
+    def conclude(self) -> PropertyConclusion:
+        """Return the first wrong result, or else an undecided one, or else the final one."""
+        for status in (AssessmentStatus.WRONG, AssessmentStatus.UNDECIDED):
+            for problem in self._problems:
+                assessment = problem.assessment.resolve(is_shape_known=self._is_shape_known)
+                if assessment.status is status:
+                    return PropertyConclusion(assessment, problem.evaluation)
+        last = self._last
+        if last and last.evaluation and last.evaluation.phase is not EvaluationPhase.POLL:
+            assessment = last.assessment.resolve(is_shape_known=self._is_shape_known)
+            if assessment.status is AssessmentStatus.HOLDS:
+                return PropertyConclusion(assessment, last.evaluation)
+        return self._conclude_incomplete()
+
+
+class EventuallyJudge(PropertyJudge):
+    """Decides an `eventually` property, and tells the poller when to query again.
+
+    Attributes:
+        conclusion: None while more evaluations are needed.
+    """
+
+    def __init__(self, prop: QueryProperty) -> None:
+        super().__init__(prop)
+        self.conclusion: PropertyConclusion | None = None
+        self._started: Nanos | None = None  # Restarts when the property first stops holding.
+        self._holding_since: Nanos | None = None
+        self._failing_since: Nanos | None = None
+        self._last_progress: Nanos | None = None
+        self._min_distance = inf
+        self._relapses = 0
+
+    def conclude(self) -> PropertyConclusion:
+        """Return the deciding evaluation, or the reason why there is none."""
+        return self.conclusion or self._conclude_incomplete()
+
+    def next_poll_delay(self, now: Nanos) -> Nanos:
+        """Return how long to wait before the next evaluation."""
+        if self._failing_since is not None:
+            interval = now - self._failing_since
+            deadline = self._failing_since + self._property.within
+        elif self._holding_since is not None:
+            interval, deadline = self._property.settle, self._holding_since + self._property.settle
+        else:
+            interval = now - (self._started or 0)
+            deadline = (self._last_progress or 0) + self._property.within
+        return max(MIN_POLL_INTERVAL, min(interval // _BACKOFF_DIVISOR, deadline - now))
+
+    def _advance(self, evaluation: Evaluation, assessment: Assessment) -> bool:
+        if self.conclusion:
+            return False
+        if self._started is None:
+            self._started = evaluation.asked
+        assessment = assessment.resolve(is_shape_known=self._is_shape_known)
+        if assessment.status is AssessmentStatus.FAILED:
+            return self._on_failure(evaluation)
+        self._failing_since = None
+        if evaluation.phase is EvaluationPhase.LEGACY:
+            self.conclusion = PropertyConclusion(assessment, evaluation)
+        elif assessment.status is AssessmentStatus.HOLDS:
+            return self._on_hold(evaluation, assessment)
+        return self.conclusion is not None or self._on_miss(evaluation, assessment)
+
+    def _on_failure(self, evaluation: Evaluation) -> bool:
+        if self._failing_since is None:
+            self._failing_since = evaluation.asked
+        elif evaluation.asked - self._failing_since >= self._property.within:
+            self.conclusion = self._conclude_incomplete()
+        return self.conclusion is not None
+
+    def _on_hold(self, evaluation: Evaluation, assessment: Assessment) -> bool:
+        is_first = self._holding_since is None
+        if self._holding_since is None:
+            self._holding_since = evaluation.returned
+        if max(0, evaluation.asked - self._holding_since) >= self._property.settle:
+            self.conclusion = PropertyConclusion(assessment, evaluation)
+        return is_first or self.conclusion is not None
+
+    def _on_miss(self, evaluation: Evaluation, assessment: Assessment) -> bool:
+        is_relapse, self._holding_since = self._holding_since is not None, None
+        self._relapses += is_relapse
+        if is_relapse and self._relapses == 1:
+            self._started = evaluation.asked
+        is_progress = is_relapse or assessment.distance < self._min_distance
+        if is_progress or self._last_progress is None:
+            is_progress = True
+            self._last_progress, self._min_distance = evaluation.returned, assessment.distance
+        elif evaluation.asked - self._last_progress >= self._property.within:
+            self.conclusion = PropertyConclusion(assessment, evaluation)
+            return True
+        waited = evaluation.asked - (self._started or 0)
+        if waited and waited >= MAX_WITHIN_FACTOR * self._property.within:
+            if assessment.status is AssessmentStatus.WRONG and self._relapses < 2:
+                message = (
+                    f"the result was still improving after {format_duration(waited)}: "
+                    f"{assessment.message}; increase `within`, or lower `rate`"
+                )
+                assessment = undecided(FindingCode.PROPERTY_STILL_CONVERGING, message)
+            self.conclusion = PropertyConclusion(assessment, evaluation)
+        return is_progress or self.conclusion is not None
