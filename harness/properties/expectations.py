@@ -339,7 +339,8 @@ def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
             return _check_emptiness(answer, expect)
         return replace(_assess_emptiness(prop.query, answer, expect), if_shape_known=None)
     assessment = _assess_answer(prop.query, answer, expect)
-    if assessment.status is AssessmentStatus.WRONG and is_empty(answer.value):
+    is_absent = answer.not_found or answer.value == [] or (answer.is_text and answer.value is None)
+    if assessment.status is AssessmentStatus.WRONG and is_absent:
         return wrong_result(FindingCode.PROPERTY_ITEMS_MISSING, "not found")
     return assessment
 

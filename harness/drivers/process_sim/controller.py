@@ -19,6 +19,7 @@ from weaklink.harness.base.errors import WeaklinkError
 from weaklink.harness.base.log import COMMAND_LOGGER, redacting
 from weaklink.harness.contracts.driver import DriverCommand, DriverStatus
 from weaklink.harness.contracts.driver_kind import DriverMode
+from weaklink.harness.contracts.properties import QueryProperty, parse_properties
 from weaklink.harness.drivers.live.driver import LiveDriver
 from weaklink.harness.drivers.live.hosts.simulated import call_simulator
 from weaklink.harness.drivers.process_sim.controller_protocol import (
@@ -78,9 +79,11 @@ def main() -> None:
     redactor: Callable[[str], str] = str
     if isinstance(setup, Plan):
         redactor = SecretRedactor(setup).redact
-        setup = build.assemble_test(
-            replace(setup, driver=DriverMode.LIVE, hosts="local")
-        ).driver_config.with_hook(hook)
+        # The properties keep the settling period of a simulation.
+        properties = parse_properties(setup.properties, None, is_simulated=True)
+        test = build.assemble_test(replace(setup, driver=DriverMode.LIVE, hosts="local"))
+        queries = [prop for prop in properties if isinstance(prop, QueryProperty)]
+        setup = replace(test.driver_config.with_hook(hook), properties=queries)
     setup = replace(setup, hosts="simulated", directory=folder)
 
     def on_status(status: DriverStatus) -> None:

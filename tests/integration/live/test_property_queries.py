@@ -1,20 +1,29 @@
-"""Tests of the polling schedule of property queries."""
+"""Tests of the polling of properties in virtual time, with the verdict on what is recorded."""
 
 from __future__ import annotations
 
 import asyncio
 import selectors
+from collections.abc import Callable
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, NamedTuple
 
 import pytest
+from msgspec.structs import replace
 
+from weaklink.checker.base.budget import default_budget
+from weaklink.checker.run.properties import QueryPropertyChecker
 from weaklink.harness.base.durations import SECOND
-from weaklink.harness.contracts.properties import PropertyKind, QueryProperty
+from weaklink.harness.contracts.checker import CheckResult
+from weaklink.harness.contracts.properties import QueryProperty, parse_properties
 from weaklink.harness.contracts.requests import QueryResult, ServiceRequest
 from weaklink.harness.drivers.live import clocks_and_timers
 from weaklink.harness.drivers.live.property_queries import PropertyPoller
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.history import History
+from weaklink.harness.history.op import PROPERTY_F, Op, invoke, ok
+
+ERROR = ConnectionError("refused")
+Timeline = Callable[[float], Any]  # The result of a query, or its error, at a time in seconds.
 
 
 class VirtualTimeSelector(selectors.DefaultSelector):
@@ -27,34 +36,116 @@ class VirtualTimeSelector(selectors.DefaultSelector):
         return []
 
 
-@pytest.mark.parametrize("query_duration_s", [0, 3])
-def test_eventually_polling_backs_off_and_always_is_checked_last(
-    query_duration_s: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+class PolledRun(NamedTuple):
+    result: CheckResult  # Of the first property.
+    duration_s: float
+    queries: int
+    records: int
+
+    @property
+    def code(self) -> str:
+        return self.result.findings[0].code if self.result.findings else "valid"
+
+
+def poll(timeline: Timeline, *specs: dict[str, Any], workload_s: float = 0) -> PolledRun:
+    """Poll properties during and after a workload that begins with one acknowledged order."""
     selector, history, query_times = VirtualTimeSelector(), list[Op](), []
-    time = SimpleNamespace(monotonic_ns=lambda: round(selector.now * SECOND))
-    monkeypatch.setattr(clocks_and_timers, "time", time)
-
-    async def run_query(*_: Any) -> QueryResult:
-        query_times.append(selector.now)
-        assert len(query_times) < 30
-        await asyncio.sleep(query_duration_s)
-        return QueryResult(1)
-
-    query = ServiceRequest(get="/")
-    properties = [
-        QueryProperty("late", PropertyKind.EVENTUALLY, query, within=100 * SECOND),
-        QueryProperty("ever", PropertyKind.ALWAYS, query),
-    ]
+    entries = [{"name": str(index), **spec} for index, spec in enumerate(specs)]
+    properties = [p for p in parse_properties(entries, None) if isinstance(p, QueryProperty)]
     clock, loop = clocks_and_timers.ControllerClock(), asyncio.SelectorEventLoop(selector)
-    clock.start(0)
-    monkeypatch.setattr(loop, "time", lambda: selector.now)
-    poller = PropertyPoller(
-        properties, SimpleNamespace(run_query=run_query), {}, clock, history.append
-    )  # type: ignore[arg-type]
-    with asyncio.Runner(loop_factory=lambda: loop) as runner:
-        runner.run(poller.poll_eventually())
-    assert [op.value["promise"] for op in history] == ["late", "ever"]
-    # The deadline is measured from the first response.
-    assert round(history[0].value["asked"] / SECOND) == query_duration_s + 100
-    assert len(query_times) < 30 and not clock.stalled_time
+
+    def record(op: Op) -> None:
+        history.append(replace(op, index=len(history), time=clock.now()))
+
+    async def run_query(query: ServiceRequest, *_: Any) -> QueryResult:
+        query_times.append(selector.now)
+        result = timeline(selector.now) if query.get == "/" else 0
+        await asyncio.sleep(0.01)
+        if isinstance(result, Exception):
+            raise result
+        return QueryResult(result)
+
+    async def run_workload() -> None:
+        order = invoke("order", {"id": 1}, process=0)
+        for op in (order, ok(order, {"id": 1})):
+            record(op)
+            poller.operations.add(history[-1])
+        while selector.now < workload_s:
+            await asyncio.sleep(0.25)
+            clock.now()
+
+    system: Any = SimpleNamespace(run_query=run_query)
+    poller = PropertyPoller(properties, system, {}, clock, record)
+    with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=lambda: loop) as runner:
+        time = SimpleNamespace(monotonic_ns=lambda: round(selector.now * SECOND))
+        patch.setattr(clocks_and_timers, "time", time)
+        patch.setattr(loop, "time", lambda: selector.now)
+        runner.run(poller.query_baselines())
+        clock.start(0)
+        runner.run(poller.poll_during(run_workload))
+    assert not clock.stalled_time
+    result = QueryPropertyChecker(properties[0]).check(History(history), default_budget())
+    records = sum(op.f == PROPERTY_F for op in history)
+    return PolledRun(result, selector.now, len(query_times), records)
+
+
+def eventually(**query: Any) -> dict[str, Any]:
+    return {"eventually": {"get": "/", "expect": 0, "within": "5s", "settle": "30s", **query}}
+
+
+def always(**query: Any) -> dict[str, Any]:
+    return {"always": {"get": "/", "expect": 0, "within": "5s", **query}}
+
+
+@pytest.mark.parametrize(
+    ("timeline", "code"),
+    [
+        pytest.param(lambda t: 0, "valid", id="holds"),
+        pytest.param(lambda t: max(0, 60 - int(t)), "valid", id="slow progress"),
+        pytest.param(lambda t: max(3, 60 - int(t)), "property-wrong-value", id="stuck"),
+        pytest.param(lambda t: 1 + int(t) % 2, "property-wrong-value", id="oscillates"),
+        pytest.param(lambda t: 999 - int(t), "property-still-converging", id="too slow"),
+        pytest.param(lambda t: int(t > 25), "property-wrong-value", id="breaks late"),
+        pytest.param(lambda t: int(10 < t < 14), "valid", id="breaks briefly"),
+        pytest.param(lambda t: int(t % 10 > 6), "property-wrong-value", id="keeps breaking"),
+        pytest.param(lambda t: ERROR if 10 < t < 14 else 0, "valid", id="fails briefly"),
+        pytest.param(lambda t: ERROR if t > 10 else 0, "property-query-failed", id="fails late"),
+        pytest.param(lambda t: ERROR if 4 < t < 7 else 1, "property-wrong-value", id="flaky"),
+        pytest.param(lambda t: {"n": 0}, "property-shape-mismatch", id="wrong shape"),
+    ],
+)
+def test_verdict_of_eventually(timeline: Timeline, code: str) -> None:
+    assert poll(timeline, eventually()).code == code
+
+
+@pytest.mark.parametrize(
+    ("timeline", "code"),
+    [
+        pytest.param(lambda t: 0, "valid", id="holds"),
+        pytest.param(lambda t: int(3 < t < 5), "property-wrong-value", id="during the workload"),
+        pytest.param(lambda t: int(20 < t < 22), "property-wrong-value", id="while settling"),
+        pytest.param(lambda t: ERROR if t > 3 else 0, "property-query-failed", id="fails late"),
+        pytest.param(lambda t: ERROR if 3 < t < 43 else 0, "valid", id="final query is retried"),
+        pytest.param(lambda t: "NaN" if t < 2 else 0, "property-wrong-value", id="shape is known"),
+    ],
+)
+def test_verdict_of_always(timeline: Timeline, code: str) -> None:
+    assert poll(timeline, always(), eventually(get="/other"), workload_s=10).code == code
+
+
+def test_polling_backs_off_and_ends_at_the_deadline() -> None:
+    run = poll(lambda t: 1, eventually(within="100s"))
+    assert 100 <= run.duration_s < 101 and run.records == 2 and run.queries < 30
+
+
+@pytest.mark.parametrize("result", [0, 1, ERROR])
+def test_long_run_records_few_evaluations_but_counts_all(result: Any) -> None:
+    run = poll(lambda t: result, always(), workload_s=600)
+    assert run.records < 15
+    assert run.result.data["evaluated"] + run.result.data["failed_queries"] == run.queries > 500
+
+
+def test_baseline_is_subtracted() -> None:
+    run = poll(lambda t: [7, 1] if t else [7], eventually(expect={"contains_each": "{order.id}"}))
+    assert run.code == "valid"
+    assert (run.result.data["compared"], run.result.data["settle_ns"]) == (1, 30 * SECOND)

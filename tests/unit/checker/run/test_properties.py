@@ -9,12 +9,14 @@ from msgspec.structs import replace
 from weaklink.checker.base.budget import default_budget
 from weaklink.checker.run.properties import FunctionPropertyChecker, QueryPropertyChecker
 from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.exit_codes import EXIT_ERROR
 from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.op_templates import parse_custom_operations
 from weaklink.harness.contracts.properties import QueryProperty, parse_properties
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import PROPERTY_F, Op, fail, info, invoke, observation, ok
 from weaklink.harness.report.plots.anomaly import compute_time_window
+from weaklink.harness.store.run_result import compare_with_expected
 
 OPERATIONS = parse_custom_operations(
     {"operations": {"order": {"post": "/", "json": {"id": "{unique}"}}}}
@@ -99,13 +101,15 @@ def test_order_pending_at_query_time_may_be_absent() -> None:
     assert check_property(ALWAYS_PROPERTY, *orders, query_result(9, [[1]])).verdict == "invalid"
 
 
-def test_failed_query_is_ignored_unless_all_queries_failed() -> None:
+def test_failed_query_is_ignored_unless_it_is_the_last() -> None:
     orders = order_ops(0, 1, 1, ok)
     failed_query = query_result(4, None, error="connection refused")
     assert (
         check_property(ALWAYS_PROPERTY, *orders, failed_query, query_result(6, [[1]])).verdict
         == "valid"
     )
+    result = check_property(ALWAYS_PROPERTY, *orders, query_result(3, [[1]]), failed_query)
+    assert result.verdict == "unknown" and result.has_code("property-query-failed")
     result = check_property(ALWAYS_PROPERTY, *orders, failed_query)
     assert result.verdict == "unknown" and "every query failed: connection" in result.message
     assert check_property(ALWAYS_PROPERTY, *orders).message == "the query never ran"
@@ -141,3 +145,33 @@ def test_all_missing_orders_are_marked() -> None:
     assert len(anomaly.similar_ops) == 1 and {anomaly.violating_op, *anomaly.similar_ops} == {
         *anomaly.counterexample
     }
+
+
+def test_property_without_an_acknowledged_operation_is_unknown() -> None:
+    result = check_property(EVENTUALLY_PROPERTY, *order_ops(0, 1, 1, fail), query_result(9, []))
+    assert result.verdict == "unknown" and result.has_code("property-nothing-compared")
+
+
+def test_operation_without_the_field_prevents_a_pass() -> None:
+    invocation = invoke("order", {}, process=1, time=SECOND)
+    lacking = [invocation, replace(ok(invocation, {}), time=2 * SECOND)]
+    some = check_property(
+        EVENTUALLY_PROPERTY, *order_ops(0, 1, 1, ok), *lacking, query_result(9, [1, 2])
+    )
+    assert some.verdict == "unknown" and some.has_code("missing-field")
+    every = check_property(EVENTUALLY_PROPERTY, *lacking, query_result(9, [2]))
+    assert every.has_code("property-shape-mismatch")
+
+
+def test_shape_error_gives_the_status_error() -> None:
+    orders = order_ops(0, 1, 1, ok)
+    result = check_property(EVENTUALLY_PROPERTY, *orders, query_result(9, [[1, "paid"]]))
+    assert compare_with_expected("p", result, {"p": "invalid"}).exit_code == EXIT_ERROR
+
+
+def test_lookups_of_an_earlier_release_are_checked() -> None:
+    query = {"get": "/{order.id}", "expect": "{order.id}"}
+    spec, orders = {"name": "each order is there", "eventually": query}, order_ops(0, 1, 1, ok)
+    assert check_property(spec, *orders, query_result(9, [[{"id": 1}, 1]])).verdict == "valid"
+    result = check_property(spec, *orders, query_result(9, [[{"id": 1}, None]]))
+    assert result.findings[0].identity == {"found": "nothing"}

@@ -1,120 +1,71 @@
-"""Tests for checking a plan's properties against query responses and acknowledged operations."""
+"""Tests for parsing and validating a plan's properties."""
 
 from __future__ import annotations
 
-import re
 from typing import Any
 
 import pytest
-import yaml
 
 from tests.support.builders.programs import option_errors
-from tests.support.paths import ROOT
+from weaklink.harness.base.durations import SECOND
 from weaklink.harness.contracts.op_templates import parse_custom_operations
-from weaklink.harness.contracts.properties import AcknowledgedOps, QueryProperty, parse_properties
+from weaklink.harness.contracts.properties import QueryProperty, parse_properties
 
 OP_TEMPLATES = parse_custom_operations(
     {"operations": {"order": {"post": "/", "json": {"id": "{unique}", "item": "{1..5}"}}}}
 )
 
 
-def recorded_orders() -> AcknowledgedOps:
-    """Return orders of which 1 and 2 are acknowledged, 3 is indeterminate and 4 failed."""
-    orders = AcknowledgedOps()
-    for number in (1, 2, 3, 4):
-        orders.record("order", number, {"id": number, "item": 5}, is_acknowledged=number < 3)
-    orders.discard("order", 4)
-    return orders
-
-
-def make_property(**query: Any) -> QueryProperty:
-    (prop,) = parse_properties(
-        [{"name": "it holds", "eventually": {"sql": "select", **query}}], OP_TEMPLATES
-    )
+def parse_query(*, is_simulated: bool = False, **query: Any) -> QueryProperty:
+    entries = [{"name": "it holds", "eventually": query}]
+    (prop,) = parse_properties(entries, OP_TEMPLATES, is_simulated=is_simulated)
     assert isinstance(prop, QueryProperty)
     return prop
 
 
+def test_query_with_placeholders_runs_once_per_operation() -> None:
+    prop = parse_query(get="/orders/{order.id}", value_path="item", expect="{order.item}")
+    assert (prop.for_each, prop.query.get) == ("order", "/orders/{id}")
+    assert prop.required_fields == ("id", "item")
+
+
+def test_default_settling_period_depends_on_the_driver() -> None:
+    assert parse_query(get="/", expect=1).settle == 2 * SECOND
+    assert parse_query(get="/", expect=1, is_simulated=True).settle == 30 * SECOND
+    assert parse_query(get="/", expect=1, settle="0s", is_simulated=True).settle == 0
+
+
 @pytest.mark.parametrize(
-    ("query", "satisfying", "violating"),
+    "statement",
     [
-        ({"expect": "empty"}, [[], None, ""], [[[17]], "x"]),
-        ({"expect": "not_empty"}, [[[17]]], [[], None]),
-        ({"expect": {"equals": "empty"}}, ["empty"], [[], None]),
-        ({"expect": {"equals": {"min": 1}}}, [{"min": 1}], [1, 2]),
-        ({"expect": None}, [None, [[None]]], [0, []]),
-        ({"expect": 5}, [5, "5", [[5]]], [6, [], [[5], [5]]]),
-        ({"expect": {"min": 0}}, [0, [[3]]], [-1, None, "many"]),
-        ({"expect": {"min": 1, "max": 2}}, [1, 2], [0, 3]),
-        (
-            {"expect": {"contains_each": "{order.id}"}},
-            [[[1], [2]], [[2], [1], [3]], ["1", "2"], [1, 2, 99]],
-            [[[1]], [], [1, 2, 2], [1, 2, 3, 3]],
-        ),
-        (
-            {"expect": {"contains_each": "{order.id}"}, "occurs": "at_least_once"},
-            [[1, 1, 2]],
-            [[1, 1]],
-        ),
-        (
-            {"expect": {"contains_each": "{order.id}"}, "occurs": "at_most_once"},
-            [[], [1, 3]],
-            [[3, 3]],
-        ),
-        ({"expect": "{order.count}"}, [2, 3, [["3"]]], [1, 4, []]),
+        "SELECT COUNT(*) FROM t",
+        "select coalesce(sum(n), 0) from t where note = 'group by'",
+        "select count(*) from (select id from t group by id having count(*) > 1) twice",
+        "with d as (select id from t group by id) select count(*) from d",
+        "select exists (select 1 from t)",
+        "select extract(epoch from max(at)) from t",
     ],
 )
-def test_response_satisfies_or_violates_a_property(
-    query: Any, satisfying: Any, violating: Any
-) -> None:
-    prop = make_property(**query)
-    assert [
-        response for response in satisfying if prop.find_violation(response, recorded_orders())
-    ] == []
-    assert [
-        response for response in violating if not prop.find_violation(response, recorded_orders())
-    ] == []
+@pytest.mark.parametrize("expect", ["empty", "not_empty"])
+def test_emptiness_of_a_single_aggregate_is_rejected(statement: str, expect: str) -> None:
+    errors = option_errors(lambda: parse_query(sql=statement, expect=expect))
+    assert errors == [("0.eventually.expect", "conflict")]
 
 
-def test_query_with_placeholders_runs_once_per_operation() -> None:
-    config = {"get": "/orders/{order.id}", "value_path": "item", "expect": "{order.item}"}
-    (prop,) = parse_properties([{"name": "orders can be seen", "eventually": config}], OP_TEMPLATES)
-    assert isinstance(prop, QueryProperty)
-    assert prop.for_each == "order" and prop.query.get == "/orders/{id}"
-    assert (
-        prop.find_violation(
-            [[{"id": 1, "item": 5}, 5], [{"id": 2, "item": 5}, 5]], recorded_orders()
-        )
-        is None
-    )
-    violation = prop.find_violation(
-        [[{"id": 1, "item": 5}, 5], [{"id": 2, "item": 5}, None]], recorded_orders()
-    )
-    assert (
-        violation and "found nothing, not 5" in violation.message and 2 in violation.related_values
-    )
-
-
-MUTATION_DOCS = (ROOT / "docs/reference/mutation-testing.md").read_text()
-DOCUMENTED_MUTATIONS = re.findall(
-    r"^\| `(expect: .+?)` \| (\w+) \| (\w+) \|$", MUTATION_DOCS, re.MULTILINE
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "select id, count(*) from t group by id",
+        "select max(n) from t having max(n) > 3",
+        "select count(*) over () from t",
+        "select id from t where n > (select max(n) from u)",
+        "select id, (select count(*) from u) from t",
+        "select 1 where exists (select 1 from t)",
+        "select account_count from t",
+    ],
 )
-
-
-@pytest.mark.parametrize(("expectation", "dropped", "duplicated"), DOCUMENTED_MUTATIONS)
-def test_property_detects_mutations_as_documented(
-    expectation: str, dropped: str, duplicated: str
-) -> None:
-    prop, recorded = make_property(**yaml.safe_load(f"{{{expectation}}}")), AcknowledgedOps()
-    for number in (1, 2):
-        recorded.record("order", number, {"id": number}, is_acknowledged=True)
-
-    def classify(orders: list[int]) -> str:
-        response = len(orders) if "count" in expectation else orders
-        return "detected" if prop.find_violation(response, recorded) else "permitted"
-
-    assert classify([1, 2]) == "permitted"
-    assert (classify([1]), classify([1, 2, 2])) == (dropped, duplicated)
+def test_emptiness_of_other_statements_is_accepted(statement: str) -> None:
+    assert parse_query(sql=statement, expect="empty").expect == "empty"
 
 
 @pytest.mark.parametrize(
@@ -134,6 +85,8 @@ def test_property_detects_mutations_as_documented(
             "0.always.expect",
             "unknown-name",
         ),
+        ({"always": {"sql": "s", "expect": 1, "settle": "1s"}}, "0.always.settle", "conflict"),
+        ({"always": {"sql": "s", "expect": 1, "distinct": True}}, "0.always.distinct", "conflict"),
         ({"always": {"get": "/{order.id}", "expect": 1}}, "0.always.get", "conflict"),
     ],
 )
