@@ -7,14 +7,22 @@ from collections.abc import Mapping, Sequence
 from statistics import median
 from typing import Any
 
+from msgspec.structs import replace
+
 from weaklink.checker.base.op_queries import group_by
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
-from weaklink.checker.run.recovery import UNKNOWN_PLACEMENT, ClientPlacement, find_recovery_failure
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals
+from weaklink.checker.run.recovery import (
+    ALL_REQUESTS,
+    UNKNOWN_PLACEMENT,
+    ClientPlacement,
+    Disruption,
+    RecoveryAnalysis,
+)
+from weaklink.harness.analysis.fault_intervals import FaultInterval, find_fault_intervals
 from weaklink.harness.analysis.outages import FaultImpact, Outage, find_fault_impacts, find_outages
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration, parse_duration
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
-from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.checker import CheckBudget, CheckResult
+from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import History
 
 MIN_RECOVERY_TIME = 5 * SECOND  # Lower bound on the time that a system gets to recover.
@@ -27,8 +35,10 @@ class AvailabilityChecker:
         max_outage: The longest allowed time without an ok operation, as a duration such as "5s".
             None means no limit.
         recovery_time: The time after the last fault, in nanoseconds, by which every kind of
-            operation and every node that worked before must work again. None disables this check.
+            operation and every node that worked before must work again. It is at least 5 s. None
+            disables this check.
         placement: The node of each client, which is needed to check individual nodes.
+        allow_late_recovery: Whether a recovery after `recovery_time` is only a warning.
     """
 
     name = "availability"
@@ -38,12 +48,15 @@ class AvailabilityChecker:
         max_outage: str | float | None = None,
         recovery_time: Nanos | None = 0,
         placement: ClientPlacement = UNKNOWN_PLACEMENT,
+        *,
+        allow_late_recovery: bool = True,
     ) -> None:
         self._max_outage = None if max_outage is None else parse_duration(max_outage)
         self._recovery_time = (
             None if recovery_time is None else max(recovery_time, MIN_RECOVERY_TIME)
         )
         self._placement = placement
+        self._allow_late_recovery = allow_late_recovery
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Check the history, and measure its outages.
@@ -54,6 +67,8 @@ class AvailabilityChecker:
         - `recovery`: for each fault, the time from its start and from its end to the next ok
           operation (None if there was none), and for each `f` the longest outage around both.
         - `without_ok`: the median and longest outage for each kind of fault and target.
+        - `recovery_ns`: the time from the end of the last fault until the system had recovered.
+        - `evidence`, `warning`: a line for people about that time.
         """
         ok_times = sorted(call.end_time for call in history.calls if call.is_ok)
         if not ok_times:
@@ -74,9 +89,9 @@ class AvailabilityChecker:
             "recovery": [_recovery_metrics(stall, ok_times) for stall in fault_stalls],
             "without_ok": {name: _summarize_stalls(by_fault[name]) for name in sorted(by_fault)},
         }
-        if self._recovery_time is not None:
-            if violation := find_recovery_failure(history, self._placement, self._recovery_time):
-                return result_from_violations(history, [violation], data)
+        outcome = self._check_recovery(history, faults, data)
+        if isinstance(outcome, Violation):
+            return result_from_violations(history, [outcome], data)
         if self._max_outage is not None and longest.length > self._max_outage:
             length, limit_text = (
                 format_duration(longest.length),
@@ -97,7 +112,119 @@ class AvailabilityChecker:
                 "limit_ns": self._max_outage,
             }
             return result_from_violations(history, [Violation(rule, message, fields=fields)], data)
-        return CheckResult(Verdict.VALID, None, data)
+        return result_from_violations(history, [], data, outcome)
+
+    def _check_recovery(
+        self, history: History, faults: Sequence[FaultInterval], data: dict[str, Any]
+    ) -> Violation | Finding | None:
+        """Return a violation, a reason for an unknown verdict, or None. Add evidence to `data`."""
+        limit = self._recovery_time
+        if limit is None or not all(fault.ended for fault in faults):
+            reason = "the faults may stop the system" if limit is None else "a fault never ended"
+            data["evidence"] = f"not checked, because {reason}"
+            return None
+        analysis = RecoveryAnalysis(history, faults, self._placement, limit)
+        ongoing = [found for found in analysis.disruptions if not found.is_over]
+        if overdue := [found for found in ongoing if found.is_overdue]:
+            return _explain_permanent_disruption(overdue, analysis.faults_end)
+        if ongoing:
+            return _explain_undecided_disruption(ongoing[0])
+        recovery_ns = analysis.time_to_recover()
+        if not faults or recovery_ns is None:
+            data["evidence"] = (
+                "not measured, because no request followed the last fault"
+                if faults
+                else "no faults to recover from"
+            )
+            return None
+        duration = format_duration(round(recovery_ns, -8 if recovery_ns > SECOND else -6))
+        data["recovery_ns"] = recovery_ns
+        data["evidence"] = (
+            f"recovered {'at most ' * analysis.is_upper_bound()}{duration} after the last fault"
+        )
+        if not any(found.is_overdue for found in analysis.disruptions):
+            return None
+        message = f"recovered after {duration}, over the limit of {format_duration(limit)}"
+        if self._allow_late_recovery:
+            data["warning"] = f"{message}. Set `recovery_time` to the longest acceptable time"
+            return None
+        rule = ConsistencyRule(FindingCode.RECOVERED_LATE, "late recovery", f"the system {message}")
+        return Violation(
+            rule,
+            f"{message}. Increase `recovery_time` if that is acceptable",
+            fields={"time_ns": analysis.faults_end, "duration_ns": recovery_ns, "limit_ns": limit},
+        )
+
+
+def _describe_disruption(found: Disruption) -> str:
+    """Describe which requests were not served, and since when."""
+    group = found.group
+    since = f"after {format_duration(found.last_served)}" if found.last_served else "at any time"
+    if found.served:
+        requests = f"{group.f} requests".strip() + f" to {group.node}" * bool(group.node)
+        before = "" if found.baseline is None else f" ({found.baseline:.0%} before the faults)"
+        return f"only {found.served} of {found.attempts} {requests} were served {since}{before}"
+    subject = (group.f or "operation") + f" of key {group.key}" * bool(group.key)
+    if not group.node:
+        return f"no {subject} succeeded {since}"
+    outcome = f"no successful {subject}" if group.f else "no response"
+    return f"clients at {group.node} got {outcome} {since}"
+
+
+def _explain_permanent_disruption(
+    disruptions: Sequence[Disruption], faults_end: Nanos
+) -> Violation:
+    """Build the violation for the most severe of the disruptions that never ended.
+
+    `faults_end` is when the last fault ended, or 0 if there were no faults.
+    """
+    found = min(disruptions, key=lambda d: 1 if d.served else 2 if d.group.key else 0)
+    group = found.group
+    operations = group.f
+    if found.served:
+        code = FindingCode.SUCCESS_RATE_COLLAPSED
+    elif group.key:
+        code = FindingCode.KEY_UNAVAILABLE
+    elif group.node:
+        code = FindingCode.NODE_STOPPED_SERVING
+    else:
+        code = FindingCode.SERVICE_STOPPED
+    if code == FindingCode.SERVICE_STOPPED and group != ALL_REQUESTS:
+        stopped = [d for d in disruptions if not (d.served or d.group.node or d.group.key)]
+        names = [d.group.f for d in stopped]
+        operations = ",".join(sorted(names))
+        since = max(d.last_served for d in stopped)
+        found = replace(found, group=replace(group, f=" or ".join(names)), last_served=since)
+    fields = {
+        "operations": operations or None,
+        "node": group.node or None,
+        "key": group.key or None,
+        "time_ns": found.last_served,
+        "attempts": found.attempts,
+        "served": found.served,
+        "after_faults": bool(faults_end),
+    }
+    message = _describe_disruption(found)
+    name = "never recovered" if faults_end else "stopped working"
+    context = (
+        f"the last fault ended at {format_duration(faults_end)}"
+        if faults_end
+        else "there was no fault"
+    )
+    rule = ConsistencyRule(code, name, f"the system {name}: {message}")
+    return Violation(rule, f"{message}, though {context}", fields=fields)
+
+
+def _explain_undecided_disruption(found: Disruption) -> Finding:
+    """Build the finding for a disruption that lasted to the end, but proves no violation."""
+    return FindingCode.RECOVERY_NOT_OBSERVED.finding(
+        f"{_describe_disruption(found)}, but the run has too few requests to tell whether that is "
+        "permanent. Leave more time before the first fault and after the last, or increase `rate`",
+        operations=found.group.f or None,
+        node=found.group.node or None,
+        key=found.group.key or None,
+        time_ns=found.last_served,
+    )
 
 
 def _recovery_metrics(stall: FaultImpact, ok_times: Sequence[Nanos]) -> dict[str, Any]:

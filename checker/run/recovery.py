@@ -1,23 +1,31 @@
-"""Find operations or nodes that worked before the faults but not after them."""
+"""Find operations, nodes and keys that recover from the faults late, or not at all.
+
+The rules are defined under "Recovery after faults" in docs/reference/checkers.md.
+"""
 
 from __future__ import annotations
 
+import math
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain, groupby
 from typing import Any
 
 from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
-from weaklink.checker.base.violation import ConsistencyRule, Violation
-from weaklink.harness.analysis.fault_intervals import find_fault_intervals, nemesis_events
-from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.analysis.fault_intervals import FaultInterval, nemesis_events
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import FAIL, OK
+from weaklink.harness.history.op import FAIL, OK, Op
 
 MIN_FAILED_ATTEMPTS = 5  # Failures needed to conclude that something stopped working.
-MIN_BASELINE_OPS = 3  # Operations needed to conclude that a node was serving.
+MIN_BASELINE_OPS = 3  # Operations needed to conclude that something worked before the faults.
+# A stall of the machine fails all pending requests at once. Such a burst is shorter than this.
+MIN_DISRUPTION = 2 * SECOND
+SIGNIFICANCE = 1e-4  # An observation that is more likely than this may be chance.
 
 READ_OPS = ("read", "get", "exists", "getData", "getChildren")
 # Operations that a healthy system never rejects indefinitely, unlike a compare-and-set, the
@@ -36,22 +44,38 @@ BLOCKING_OPS = frozenset(
     {"acquire", "lock", "take", "dequeue", "pop", "poll", "receive", "reserve"}
 )
 # Errors with these prefixes mean that the request was not served.
-OUTAGE_ERROR_PREFIXES = ("connection-lost", "unavailable", "status-5")
+OUTAGE_ERROR_PREFIXES = (
+    "connection-lost", "unavailable", "not-leader", "odd-answer", "failed",
+    "status-401", "status-403", "status-407", "status-408", "status-429", "status-5",
+)  # fmt: skip
+# Messages with which Redis and SQL servers reject a request because of their own state.
+_SERVER_STATE_MESSAGE = re.compile(
+    r"\b(READONLY|LOADING|OOM|MISCONF|NOAUTH|NOPERM|NOREPLICAS|MASTERDOWN|CLUSTERDOWN)\b"
+    r"|read.?only|permission denied|too many (connections|clients)"
+)
 # The client skipped the request, for example because it did not hold the lock.
 NOT_SENT_ERROR = "not-asked"
 
 
-def is_served(call: Call) -> bool:
-    """Return whether a call succeeded, or failed in a way that a healthy system allows."""
-    completion = call.completion
-    if completion is None or completion.type == OK:
-        return completion is not None
+def is_served(completion: Op) -> bool:
+    """Return whether an operation succeeded, or failed in a way that a healthy system allows."""
+    if completion.type == OK:
+        return True
     error_code = str(completion.code)
+    # The plan chooses the name of a custom operation, so the name implies nothing.
+    f = "" if isinstance(completion.value, dict) else completion.f
     if error_code == "timeout":
-        return completion.f in BLOCKING_OPS
-    if completion.f in UNCONDITIONAL_OPS:
+        return f in BLOCKING_OPS
+    if f in UNCONDITIONAL_OPS:
         return error_code in APPLICATION_ERRORS
-    return completion.type == FAIL and not error_code.startswith(OUTAGE_ERROR_PREFIXES)
+    return completion.type == FAIL and not _is_outage_error(completion)
+
+
+def _is_outage_error(completion: Op) -> bool:
+    """Return whether an error describes the state of the server instead of the request."""
+    if completion.code == "refused":
+        return bool(_SERVER_STATE_MESSAGE.search(str(completion.error)))
+    return str(completion.code).startswith(("timeout", *OUTAGE_ERROR_PREFIXES))
 
 
 class ClientPlacement(Struct, frozen=True):
@@ -80,126 +104,343 @@ class ClientPlacement(Struct, frozen=True):
 UNKNOWN_PLACEMENT = ClientPlacement()
 
 
-def find_recovery_failure(
-    history: History, placement: ClientPlacement, recovery_time: Nanos
-) -> Violation | None:
-    """Return a violation if an operation or a node stopped working permanently.
+class RequestGroup(Struct, frozen=True):
+    """The requests of one operation type, node or key. An empty field matches all requests."""
 
-    Only attempts that start at least `recovery_time` nanoseconds after the last fault count, and
-    there must be `MIN_FAILED_ATTEMPTS` of them.
+    f: str = ""
+    node: NodeId = ""
+    key: str = ""
+
+
+ALL_REQUESTS = RequestGroup()
+
+
+class _Attempt(Struct, frozen=True, gc=False):
+    """A request that a client sent, and its outcome. `node` is "" if it is not known."""
+
+    invoke: Op
+    completion: Op
+    node: NodeId
+    served: bool
+
+
+class Disruption(Struct, frozen=True):
+    """A period after the last fault in which a group of requests was not served properly.
+
+    Attributes:
+        last_served: When the group was last served before the period, or 0 if it never was.
+        attempts: The number of requests in the period.
+        served: How many of them were served. It is 0 unless the success rate collapsed.
+        baseline: For a collapsed success rate, the rate before the faults, if it is known.
+        last_failure: When the last failed request of the period was sent.
+        is_over: Whether the group was served properly again afterwards.
+        is_overdue: Whether the period demonstrably outlasted the time allowed for recovery.
     """
-    faults = find_fault_intervals(history)
-    if not all(fault.ended for fault in faults):
-        return None
-    faults_end = max((fault.end for fault in faults), default=0)
-    if unserved := _find_unserved_groups(
-        _group_sent_calls(history.calls), faults_end, recovery_time
-    ):
-        since = max(unserved.values())
-        is_total = not any(call.end_time > since for call in history.calls if is_served(call))
-        subject = "operation" if is_total else " or ".join(unserved)
-        fields = {"operations": None if is_total else ",".join(sorted(unserved)), "time_ns": since}
-        message = f"no {subject} succeeded after {format_duration(since)}"
-        return _explain_permanent_outage(FindingCode.SERVICE_STOPPED, message, faults_end, fields)
-    faults_start = min((fault.start for fault in faults), default=history.end_time + 1)
-    for node, f, since in _find_unserved_nodes(
-        history, placement, (faults_start, faults_end), recovery_time
-    ):
-        subject = f"no successful {f}" if f else "no response"
-        fields = {"operations": f or None, "node": node, "time_ns": since}
-        message = f"clients at {node} got {subject} after {format_duration(since)}"
-        return _explain_permanent_outage(
-            FindingCode.NODE_STOPPED_SERVING, message, faults_end, fields
+
+    group: RequestGroup
+    last_served: Nanos
+    attempts: int
+    last_failure: Nanos
+    is_over: bool
+    is_overdue: bool
+    served: int = 0
+    baseline: float | None = None
+
+
+class RecoveryAnalysis:
+    """Compares how requests were served before the first fault and after the last one.
+
+    Args:
+        faults: The faults of the history. All of them must have ended.
+        limit: The time allowed for recovery, in nanoseconds.
+
+    Attributes:
+        faults_end: When the last fault ended, or 0 if there were no faults.
+        disruptions: The disruptions after that time, those of the widest groups first.
+    """
+
+    def __init__(
+        self,
+        history: History,
+        faults: Sequence[FaultInterval],
+        placement: ClientPlacement,
+        limit: Nanos,
+    ) -> None:
+        self._limit, self._has_faults = limit, bool(faults)
+        self.faults_end = max((fault.end for fault in faults), default=0)
+        self._faults_start = min((fault.start for fault in faults), default=history.end_time + 1)
+        calls_by_node = placement.group_calls_by_node(history)
+        self._nodes = list(calls_by_node)
+        node_of = {id(call): node for node, calls in calls_by_node.items() for call in calls}
+        self._attempts = [
+            _Attempt(call.invoke, done, node_of.get(id(call), ""), is_served(done))
+            for call in history.calls
+            if (done := call.completion) is not None and done.code != NOT_SENT_ERROR
+        ]
+        # Failures before the first response belong to the start of the system.
+        self._serving_since = next((a.invoke.time for a in self._attempts if a.served), 0)
+        evidence = [event.evidence for event in nemesis_events(history)]
+        self._has_shrunk = sum(e.get("removed", 0) - e.get("added", 0) for e in evidence) > 0
+        is_healthy = all(attempt.served for attempt in self._after_faults(self._attempts))
+        self.disruptions = [] if is_healthy else list(self._find_disruptions())
+
+    def time_to_recover(self) -> Nanos | None:
+        """Return the time from the end of the last fault until all disruptions were over.
+
+        Returns None if no request was served after that fault.
+        """
+        last_failure = max((d.last_failure for d in self.disruptions), default=self.faults_end)
+        ends = [a.completion.time for a in self._after_faults(self._attempts) if a.served]
+        if not ends:
+            return None
+        return min((t for t in ends if t >= last_failure), default=last_failure) - self.faults_end
+
+    def is_upper_bound(self) -> bool:
+        """Return whether clients were idle after the last fault, so recovery may be earlier."""
+        first = next(iter(self._after_faults(self._attempts)), None)
+        return first is not None and first.invoke.time - self.faults_end > SECOND
+
+    def _before_faults(self, attempts: Iterable[_Attempt]) -> list[_Attempt]:
+        return [
+            attempt
+            for attempt in attempts
+            if self._serving_since <= attempt.invoke.time
+            and attempt.completion.time < self._faults_start
+        ]
+
+    def _after_faults(self, attempts: Iterable[_Attempt]) -> list[_Attempt]:
+        return [attempt for attempt in attempts if attempt.invoke.time >= self.faults_end]
+
+    def _find_disruptions(self) -> Iterator[Disruption]:
+        """Yield the disruptions of the whole system, and of its operations, nodes and keys."""
+        by_f = group_by(self._attempts, lambda attempt: attempt.invoke.f)
+        comparable = {f: self._at_serving_nodes(attempts) for f, attempts in by_f.items()}
+        merged = sorted(chain(*comparable.values()), key=lambda attempt: attempt.invoke.time)
+        overall = [
+            *self._find_outages(ALL_REQUESTS, self._attempts),
+            *self._find_collapse(ALL_REQUESTS, merged),
+        ]
+        yield from overall
+        resumed = max((d.last_failure for d in overall if d.is_over and d.is_overdue), default=-1)
+
+        def examine(
+            group: RequestGroup, attempts: Sequence[_Attempt], rated: Sequence[_Attempt]
+        ) -> Iterator[Disruption]:
+            # A group that was hardly tried after the whole system came back shares its recovery.
+            retries = sum(attempt.invoke.time > resumed for attempt in attempts)
+            for found in (*self._find_outages(group, attempts), *self._find_collapse(group, rated)):
+                yield replace(found, is_over=True) if retries < MIN_FAILED_ATTEMPTS else found
+
+        for f, attempts in by_f.items():
+            yield from examine(RequestGroup(f), attempts, comparable[f])
+        node_groups = dict(self._group_by_node(by_f))
+        has_baseline = len(self._before_faults(self._attempts)) >= self._min_node_baseline()
+        for group, attempts in node_groups.items():
+            for found in examine(group, attempts, attempts):
+                yield found if has_baseline else replace(found, is_overdue=False)
+        scopes = {RequestGroup(f): attempts for f, attempts in by_f.items()}
+        scopes |= {group: attempts for group, attempts in node_groups.items() if group.f}
+        for scope, attempts in scopes.items():
+            for key, key_attempts in self._find_suspect_keys(attempts):
+                yield from examine(replace(scope, key=key), key_attempts, ())
+
+    def _find_outages(
+        self, group: RequestGroup, attempts: Sequence[_Attempt]
+    ) -> Iterator[Disruption]:
+        """Yield each sustained series of requests after the faults of which none was served."""
+        served = [attempt for attempt in attempts if attempt.served]
+        if not served and not (group.key or group.node):
+            return  # It never worked, which is not a matter of recovery.
+        last_served = max(
+            (a.completion.time for a in served if a.invoke.time < self.faults_end), default=0
         )
-    return None
+        after = self._after_faults(attempts)
+        for is_success, run in groupby(after, lambda attempt: attempt.served):
+            series = list(run)
+            if is_success:
+                last_served = max(last_served, *(attempt.completion.time for attempt in series))
+                continue
+            deadline = max(self.faults_end, last_served) + self._limit
+            overdue = [attempt for attempt in series if attempt.invoke.time >= deadline]
+            is_overdue = len(overdue) >= MIN_FAILED_ATTEMPTS
+            is_over = series[-1] is not after[-1]
+            # A burst at the very end is a disruption too if nothing was served for long before it.
+            if not (_is_sustained(series) or (is_overdue and not is_over)):
+                continue
+            # Every node that served the group must have been retried, or one may still serve it.
+            tried = {attempt.invoke.node for attempt in overdue or series}
+            if UNSET in tried or {a.completion.node for a in served} - {UNSET} <= tried:
+                last_failure = series[-1].invoke.time
+                yield Disruption(group, last_served, len(series), last_failure, is_over, is_overdue)
+
+    def _find_collapse(
+        self, group: RequestGroup, attempts: Sequence[_Attempt]
+    ) -> Iterator[Disruption]:
+        """Yield the worst period in which the success rate was below half of its baseline."""
+        before, after = self._before_faults(attempts), self._after_faults(attempts)
+        if not self._has_faults or not after:
+            return
+        baseline = _served_fraction(before) if len(before) >= MIN_BASELINE_OPS else None
+        # Underestimate the baseline, the more so the fewer requests it rests on.
+        healthy = 1.0 if baseline is None else sum(a.served for a in before) / (len(before) + 1)
+        start, end = _find_worst_period(after, healthy / 2)
+        period, rest = after[start:end], after[end:]
+        if not _is_sustained(period) or not _is_rate_below(period, healthy * 0.75):
+            return
+        rate = _served_fraction(period)
+        if not rate:
+            return  # This is an outage.
+        is_over = _is_rate_above(rest, rate)
+        deadline = period[0].invoke.time + self._limit
+        judged = period if is_over else after[start:]
+        overdue = [attempt for attempt in judged if attempt.invoke.time >= deadline]
+        if not is_over and _served_fraction(judged) >= healthy / 2:
+            return
+        yield Disruption(
+            group,
+            last_served=period[0].invoke.time,
+            attempts=len(judged),
+            last_failure=period[-1].invoke.time,
+            is_over=is_over,
+            is_overdue=baseline is not None and _is_rate_below(overdue, healthy / 2),
+            served=sum(attempt.served for attempt in judged),
+            baseline=baseline,
+        )
+
+    def _at_serving_nodes(self, attempts: Sequence[_Attempt]) -> list[_Attempt]:
+        """Select the requests before and after the faults that went to the nodes that served best.
+
+        If only the leader serves, the overall success rate depends on how many clients happen to
+        use the leader, and a change of leader would look like a collapse.
+        """
+        selected: list[_Attempt] = []
+        for period in (self._before_faults(attempts), self._after_faults(attempts)):
+            by_node = group_by(period, lambda attempt: attempt.node)
+            rates = {
+                node: sum(attempt.served for attempt in sent) / (len(sent) + 1)
+                for node, sent in by_node.items()
+            }
+            best = max(rates.values(), default=0)
+            selected += [attempt for attempt in period if rates[attempt.node] >= best / 2]
+        return selected if self._has_faults else []
+
+    def _min_node_baseline(self) -> int:
+        return MIN_BASELINE_OPS * len(self._nodes)
+
+    def _group_by_node(
+        self, by_f: Mapping[str, Sequence[_Attempt]]
+    ) -> Iterator[tuple[RequestGroup, Sequence[_Attempt]]]:
+        """Yield the requests that each node is expected to serve, together and by operation.
+
+        A node legitimately stops serving if only the leader serves, or if a spare replaces it. An
+        operation is therefore checked only if every node served more than half of its requests
+        before the faults, which cannot happen if one node serves at a time. If the faults began too
+        early to tell, only nodes that fail with server errors while all others serve are checked.
+        """
+        if self._has_shrunk or len(self._nodes) < 2:
+            return  # A removed member is not expected to serve.
+
+        def find_serving_nodes(attempts: Sequence[_Attempt]) -> set[NodeId]:
+            return {
+                node
+                for node, sent in group_by(attempts, lambda attempt: attempt.node).items()
+                if len(sent) >= MIN_BASELINE_OPS and _served_fraction(sent) > 0.5
+            }
+
+        by_node = group_by(self._attempts, lambda attempt: attempt.node)
+        if len(self._before_faults(self._attempts)) < self._min_node_baseline():
+            idle = set(self._nodes) - find_serving_nodes(self._after_faults(self._attempts))
+            for node in idle if len(idle) == 1 else ():
+                codes = {str(a.completion.code) for a in self._after_faults(by_node.get(node, ()))}
+                if codes and all(code.startswith(("timeout", "status-5")) for code in codes):
+                    yield RequestGroup(node=node), by_node[node]
+            return
+        common_fs = [
+            f
+            for f, attempts in by_f.items()
+            if f not in BLOCKING_OPS
+            and find_serving_nodes(self._before_faults(attempts)) >= set(self._nodes)
+        ]
+        for node in self._nodes:
+            sent = [attempt for attempt in by_node.get(node, ()) if attempt.invoke.f in common_fs]
+            yield RequestGroup(node=node), sent
+            for f in common_fs:
+                yield RequestGroup(f, node), [attempt for attempt in sent if attempt.invoke.f == f]
+
+    def _find_suspect_keys(
+        self, attempts: Sequence[_Attempt]
+    ) -> Iterator[tuple[str, Sequence[_Attempt]]]:
+        """Yield the keys with more consecutive failures than the other keys make plausible."""
+        by_key: dict[str, list[_Attempt]] = {}
+        for attempt in attempts:
+            for key in _list_keys(attempt.invoke):
+                by_key.setdefault(key, []).append(attempt)
+        fault_free = self._after_faults(attempts)
+        fault_free += self._before_faults(attempts) if self._has_faults else []
+        failures = sum(not attempt.served for attempt in fault_free)
+        for key, sent in by_key.items():
+            runs = groupby(self._after_faults(sent), lambda attempt: attempt.served)
+            series = max((list(run) for served, run in runs if not served), key=len, default=[])
+            if len(series) < MIN_FAILED_ATTEMPTS:
+                continue
+            # A key that was never written may be rejected as unknown.
+            if not any(a.served or _is_outage_error(a.completion) for a in sent):
+                continue
+            other_rate = (failures - len(series) + 1) / (len(fault_free) - len(series) + 2)
+            if len(fault_free) > failures and other_rate ** len(series) * len(sent) < (
+                SIGNIFICANCE / len(by_key)
+            ):
+                yield key, sent
 
 
-def _explain_permanent_outage(
-    code: FindingCode, message: str, faults_end: Nanos, fields: Mapping[str, Any]
-) -> Violation:
-    """Build the violation for a system or node that stopped serving and never resumed.
+def _list_keys(invocation: Op) -> list[str]:
+    """Return the key of an operation or, for a custom operation, its fields as "name=value"."""
+    if invocation.key is not UNSET:
+        return [str(invocation.key)]
+    fields: Mapping[str, Any] = invocation.value if isinstance(invocation.value, dict) else {}
+    return [f"{name}={value}" for name, value in fields.items() if isinstance(value, int | str)]
 
-    `faults_end` is when the last fault ended, or 0 if there were no faults.
-    """
-    name = "never recovered" if faults_end else "stopped working"
-    context = (
-        f"the last fault ended at {format_duration(faults_end)}"
-        if faults_end
-        else "there was no fault"
+
+def _served_fraction(attempts: Sequence[_Attempt]) -> float:
+    return sum(attempt.served for attempt in attempts) / len(attempts)
+
+
+def _is_sustained(attempts: Sequence[_Attempt]) -> bool:
+    """Return whether there are enough requests, over enough time, to rule out a brief stall."""
+    return (
+        len(attempts) >= MIN_FAILED_ATTEMPTS
+        and attempts[-1].invoke.time - attempts[0].invoke.time >= MIN_DISRUPTION
     )
-    rule = ConsistencyRule(code, name, f"the system {name}: {message}")
-    return Violation(
-        rule, f"{message}, though {context}", fields={**fields, "after_faults": bool(faults_end)}
-    )
 
 
-def _group_sent_calls(calls: Iterable[Call]) -> dict[str, list[Call]]:
-    """Group the calls by operation name, omitting those that the client never sent."""
-    sent = (call for call in calls if call.last_op.code != NOT_SENT_ERROR)
-    return group_by(sent, lambda call: call.invoke.f)
+def _find_worst_period(attempts: Sequence[_Attempt], rate: float) -> tuple[int, int]:
+    """Return the slice in which the served requests fall furthest short of `rate`.
 
-
-def _find_unserved_groups(
-    groups: Mapping[str, Sequence[Call]], faults_end: Nanos, recovery_time: Nanos
-) -> dict[str, Nanos]:
-    """Map each group of calls that stopped being served to the time of its last response.
-
-    A group counts as stopped if it was served at least once, and `MIN_FAILED_ATTEMPTS` later calls
-    all failed. Those calls must start at least `recovery_time` after both the last response and
-    `faults_end`.
+    This is Kadane's algorithm for the maximum subarray.
     """
-    unserved = {}
-    for name, calls in groups.items():
-        served = [call for call in calls if is_served(call)]
-        last_served = max((call.end_time for call in served), default=None)
-        if last_served is None:
-            continue
-        deadline = max(faults_end, last_served) + recovery_time
-        tried = [c.invoke.node for c in calls if c.invoke.time >= deadline and c.completion]
-        nodes = {call.last_op.node for call in served} - {UNSET}
-        # Every node that served the group must have been retried, or one may still serve it.
-        if len(tried) >= MIN_FAILED_ATTEMPTS and (UNSET in tried or nodes <= {*tried}):
-            unserved[name] = last_served
-    return unserved
+    worst, bounds, shortfall, start = 0.0, (0, 0), 0.0, 0
+    for i, attempt in enumerate(attempts):
+        shortfall += rate - attempt.served
+        if shortfall <= 0:
+            shortfall, start = 0.0, i + 1
+        elif shortfall > worst:
+            worst, bounds = shortfall, (start, i + 1)
+    return bounds
 
 
-def _find_unserved_nodes(
-    history: History,
-    placement: ClientPlacement,
-    fault_span: tuple[Nanos, Nanos],
-    recovery_time: Nanos,
-) -> Iterator[tuple[NodeId, str, Nanos]]:
-    """Yield the nodes that stopped serving some or all operations.
+def _is_rate_below(attempts: Sequence[_Attempt], rate: float) -> bool:
+    """Return whether significantly fewer requests were served than `rate` predicts."""
+    return bool(attempts) and _served_fraction(attempts) < rate and _is_significant(attempts, rate)
 
-    A node legitimately stops serving if only the leader serves, or if a spare replaces it. An
-    operation is therefore checked only if every node served more than half of its requests before
-    the faults, which cannot happen if one node serves at a time.
 
-    Yields:
-        `(node, f, time of the last response)`. `f` is "" if the node serves no operation at all.
-    """
-    faults_start, faults_end = fault_span
-    evidence = [event.evidence for event in nemesis_events(history)]
-    if sum(counts.get("removed", 0) - counts.get("added", 0) for counts in evidence) > 0:
-        return  # A removed member is not expected to serve.
-    by_node = {
-        node: _group_sent_calls(calls)
-        for node, calls in placement.group_calls_by_node(history).items()
-    }
+def _is_rate_above(attempts: Sequence[_Attempt], rate: float) -> bool:
+    """Return whether significantly more requests were served than `rate` predicts."""
+    return bool(attempts) and _served_fraction(attempts) > rate and _is_significant(attempts, rate)
 
-    def served_before_faults(calls: Sequence[Call]) -> bool:
-        baseline = [is_served(call) for call in calls if call.end_time < faults_start]
-        return len(baseline) >= MIN_BASELINE_OPS and sum(baseline) > len(baseline) / 2
 
-    sent = _group_sent_calls(call for call in history.calls if call.invoke.f not in BLOCKING_OPS)
-    common_fs = [
-        f
-        for f in sent
-        if all(served_before_faults(node_calls.get(f, [])) for node_calls in by_node.values())
-    ]
-    for node, by_f in by_node.items():
-        per_f = {f: by_f[f] for f in common_fs}
-        combined = {"": [call for calls in per_f.values() for call in calls]}
-        for groups in (combined, per_f):
-            for f, since in _find_unserved_groups(groups, faults_end, recovery_time).items():
-                yield node, f, since
+def _is_significant(attempts: Sequence[_Attempt], rate: float) -> bool:
+    """Return whether chance cannot explain the deviation from `rate`, by the Chernoff bound."""
+    observed = _served_fraction(attempts)
+    pairs = ((observed, rate), (1 - observed, 1 - rate))
+    divergence = sum(p * math.log(p / q) for p, q in pairs if p)
+    return len(attempts) * divergence > -math.log(SIGNIFICANCE)

@@ -22,6 +22,7 @@ class ErrorCode(StrEnum):
 
     # Nodes
     NODE_CRASHED = "node-crashed"
+    CRASH_LOOP = "crash-loop"
     NODE_START_FAILED = "node-start-failed"
     NODE_START_TIMEOUT = "node-start-timeout"
     NODE_NOT_READY = "node-not-ready"

@@ -122,7 +122,7 @@ def _guarantee_key(plan: Plan) -> tuple[Any, ...]:
         if name not in FUZZABLE_WORKLOAD_OPTIONS
     }
     nodes = 0 if can_resize_cluster(plan) else plan.nodes
-    return plan.driver, plan.expect, plan.workload.name, fixed_options, nodes, plan.recovery_time
+    return plan.driver, plan.expect, plan.workload.name, fixed_options, nodes, plan.final_read_delay
 
 
 def save_failures(

@@ -302,6 +302,8 @@ class NodeSettings(Struct, frozen=True, kw_only=True):
         ports: The named ports of a node, with their default numbers. Clients use "client".
         bootstrap_node: A node that must be ready before the others start.
         ready_log_pattern: Text that must appear in a node's log before the node is ready.
+        connects_at_startup: Whether a node without ports shows that it is ready by opening a
+            connection.
         startup_timeout_s: How long a node may take to become ready, in seconds.
         stop_signal: The signal for a graceful shutdown.
         restart_on_exit: Whether a node that exits unexpectedly is restarted. None means that it is
@@ -317,6 +319,7 @@ class NodeSettings(Struct, frozen=True, kw_only=True):
     ports: Mapping[str, int] = field(default_factory=lambda: {"client": 7000})
     bootstrap_node: NodeId = ""
     ready_log_pattern: str = ""
+    connects_at_startup: bool = False
     startup_timeout_s: float = 30.0
     stop_signal: str = "SIGTERM"
     restart_on_exit: bool | None = None

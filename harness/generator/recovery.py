@@ -1,12 +1,16 @@
-"""Keep clients running after the last fault, until the system has recovered."""
+"""Start the faults once the system serves, and keep clients running until it has recovered."""
 
 from __future__ import annotations
+
+import math
+from collections.abc import Callable
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import Nanos
+from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.generator.base import (
+    FOREVER,
     Context,
     Generator,
     GeneratorLike,
@@ -18,17 +22,97 @@ from weaklink.harness.generator.threads import clients, nemesis
 from weaklink.harness.history.op import INVOKE, NEMESIS, OK, Op
 
 MIN_OPS_PER_CLIENT = 5  # The mean number of ok operations per client that shows recovery.
+RECENT_OPS = 30  # How many of the latest completions show the current failure rate.
+FAILURE_RATE_TOLERANCE = 1.5  # By what factor that rate may exceed the one before the faults.
+PROMPT_RESPONSE = SECOND  # A first response within this time does not shift the faults.
+
+
+def _is_ok(completion: Op) -> bool:
+    return completion.type == OK
+
+
+class AfterFirstResponse(Struct, frozen=True):
+    """Holds back a generator until the system serves a request, and then starts its clock.
+
+    Attributes:
+        timeout: When to start even if no request was served.
+        origin: The time that is 0 on the inner generator's clock, or -1 while it is held back.
+    """
+
+    inner: Generator
+    timeout: Nanos
+    is_served: Callable[[Op], bool]
+    origin: Nanos = -1
+    has_started: bool = False
+
+    wants_events = True
+
+    def op(self, ctx: Context) -> GeneratorStep:
+        """Poll the inner generator with the time on its own clock."""
+        if self.origin < 0:
+            if ctx.time < self.timeout:
+                return Pending(self.timeout), self
+            return replace(self, origin=ctx.time).op(ctx)
+        step = self.inner.op(replace(ctx, time=ctx.time - self.origin if self.has_started else 0))
+        if step is None:
+            return None
+        result, inner = step
+        started = replace(self, inner=inner, has_started=True)
+        if not isinstance(result, Pending):
+            return replace(result, time=ctx.time), started
+        wake_at = min(result.at + self.origin, FOREVER)
+        if not self.has_started and wake_at <= ctx.time:
+            return started.op(ctx)
+        return replace(result, at=wake_at), started
+
+    def update(self, ctx: Context, event: Op) -> Generator:
+        """Pass on a history event, and start the clock if it is the first served request."""
+        origin, inner = self.origin, self.inner
+        if origin < 0 and event.is_client and event.type != INVOKE and self.is_served(event):
+            origin = 0 if ctx.time <= PROMPT_RESPONSE else ctx.time
+        if inner.wants_events:
+            if origin:
+                now = ctx.time - origin if origin > 0 else 0
+                ctx, event = replace(ctx, time=now), replace(event, time=now)
+            inner = inner.update(ctx, event)
+        return replace(self, inner=inner, origin=origin)
+
+
+class FailureRate(Struct, frozen=True):
+    """How often requests failed before the first fault, and how often they fail now.
+
+    Attributes:
+        recent: One bit for each of the last `RECENT_OPS` completions, which is set for a failure.
+    """
+
+    baseline_count: int = 0
+    baseline_failures: int = 0
+    recent: int = 0
+
+    def record(self, *, has_failed: bool, is_baseline: bool) -> FailureRate:
+        """Return the rates after one more completion. Failures during startup are no baseline."""
+        is_counted = is_baseline and (self.baseline_count > 0 or not has_failed)
+        return FailureRate(
+            self.baseline_count + is_counted,
+            self.baseline_failures + (is_counted and has_failed),
+            (self.recent << 1 | has_failed) % (1 << RECENT_OPS),
+        )
+
+    def is_back_to_baseline(self) -> bool:
+        """Return whether requests now fail about as rarely as before the faults."""
+        baseline = self.baseline_failures / max(self.baseline_count, 1)
+        return self.recent.bit_count() <= math.ceil(RECENT_OPS * baseline * FAILURE_RATE_TOLERANCE)
 
 
 class ServiceCoverage(Struct, frozen=True):
     """What the system served successfully during one phase of a run.
 
     Attributes:
-        fs: The types of operations that completed ok.
+        fs: The types of operations that were served.
         nodes: The nodes that completed them.
         invoking_threads: The threads that invoked an operation.
-        ok_threads: The threads that had an operation complete ok.
-        ok_count: The number of ok operations.
+        ok_threads: The threads that had an operation served.
+        ok_count: The number of served operations.
     """
 
     fs: frozenset[str] = frozenset()
@@ -63,6 +147,8 @@ class UntilRecovered(Struct, frozen=True):
     clients: Generator
     nemesis: Generator
     timeout: Nanos
+    is_served: Callable[[Op], bool]
+    failure_rate: FailureRate = FailureRate()
     baseline: ServiceCoverage = ServiceCoverage()
     after_faults: ServiceCoverage = ServiceCoverage()
     is_before_faults: bool = True
@@ -81,7 +167,7 @@ class UntilRecovered(Struct, frozen=True):
             if type(fault) is not Pending:
                 return fault, replace(self, nemesis=faults)
             wake_at = fault.at
-        elif ctx.time >= wake_at or self.after_faults.covers(self.baseline):
+        elif ctx.time >= wake_at or self._has_recovered():
             return None
         step = self.clients.op(ctx)
         if step is None:
@@ -90,6 +176,9 @@ class UntilRecovered(Struct, frozen=True):
         if type(result) is Pending:
             result = Pending(min(wake_at, result.at))
         return result, replace(self, clients=next_gen, nemesis=faults)
+
+    def _has_recovered(self) -> bool:
+        return self.after_faults.covers(self.baseline) and self.failure_rate.is_back_to_baseline()
 
     def update(self, ctx: Context, event: Op) -> Generator:
         """Pass on a history event, and track which operations, nodes and clients succeed."""
@@ -103,11 +192,16 @@ class UntilRecovered(Struct, frozen=True):
             return replace(
                 updated, after_faults=replace(self.after_faults, invoking_threads=invoking)
             )
-        if event.type != OK:
+        if event.type == INVOKE or not event.is_client:
+            return updated
+        is_served = self.is_served(event)
+        rate = self.failure_rate.record(has_failed=not is_served, is_baseline=self.is_before_faults)
+        updated = replace(updated, failure_rate=rate)
+        if not is_served:
             return updated
         coverage = self.baseline if self.deadline < 0 else self.after_faults
         coverage = replace(coverage, fs=coverage.fs | {event.f}, ok_count=coverage.ok_count + 1)
-        if self.is_before_faults or self.deadline >= 0:
+        if (self.is_before_faults and event.type == OK) or self.deadline >= 0:
             nodes = {event.node} if event.node else set()
             threads = coverage.ok_threads | {ctx.thread_bit(event.process)}
             coverage = replace(coverage, nodes=coverage.nodes | nodes, ok_threads=threads)
@@ -118,10 +212,31 @@ class UntilRecovered(Struct, frozen=True):
         )
 
 
-def until_recovered(ops: GeneratorLike, faults: GeneratorLike, timeout: Nanos) -> Generator:
+def until_recovered(
+    ops: GeneratorLike,
+    faults: GeneratorLike,
+    timeout: Nanos,
+    *,
+    is_served: Callable[[Op], bool] = _is_ok,
+    startup_timeout: Nanos = 0,
+) -> Generator:
     """Run client `ops` concurrently with `faults`, and then until the system has recovered.
 
-    After the faults end, clients continue for at most `timeout` nanoseconds, until each type of
-    operation succeeds again on as many nodes as at the start.
+    The system has recovered when each type of operation is served again, on as many nodes and about
+    as reliably as at the start.
+
+    Args:
+        ops: The clients' operations.
+        faults: The nemesis operations.
+        timeout: How long clients continue at most after the faults end, in nanoseconds.
+        is_served: Returns whether a completion shows that the system works.
+        startup_timeout: How long the faults wait at most for the first served request. If that
+            request takes more than a second, their schedule counts from its completion.
+
+    Returns:
+        A generator of both kinds of operations.
     """
-    return UntilRecovered(clients(to_generator(ops)), nemesis(to_generator(faults)), timeout)
+    schedule = nemesis(to_generator(faults))
+    if startup_timeout:
+        schedule = AfterFirstResponse(schedule, startup_timeout, is_served)
+    return UntilRecovered(clients(to_generator(ops)), schedule, timeout, is_served)

@@ -356,7 +356,9 @@ class PlanDocument(Options, kw_only=False):
         test_count: The number of runs, with consecutive seeds.
         nodes: The number of nodes. With `services`, set it in each service instead.
         hosts: Where live nodes run: `local`, `namespaces`, or a list of ssh:// addresses.
-        recovery_time: The time between healing the last fault and the final reads.
+        recovery_time: How long the system may take to recover from the last fault, and the wait
+            before the final reads. If it is not set, the wait is 5 s, and a late recovery is only a
+            warning.
         checkers: Additional checkers, by name or as `module:factory`.
         expect: The expected verdict of each checker. The default is `valid`.
         thresholds: The minimum evidence for a valid verdict.
@@ -386,7 +388,7 @@ class PlanDocument(Options, kw_only=False):
     test_count: Annotated[int, Meta(ge=1, le=MAX_RUNS)] = 1
     nodes: Annotated[int, Meta(ge=1, le=MAX_NODES)] = 3
     hosts: _Hosts = "local"
-    recovery_time: Duration = 5 * SECOND
+    recovery_time: Duration | None = None
     checkers: OneOrMany[str] = ()
     expect: Mapping[str, Verdict] = {}
     thresholds: Thresholds = Thresholds()
@@ -411,6 +413,11 @@ class Plan(PlanDocument):
     path: Path | None = None
     variables: Mapping[tuple[str, str], str] = {}
     debug: tuple[str, Nanos] | None = None
+
+    @property
+    def final_read_delay(self) -> Nanos:
+        """The time between healing the last fault and the final reads."""
+        return 5 * SECOND if self.recovery_time is None else self.recovery_time
 
     @property
     def property_names(self) -> set[str]:
@@ -465,6 +472,7 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
         document["thresholds"] = dump_options(plan.thresholds, omit_defaults=False)
     unused = ("burst_on_role_change", "pinned_clients", "overrides")
     omitted = [key for key in unused if not getattr(plan, key)]
+    omitted += ["recovery_time"] * (plan.recovery_time is None)
     for key in (*omitted, *(("title", "description") if compact else ())):
         document.pop(key, None)
     header = f"# Run again with: {command}\n" if command else ""

@@ -65,9 +65,11 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
     )
     # After silent wipes, a majority may have lost its data. A correct system then stops serving.
     may_stop = any(fault.options.get("silent_wipe") for fault in plan.nemesis)
-    recovery = None if may_stop else plan.recovery_time
+    recovery = None if may_stop else plan.final_read_delay
     availability = AvailabilityChecker(
-        recovery_time=recovery, placement=ClientPlacement(nodes, plan.concurrency)
+        recovery_time=recovery,
+        placement=ClientPlacement(nodes, plan.concurrency),
+        allow_late_recovery=plan.recovery_time is None,
     )
     checkers.setdefault("availability", availability)  # A workload may have its own.
     for name in ("stats", *plan.checkers):

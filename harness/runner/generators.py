@@ -7,6 +7,7 @@ from itertools import chain, count
 from typing import Any
 
 from weaklink.checker.run.availability import MIN_RECOVERY_TIME
+from weaklink.checker.run.recovery import is_served
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.rng import random_stream
@@ -18,6 +19,9 @@ from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.plan_builder import BuiltPlan
 from weaklink.nemesis.package import NemesisPackage
 
+# How long clients wait for a system to begin serving, or to resume if the plan sets no limit.
+SERVICE_TIMEOUT = 30 * SECOND
+
 
 def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChecker | None) -> Any:
     """Build the generator that schedules all operations and faults of a run.
@@ -28,9 +32,15 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
     """
     plan = built.plan
     # This timeout is reached only if the system does not recover.
-    timeout = max(plan.recovery_time, MIN_RECOVERY_TIME) + 2 * MIN_RECOVERY_TIME
+    timeout = (
+        SERVICE_TIMEOUT
+        if plan.recovery_time is None
+        else max(plan.recovery_time, MIN_RECOVERY_TIME) + 2 * MIN_RECOVERY_TIME
+    )
     ops, final_reads = _client_generators(plan, built.workload, timeout)
-    final = [] if final_reads is None else [gen.sleep(plan.recovery_time), gen.clients(final_reads)]
+    final = (
+        [] if final_reads is None else [gen.sleep(plan.final_read_delay), gen.clients(final_reads)]
+    )
 
     def stoppable(stage: Any) -> Any:
         return stage if online is None else gen.stoppable(lambda: online.alarm is not None, stage)
@@ -39,7 +49,17 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
         limited = gen.time_limit(plan.time_limit, faults.generator)
         full_length = gen.concat(limited, gen.until(plan.time_limit))  # The faults may end early.
         nemesis = gen.concat(stoppable(full_length), faults.final_generator)
-        main = [gen.until_recovered(stoppable(ops), nemesis, timeout)]
+        # Listed operations have fixed times, so the faults between them must keep theirs.
+        startup_timeout = SERVICE_TIMEOUT if plan.ops is None else 0
+        main = [
+            gen.until_recovered(
+                stoppable(ops),
+                nemesis,
+                timeout,
+                is_served=is_served,
+                startup_timeout=startup_timeout,
+            )
+        ]
     else:
         both = gen.any(gen.clients(ops), gen.nemesis(faults.generator))
         limited = stoppable(gen.time_limit(plan.time_limit, both))

@@ -25,7 +25,7 @@ def run_timeout(plan: Plan) -> float:
 
     A simulated run gets twice as long, because it is replayed if it fails.
     """
-    timeout_s = 300 + 5 * (plan.time_limit + plan.recovery_time) / SECOND
+    timeout_s = 300 + 5 * (plan.time_limit + plan.final_read_delay) / SECOND
     if plan.driver.deterministic:
         return 2 * timeout_s
     queries = []

@@ -130,11 +130,15 @@ class ProgramSystem(ExternalSystem):
         self.name = _infer_program_name(argv, self._command)
         self.supports = self._client_factory.supports if self._client_factory else frozenset()
         self.roles = frozenset(options.role.names.values() if options.role else ())
-        self._declare_settings(ports)
+        uses_services = bool(options.host_services) or any(
+            f"{{{name}}}" in text for name in service_placeholders or () for text in texts
+        )
+        self._declare_settings(ports, connects=is_worker and uses_services)
 
-    def _declare_settings(self, ports: Mapping[str, int]) -> None:
+    def _declare_settings(self, ports: Mapping[str, int], *, connects: bool) -> None:
         """Set `capabilities`, `node_settings` and `client_settings` from the plan's options.
 
+        `connects` says whether the program is a worker that uses another service.
         `ports` maps the name of each port that a node listens on to its default number.
         """
         options = self._options
@@ -153,6 +157,7 @@ class ProgramSystem(ExternalSystem):
             ports=ports,
             bootstrap_node=options.bootstrap_node or (self.nodes[0] if options.join else ""),
             ready_log_pattern=render_text(self._healthcheck.log, {}),
+            connects_at_startup=connects and not self._healthcheck.command,
             startup_timeout_s=options.startup_timeout / SECOND,
             stop_signal=options.stop_signal,
             restart_on_exit=options.restart in ("always", True),
@@ -197,6 +202,8 @@ class ProgramSystem(ExternalSystem):
 
         known_names = self._placeholders.list_names(example)
         yield from check_placeholders(("healthcheck", "get"), self._healthcheck.get, known_names)
+        for i, arg in enumerate(self._healthcheck.command):
+            yield from check_placeholders(("healthcheck", "command", i), str(arg), known_names)
         for key in ("command", "files", "environment", "join", "post_start", "role", "dump"):
             value = getattr(options, key)
             if isinstance(value, HttpRequest):
@@ -312,6 +319,8 @@ class ProgramSystem(ExternalSystem):
         options = self._options
         if self._healthcheck.get:
             await self._http_get(node, self._healthcheck.get)
+        if not await self._poll_bootstrap_step("healthcheck", self._healthcheck.command, node):
+            return False
         if node.name != self.node_settings.bootstrap_node and not await self._poll_bootstrap_step(
             "join", options.join, node
         ):
@@ -335,7 +344,7 @@ class ProgramSystem(ExternalSystem):
     ) -> bool:
         """Start or poll a cluster setup step for `node`, and return whether it has finished.
 
-        `name` is the plan's option, "join" or "post_start", and `step` is its request or command.
+        `name` is the plan's option, such as "post_start", and `step` is its request or command.
         None counts as finished.
         """
         if not step:

@@ -61,10 +61,12 @@ class HealthcheckOptions(Options):
     Attributes:
         get: A path that must return a status below 300.
         log: Text that must appear in the node's log.
+        command: A command that must exit with status 0. It runs on the controller's machine.
     """
 
     get: str = ""
     log: str = ""
+    command: CommandArgv = field(default_factory=list)
 
 
 class RoleOptions(Options):

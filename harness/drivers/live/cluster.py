@@ -23,6 +23,7 @@ from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.nemesis import (
     DISK_CORRUPTED,
     DISK_FULL,
+    Action,
     ActionResult,
     ClockAction,
     ClusterView,
@@ -292,6 +293,13 @@ class LiveCluster(ABC):
         raise AssertionError(f"{action!r} applies only to external programs")
 
     # Attribution
+
+    def record_action(self, action: Action) -> None:
+        """Note that a nemesis action was applied."""
+        self.node_faults.record(action)
+
+    async def wait_until_stable(self) -> None:  # noqa: B027
+        """Wait for a verdict on nodes that keep exiting, if the cluster restarts such nodes."""
 
     def has_disabling_disk_fault(self, node: NodeId) -> bool:
         """Return whether an injected disk fault explains why a node does not start."""

@@ -158,7 +158,7 @@ class LiveEnvironment:
                 )
             return ActionResult(False, str(error))
         if result.applied:
-            cluster.node_faults.record(action)
+            cluster.record_action(action)
         return result
 
     async def _apply_action(self, action: Action) -> ActionResult:

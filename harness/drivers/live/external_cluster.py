@@ -7,7 +7,8 @@
 - `ExternalLauncher`: builds and starts each process;
 - `StartupSequence`: the first start, in dependency order;
 - `ReadinessProbe` and `poll_role`: query the running programs;
-- `NodeSupervisor` and `AutoRestarter`: detect exits, and restart nodes.
+- `NodeSupervisor` and `AutoRestarter`: detect exits, and restart nodes;
+- `CrashLoopDetector`: decides whether faults explain those exits.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError, describe_exception
+from weaklink.harness.base.errors import ErrorInfo, InfrastructureError, describe_exception
 from weaklink.harness.base.run_notes import NoteCode, RunNote
 from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import (
@@ -30,6 +31,7 @@ from weaklink.harness.contracts.external_system import (
 )
 from weaklink.harness.contracts.nemesis import (
     CLIENTS,
+    Action,
     ActionResult,
     AwaitCommand,
     Backup,
@@ -37,8 +39,11 @@ from weaklink.harness.contracts.nemesis import (
     CorruptRecord,
     DiskAction,
     ExternalSystemAction,
+    KillNode,
     Reconfigure,
     StartCommand,
+    StartNode,
+    TerminateNode,
     command_ended_state,
 )
 from weaklink.harness.contracts.state_machine import make_node_state
@@ -47,6 +52,7 @@ from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
 from weaklink.harness.drivers.live.backend_selection import select_fabric
 from weaklink.harness.drivers.live.cluster import RESPONSE_TIMEOUT_S, LiveCluster
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
+from weaklink.harness.drivers.live.crash_loops import MAX_UNEXPLAINED_EXITS, CrashLoopDetector
 from weaklink.harness.drivers.live.disks.backends import SIMULATED_BACKEND, ExternalDisks
 from weaklink.harness.drivers.live.external_launcher import ExternalLauncher
 from weaklink.harness.drivers.live.external_network import ExternalNetwork
@@ -63,6 +69,8 @@ from weaklink.harness.history.node_state import NodeId, NodeState
 
 FINAL_DUMP_TIMEOUT_S = 20.0
 FINAL_DUMP_RETRY_DELAY_S = 0.5
+CRASH_LOOP_TIMEOUT_S = 60.0  # How long to watch nodes that keep exiting at the end of a run.
+CRASH_LOOP_POLL_INTERVAL_S = 0.25
 
 RESTART_HINT = "If a service manager restarts it in production, set `restart: always`"
 RELAY_WARNING = (
@@ -107,6 +115,7 @@ class ExternalCluster(LiveCluster):
             system, self.network, lambda member: bool(self.origin) and self._lacks_peers(member)
         )
         self._restarter = AutoRestarter(self._supervisor, self.start)
+        self._crash_loops = CrashLoopDetector()
 
     async def open(self) -> None:
         """Check the required programs, set up the hosts and network, and start all nodes."""
@@ -128,6 +137,7 @@ class ExternalCluster(LiveCluster):
         network.share_ports()
         self.origin = time.monotonic_ns()
         for member in self._nodes.values():
+            self._crash_loops.record_start(member.name, time.monotonic())
             self._supervisor.run_in_background(
                 poll_role(
                     member,
@@ -155,6 +165,7 @@ class ExternalCluster(LiveCluster):
         reconfigured the node, the result includes its new version.
         """
         member = self._nodes[node]
+        self._crash_loops.record_start(node, time.monotonic())
         try:
             await self._supervisor.spawn(member, self._launcher)
             if self._lacks_peers(member):
@@ -217,11 +228,56 @@ class ExternalCluster(LiveCluster):
             error = error.with_context(hint="\n".join(hints))
         if member.process is None and restarts:
             self._restarter.schedule(member)
+            self._check_crash_loop(node, error)
         elif error.code == ErrorCode.PORT_IN_USE or not self._lacks_peers(member):
             await super().record_node_failure(node, error)
         else:
             context = "other nodes were down or partitioned at the time"
             self.infrastructure_errors.append(error.info.with_context(context, peers_down=True))
+
+    def _check_crash_loop(self, node: NodeId, error: InfrastructureError) -> None:
+        """Record the exit of a node that will be restarted, and a failure if it keeps exiting."""
+        if self._has_disturbing_fault():
+            self._crash_loops.record_fault(time.monotonic())
+        if not self._crash_loops.record_exit(node, time.monotonic()):
+            return
+        if error.code == ErrorCode.PORT_IN_USE:
+            self.infrastructure_errors.append(error.info)
+            return
+        message = (
+            f"crash loop: {error.info.message}, and no fault explains "
+            f"{MAX_UNEXPLAINED_EXITS + 1} of its exits"
+        )
+        self.node_failures.append(ErrorInfo(ErrorCode.CRASH_LOOP, message, error.info.fields))
+
+    def _has_disturbing_fault(self) -> bool:
+        """Return whether a fault is active that may make other nodes exit."""
+        return bool(self.link_fault_tags or self.node_faults.active) or any(
+            member.paused or (member.killed and self._listens(name))
+            for name, member in self._nodes.items()
+        )
+
+    def _listens(self, node: NodeId) -> bool:
+        return bool(self.network.addresses[node].ports)
+
+    def record_action(self, action: Action) -> None:
+        """Note that a nemesis action was applied, because it may explain later exits.
+
+        Killing a worker explains none: it has no port, so no node depends on it.
+        """
+        super().record_action(action)
+        if not isinstance(action, KillNode | TerminateNode | StartNode) or self._listens(
+            action.node
+        ):
+            self._crash_loops.record_fault(time.monotonic())
+
+    async def wait_until_stable(self) -> None:
+        """Wait until nodes that exited recently either stay up or are in a crash loop."""
+        deadline = time.monotonic() + CRASH_LOOP_TIMEOUT_S
+        while self._crash_loops.is_undecided(time.monotonic()):
+            if time.monotonic() > deadline:
+                return
+            await asyncio.sleep(CRASH_LOOP_POLL_INTERVAL_S)
 
     # Faults
 

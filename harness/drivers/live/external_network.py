@@ -28,6 +28,7 @@ from weaklink.harness.drivers.live.port_reservation import (
     PORT_RANGE,
     PortReservation,
     find_free_ports,
+    has_tcp_connection,
     read_listening_ports,
 )
 from weaklink.harness.history.node_state import NodeId
@@ -127,6 +128,17 @@ class ExternalNetwork:
         """Let peers, or clients, connect through the TCP relays in front of a node, if any."""
         if self._relays is not None:
             self._relays.admit_connections(node, for_clients=for_clients)
+
+    async def has_connected(self, member: ClusterMember) -> bool:
+        """Return whether a node has opened a TCP connection.
+
+        On real hosts, a connection that is closed again before this call may be missed.
+        """
+        if isinstance(self._hosts, SimulatedHosts):
+            return self._hosts.has_connected(member.name)
+        return member.process is not None and await member.host.call(
+            has_tcp_connection, member.process.pid, isinstance(self._hosts, NamespaceHosts)
+        )
 
     # Port reservations
 

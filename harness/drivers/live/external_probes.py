@@ -29,7 +29,8 @@ from weaklink.harness.faults.injection import RoleTracker
 READY_INTERVAL_S = 0.05
 CONFIRM_LEADER_AFTER_S = 0.25
 PROBE_TIMEOUT_S = 1.0
-SETTLE_TIME_S = 1.0  # A node without ports counts as ready once it has run for this long.
+SETTLE_TIME_S = 1.0  # A node without ports is not ready until it has run for this long.
+FIRST_CONNECTION_TIMEOUT_S = 10.0  # A worker that has not connected by then counts as ready.
 
 
 class ReadinessProbe:
@@ -55,12 +56,13 @@ class ReadinessProbe:
 
     async def wait_until_ready(self, member: ClusterMember) -> None:
         """Wait until a node passes all its readiness checks, or raise InfrastructureError."""
-        ready_text, started = (
-            self._system.service_of(member.name).node_settings.ready_log_pattern,
-            time.monotonic(),
-        )
+        settings = self._system.service_of(member.name).node_settings
+        ready_text, started = settings.ready_log_pattern, time.monotonic()
+        awaits_connection = settings.connects_at_startup
+        patience_s = min(FIRST_CONNECTION_TIMEOUT_S, settings.startup_timeout_s / 2)
 
         async def is_ready(address: NodeAddress) -> bool:
+            nonlocal awaits_connection
             if ready_text:
                 log = await member.host.call(host_files.read_file, member.log_path)
                 if ready_text.encode() not in log:
@@ -69,8 +71,13 @@ class ReadinessProbe:
                         code=ErrorCode.NODE_NOT_READY,
                         node=member.name,
                     )
-            elif not address.ports and time.monotonic() < started + SETTLE_TIME_S:
-                return False
+            elif not address.ports:
+                if awaits_connection and time.monotonic() < started + patience_s:
+                    awaits_connection = not await self._network.has_connected(member)
+                    if awaits_connection:
+                        return False
+                if time.monotonic() < started + SETTLE_TIME_S:
+                    return False
             await _accepts_connections(address)
             await self._network.route_new_ports(member)
             return await check_ready(self._system, address)

@@ -128,6 +128,17 @@ def describe_wrong_port(session_id: int, port: int) -> str:
     return f"the node listens on port {actual} instead of its assigned port {port}"
 
 
+def has_tcp_connection(session_id: int, has_own_network: bool) -> bool:
+    """Return whether a process in a Unix session has a TCP connection.
+
+    If the session has its own network namespace, recently closed connections count too.
+    """
+    inodes = {row[9] for row in read_tcp_table(session_id) if row[3] != TCP_LISTEN}
+    if has_own_network or not inodes:
+        return bool(inodes)
+    return any(inode in inodes for _, inode in iter_session_sockets([session_id]))
+
+
 def iter_session_sockets(session_ids: Collection[int]) -> Iterator[tuple[int, str]]:
     """Yield `(session_id, inode)` for each socket that a process in these sessions has open."""
     for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):

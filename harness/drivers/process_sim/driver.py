@@ -222,6 +222,7 @@ class _ControllerSession:
             "disturb": self._apply_link_fault,
             "mend": simulator.network.heal,
             "passed": lambda: simulator.network.message_count,
+            "has connected": lambda host: host in simulator.network.connected_hosts,
             "lead": self._route_port,
             "watch": self._watch_node,
             "changed": self._on_file_changed,

@@ -72,6 +72,7 @@ class SocketNetwork(LinkFaults):
         self._last_datagram_arrival: dict[tuple[VirtualHost, VirtualHost], Nanos] = {}
         self._last_ephemeral_port = EPHEMERAL_PORTS.stop
         self.message_count = 0
+        self.connected_hosts: set[str] = set()  # Those that have connected to another host.
         self.handlers: dict[str, Callable[..., Any]] = {
             "accept": self._accept,
             "bind": self._bind,
@@ -266,6 +267,8 @@ class SocketNetwork(LinkFaults):
         if bound is None or bound.backlog is None:
             self._send_to(endpoint, ("fail", endpoint.endpoint_id, errno.ECONNREFUSED))
             return
+        if target is not source:
+            self.connected_hosts.add(source.name)
         endpoint.peer.awaits_accept, endpoint.peer.listener = True, bound
         bound.accept_queue.append(endpoint.peer)
         self._send_to(endpoint, ("open", endpoint.endpoint_id))

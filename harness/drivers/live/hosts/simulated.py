@@ -153,6 +153,10 @@ class SimulatedHosts:
         for port, node in ports.items():
             call_simulator("lead", port, node)
 
+    def has_connected(self, node: NodeId) -> bool:
+        """Return whether a process of a node has ever established a connection."""
+        return bool(call_simulator("has connected", node))
+
     def watch_triggers(self, node: NodeId, roles: RoleTracker) -> bool:
         """Ask the simulator to watch a node's log and file writes for fault triggers.
 

@@ -395,7 +395,7 @@ def test_each_thread_and_each_process_get_their_own_copy():
 
 
 @pytest.mark.parametrize(
-    ("recovers_at", "expected_end"), [(3 * SECOND, 3 * SECOND), (99 * SECOND, 12 * SECOND)]
+    ("recovers_at", "expected_end"), [(3 * SECOND, 3300 * MS), (99 * SECOND, 12 * SECOND)]
 )
 def test_clients_continue_after_faults_until_every_f_succeeds(
     recovers_at: int, expected_end: int
@@ -408,7 +408,35 @@ def test_clients_continue_after_faults_until_every_f_succeeds(
     ops = gen.delay(10 * MS, gen.mix([gen.repeat(READ), gen.repeat(WRITE)], Random(1)))
     faults = [gen.sleep(SECOND), Op(-1, -1, NEMESIS, "info", "kill"), gen.until(2 * SECOND)]
     history = run_generator(gen.until_recovered(ops, faults, 10 * SECOND), respond=respond)
-    assert expected_end <= history[-1].time + 20 * MS <= expected_end + 200 * MS
+    assert abs(history[-1].time - expected_end) <= 100 * MS
+
+
+@pytest.mark.parametrize(("fails_from", "continues"), [(0, False), (SECOND, True)])
+def test_clients_continue_while_more_requests_fail_than_before_the_faults(
+    fails_from: int, continues: bool
+) -> None:
+    def respond(op: Op, rng: Random) -> Op:
+        has_failed = op.time >= fails_from and op.time // (10 * MS) % 2
+        return fail(op, "unavailable") if has_failed else ok(op, 1)
+
+    faults = [gen.sleep(SECOND), Op(-1, -1, NEMESIS, "info", "kill"), gen.until(2 * SECOND)]
+    ops = gen.delay(10 * MS, gen.repeat(READ))
+    history = run_generator(gen.until_recovered(ops, faults, 5 * SECOND), respond=respond)
+    assert (history[-1].time > 6 * SECOND) == continues
+
+
+@pytest.mark.parametrize(("serves_at_s", "fault_at_s"), [(0, 2), (0.5, 2), (4, 6), (99, 8)])
+def test_fault_schedule_starts_when_the_system_serves(serves_at_s: float, fault_at_s: int) -> None:
+    def respond(op: Op, rng: Random) -> Op:
+        return ok(op, 1) if op.time >= serves_at_s * SECOND else fail(op, "unavailable")
+
+    faults = [gen.sleep(2 * SECOND), Op(-1, -1, NEMESIS, "info", "kill"), gen.until(3 * SECOND)]
+    ops = gen.delay(20 * MS, gen.repeat(READ))
+    generator = gen.until_recovered(ops, faults, SECOND, startup_timeout=6 * SECOND)
+    history = run_generator(generator, respond=respond)
+    kill = next(op for op in history if op.f == "kill")
+    assert 0 <= kill.time - fault_at_s * SECOND < 100 * MS
+    assert history[-1].time >= kill.time + 900 * MS
 
 
 def test_idle_client_does_not_prolong_recovery() -> None:
