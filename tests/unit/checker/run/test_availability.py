@@ -149,7 +149,7 @@ def test_system_that_never_recovers_is_invalid() -> None:
         run_checker(
             AvailabilityChecker(recovery_time=20_000 * MS), build_history(*served, *failed)
         ).verdict
-        == Verdict.VALID
+        == Verdict.UNKNOWN
     )
 
 

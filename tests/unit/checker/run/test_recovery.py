@@ -11,6 +11,7 @@ from tests.support.builders.histories import build_history, fault_op
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.run.availability import AvailabilityChecker
 from weaklink.checker.run.recovery import ClientPlacement
+from weaklink.harness.contracts.checker import CheckResult, Verdict
 
 NODES = ("n1", "n2", "n3")
 KILL_MS, RESTART_MS, END_MS = 3000, 4000, 15_000  # n2 is killed, n2 restarts, the run ends.
@@ -18,10 +19,10 @@ CAUSE_SUFFIX = "though the last fault ended at 4 s"
 Responder = Callable[[int, str, str], Any]  # Maps (time, node, f) to an error, or None for ok.
 
 
-def availability_cause(
+def check_availability(
     respond: Responder, *extra_rows: list[Any], end: int = END_MS, step: int = 100, leader: str = ""
-) -> str | None:
-    """Return the checker's message for a run in which each node's client cycles through ops."""
+) -> CheckResult:
+    """Return the checker's result for a run in which each node's client cycles through ops."""
     rows: list[list[Any]] = [
         fault_op(KILL_MS - 1, "kill", fault="kill", state="installed", targets=["n2"]),
         fault_op(RESTART_MS - 1, "start", fault="kill", state="healed"),
@@ -41,8 +42,11 @@ def availability_cause(
     return (
         AvailabilityChecker(placement=ClientPlacement(NODES, 3))
         .check(build_history(*rows), UnlimitedBudget())
-        .message
     )
+
+
+def availability_cause(respond: Responder, *extra_rows: list[Any], leader: str = "") -> str | None:
+    return check_availability(respond, *extra_rows, leader=leader).message
 
 
 def test_recovered_system_is_available() -> None:
@@ -119,19 +123,15 @@ def test_expected_rejections_count_as_responses() -> None:
     )
 
 
-def test_recovery_is_not_checked_with_too_little_time_or_traffic() -> None:
+def test_node_is_not_blamed_with_too_little_time_or_traffic() -> None:
     def n2_times_out(at: int, node: str, f: str) -> Any:
         return "timeout" if node == "n2" and at > KILL_MS else None
 
-    assert availability_cause(n2_times_out, end=9000) is None
-    assert availability_cause(n2_times_out, step=1400) is None
+    assert check_availability(n2_times_out, end=9000).verdict == Verdict.UNKNOWN
+    assert check_availability(n2_times_out, step=1400).verdict != Verdict.INVALID
     again = fault_op(9999, "kill", fault="kill", state="installed", targets=["n1"])
-    assert (
-        availability_cause(
-            n2_times_out, again, fault_op(11_000, "start", fault="kill", state="healed")
-        )
-        is None
-    )
+    restart = fault_op(11_000, "start", fault="kill", state="healed")
+    assert check_availability(n2_times_out, again, restart).verdict == Verdict.UNKNOWN
 
 
 def test_removed_member_need_not_respond() -> None:

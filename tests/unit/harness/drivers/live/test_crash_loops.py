@@ -1,0 +1,42 @@
+"""Repeated exits are a crash loop only if no fault explains them."""
+
+from __future__ import annotations
+
+from weaklink.harness.drivers.live.crash_loops import CrashLoopDetector
+
+
+def crash(detector: CrashLoopDetector, start_s: float, lifetime_s: float = 1) -> bool:
+    detector.record_start("worker", start_s)
+    return detector.record_exit("worker", start_s + lifetime_s)
+
+
+def test_third_unexplained_exit_is_reported_once() -> None:
+    detector = CrashLoopDetector()
+    assert [crash(detector, at) for at in (0, 2, 4, 6)] == [False, False, True, False]
+
+
+def test_loop_that_outlasts_the_aftermath_of_a_fault_is_reported() -> None:
+    detector = CrashLoopDetector()
+    detector.record_fault(0)
+    assert [at for at in range(0, 20, 2) if crash(detector, at)] == [14]
+
+
+def test_fault_explains_the_delayed_exit_of_a_process_that_lived_through_it() -> None:
+    detector = CrashLoopDetector()
+    for at in range(0, 500, 100):
+        detector.record_start("worker", at)
+        detector.record_fault(at + 20)
+        assert not detector.record_exit("worker", at + 80)
+
+
+def test_exit_that_is_reported_repeatedly_counts_once() -> None:
+    detector = CrashLoopDetector()
+    crash(detector, 0)
+    assert not any(detector.record_exit("worker", 1) for _ in range(3))
+
+
+def test_node_is_watched_until_it_outlives_its_previous_process() -> None:
+    detector = CrashLoopDetector()
+    assert not detector.is_undecided(0)
+    crash(detector, 0, lifetime_s=4)
+    assert detector.is_undecided(9.5) and not detector.is_undecided(12)
