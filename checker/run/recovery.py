@@ -222,6 +222,11 @@ class RecoveryAnalysis:
         ]
         yield from overall
         resumed = max((d.last_failure for d in overall if d.is_over and d.is_overdue), default=-1)
+        # A final read proves nothing about the other operations unless reads had failed too.
+        after = self._after_faults(self._attempts)
+        failed_fs = {a.invoke.f for a in after if not a.served and a.invoke.time <= resumed}
+        if not any(a.served and a.invoke.f in failed_fs for a in after if a.invoke.time > resumed):
+            resumed = -1
 
         def examine(
             group: RequestGroup, attempts: Sequence[_Attempt], rated: Sequence[_Attempt]
@@ -229,7 +234,8 @@ class RecoveryAnalysis:
             # A group that was hardly tried after the whole system came back shares its recovery.
             retries = sum(attempt.invoke.time > resumed for attempt in attempts)
             for found in (*self._find_outages(group, attempts), *self._find_collapse(group, rated)):
-                yield replace(found, is_over=True) if retries < MIN_FAILED_ATTEMPTS else found
+                is_shared = resumed >= 0 and retries < MIN_FAILED_ATTEMPTS
+                yield replace(found, is_over=True) if is_shared else found
 
         for f, attempts in by_f.items():
             yield from examine(RequestGroup(f), attempts, comparable[f])

@@ -39,9 +39,8 @@ def check_availability(
             op_type = "ok" if error is None else "info" if error == "timeout" else "fail"
             fields = {"node": leader or node} if error is None else {"error": error}
             rows.append([(at, process, "invoke", f, 1), (at + 9, process, op_type, f, 1, fields)])
-    return (
-        AvailabilityChecker(placement=ClientPlacement(NODES, 3))
-        .check(build_history(*rows), UnlimitedBudget())
+    return AvailabilityChecker(placement=ClientPlacement(NODES, 3)).check(
+        build_history(*rows), UnlimitedBudget()
     )
 
 

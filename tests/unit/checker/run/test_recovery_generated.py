@@ -65,6 +65,7 @@ def check_run(
     error: Any = None,
     is_custom: bool | None = None,
     keys_after_restart: int = 3,
+    fs: tuple[str, ...] = ("read", "write"),
     allow_late_recovery: bool = True,
 ) -> CheckResult:
     """Check a run with one kill, and with a random rate, background failure rate and error."""
@@ -96,7 +97,7 @@ def check_run(
     step_ms = rng.choice((20, 30))
     for at in range(0, restart_ms + int(workload_s * 1000), step_ms):
         key = rng.randrange(3 if at < restart_ms else keys_after_restart)
-        send(at, rng.choice(("read", "write")), rng.choice(NODES), key)
+        send(at, rng.choice(fs), rng.choice(NODES), key)
     for key in range(3) if final_reads_s else ():
         for attempt in range(20):
             if send(restart_ms + (final_reads_s or 0) * 1000 + 250 * attempt, "read", "n1", key):
@@ -141,6 +142,11 @@ def test_late_recovery_is_a_violation_only_with_an_explicit_limit(name: str, see
 def test_recovery_that_only_the_final_reads_show_is_late() -> None:
     result = check_run(lambda r: r.seconds_since_restart < 33, final_reads_s=35)
     assert summarize(result) == ("valid",) and result.data["warning"]
+
+
+def test_final_reads_do_not_show_that_a_write_only_workload_recovered() -> None:
+    result = check_run(lambda r: r.f == "write", final_reads_s=35, fs=("write",))
+    assert summarize(result) == ("invalid", "service-stopped")
 
 
 def test_key_that_only_its_final_read_shows_to_be_unreadable_is_invalid() -> None:
