@@ -140,7 +140,7 @@ class Simulation:
             InfrastructureError: If the program cannot be started or simulated.
         """
         __tracebackhide__ = True
-        environment = guest_environment({"PYTHONUNBUFFERED": "1", **(env or {})})
+        environment = guest_environment(env or {})
         if callable(target):
             name = getattr(target, "__name__", "")
             environment["PYTHONPATH"] = os.pathsep.join(filter(None, sys.path))

@@ -2,28 +2,34 @@
 
 from __future__ import annotations
 
+import socket
 import time
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
-from weaklink.harness.drivers.process_sim import seccomp
+from weaklink.harness.base.run_notes import NoteCode, RunNote
+from weaklink.harness.drivers.process_sim import process_state, seccomp
 from weaklink.harness.drivers.process_sim.guest_requests import (
     ONLY_PYTHON_MESSAGE,
     ProcessControl,
 )
-from weaklink.harness.drivers.process_sim.host import TURN_TIMEOUT_S, GuestProcess
+from weaklink.harness.drivers.process_sim.host import TURN_TIMEOUT_S, GuestProcess, peer_pid
 from weaklink.harness.drivers.process_sim.nondeterminism import NATIVE_LOG_SUFFIX
 from weaklink.harness.drivers.process_sim.workspace import SimulationWorkspace
 
 CONTROLLER_NAME = "the controller"  # The name of the only process that is not under test.
+SCRIPT_TIMEOUT_S, SCRIPT_POLL_INTERVAL_S = 10.0, 0.005  # See `_wait_for_script`.
 
 
 class GuestAcceptor:
     """Brings new processes into the simulation.
 
+    A process may be a script that starts several interpreters. One at a time is attached to the
+    process itself. Any that run next to it are *jobs*, which get simulated PIDs of their own.
+
     Attributes:
-        pending: Processes that have been started, but not yet scheduled for their first turn.
+        pending: Processes that may be about to start an interpreter, or to exit.
     """
 
     def __init__(
@@ -38,27 +44,103 @@ class GuestAcceptor:
         self._seed = seed
         self._fsync = fsync
         self.pending: list[GuestProcess] = []
+        # The connections that are not attached yet, by the simulated PID that they announced.
+        self._arrivals: dict[int, list[socket.socket]] = {}
 
     def accept_all(self) -> None:
-        """Wait until all newly started processes have connected, and schedule each to run."""
-        simulator = self._simulator
+        """Wait until all pending processes have connected or exited, and schedule the new ones."""
         deadline = time.monotonic() + TURN_TIMEOUT_S
-        while waiting := [process for process in self.pending if not process.is_connected]:
-            if accepted := self._workspace.accept():
-                sim_pid, connection = accepted
-                simulator.processes[sim_pid].attach(connection)
-                continue
-            timed_out = time.monotonic() > deadline
-            for process in waiting:
-                if process.has_exited or timed_out:
-                    self.pending.remove(process)
-                    simulator.remove(process)
-                    # Only a parent can handle a child that exits without having run Python.
-                    if timed_out or not (process.parent_pid or process.has_connected):
-                        raise _not_python_error(process, timed_out=timed_out)
-        for process in self.pending:
+        while self.pending:
+            process = self.pending[0]
+            if process.sim_pid not in self._simulator.processes or self._try_to_admit(process):
+                del self.pending[0]
+            elif time.monotonic() > deadline:
+                del self.pending[0]
+                self._simulator.remove(process)
+                raise _not_python_error(process, timed_out=True)
+            else:
+                self._accept(wait=True)
+        if self._arrivals:
+            self._admit_late_arrivals()
+
+    def _accept(self, *, wait: bool) -> bool:
+        """Add the next connection to `_arrivals`, and return whether there was one."""
+        if accepted := self._workspace.accept(wait=wait):
+            self._arrivals.setdefault(accepted[0], []).append(accepted[1])
+        return accepted is not None
+
+    def _try_to_admit(self, process: GuestProcess) -> bool:
+        """Attach the new interpreters of a pending process, or remove it if it has exited.
+
+        Returns:
+            False if the process has yet to start an interpreter.
+        """
+        simulator, arrivals = self._simulator, self._arrivals.get(process.sim_pid, [])
+        if process.is_connected and not process.has_connected:  # A native server.
             simulator.call_at(simulator.now, self._send_settings, process)
-        self.pending.clear()
+            return True
+        if not (
+            arrivals or process.has_exited or process.is_connected or simulator.jobs_of(process)
+        ):
+            return False
+        pids = [*map(peer_pid, arrivals)]
+        if pids != [process.launcher_pid] or process_state.has_children(process.launcher_pid):
+            self._wait_for_script(process)
+        # In the order of their start, except that the launcher, which has called exec, is last.
+        connections = sorted(
+            self._arrivals.pop(process.sim_pid, []),
+            key=lambda item: (peer_pid(item) == process.launcher_pid, peer_pid(item)),
+        )
+        has_exited = process.has_exited
+        is_vacant = not (has_exited or process.is_connected)
+        foreground = connections.pop() if connections and is_vacant else None
+        for connection in connections:
+            job = simulator.create_child(process)
+            job.script = process
+            job.track_pid(peer_pid(connection))
+            self._attach(job, connection)
+        if foreground:
+            self._attach(process, foreground)
+        jobs = simulator.jobs_of(process)
+        if has_exited:
+            simulator.remove(process)
+            # Only a parent can handle a child that exits without having run Python.
+            if not (process.parent_pid or process.has_connected or jobs):
+                raise _not_python_error(process, timed_out=False)
+        return bool(has_exited or process.is_connected or jobs)
+
+    def _wait_for_script(self, process: GuestProcess) -> None:
+        """Wait until a script has started all the interpreters that it starts at this point.
+
+        The script runs in real time, so their number must not depend on when they connect.
+        """
+        deadline = time.monotonic() + SCRIPT_TIMEOUT_S
+        while process.session_id and not process_state.is_session_idle(process.session_id):
+            if time.monotonic() > deadline:
+                self._note_busy_script(process.name)
+                break
+            time.sleep(SCRIPT_POLL_INTERVAL_S)
+        while self._accept(wait=False):
+            pass
+
+    def _admit_late_arrivals(self) -> None:
+        """Attach the interpreters that a script has started while the simulation was running."""
+        for sim_pid in sorted(self._arrivals):
+            if process := self._simulator.processes.get(sim_pid):
+                self._note_busy_script(process.name)
+                self._try_to_admit(process)
+            for connection in self._arrivals.pop(sim_pid, []):  # Its script has been killed.
+                connection.close()
+
+    def _note_busy_script(self, name: str) -> None:
+        """Warn that a script keeps running in real time next to the simulation."""
+        text = f"{name}: a script or child process keeps running in real time, and is not simulated"
+        self._simulator.notes[RunNote(NoteCode.SIMULATED_PROCESS_WARNING, text)] = None
+
+    def _attach(self, process: GuestProcess, connection: socket.socket) -> None:
+        """Make `connection` the interpreter of `process`, and schedule its first turn."""
+        process.attach(connection)
+        self._simulator.call_at(self._simulator.now, self._send_settings, process)
 
     def _send_settings(self, process: GuestProcess) -> None:
         """Send a newly connected process its settings, such as its host name, clock and seed."""
@@ -66,6 +148,7 @@ class GuestAcceptor:
         native_log = process.view.to_guest_path(
             f"{self._workspace.path}/{host.name}{NATIVE_LOG_SUFFIX}"
         )
+        generation = f"/{process.generation}" if process.generation else ""
         settings = {
             "host": host.name,
             "folder": process.view.to_guest_path(host.node_dir),
@@ -76,12 +159,19 @@ class GuestAcceptor:
             "names": {name: other.address for name, other in simulator.hosts.items()},
             "wall": host.start_time,
             "fsync": self._fsync,
-            "seed": f"{self._seed}/{process.sim_pid}",
+            "seed": f"{self._seed}/{process.sim_pid}{generation}",
+            "pid": process.sim_pid,
+            "generation": process.generation,
+            "shares_pipes": bool(process.parent_pid or simulator.jobs_of(process)),
             "parent": process.parent_pid,
             "is_scheduled": process.name != CONTROLLER_NAME,
             "is_held": simulator.scheduler.delays_actors,
         }
+        process.needs_settings = False
+        early_events, process.deferred_events = process.deferred_events, []
         simulator.deliver(process, [settings])  # type: ignore[list-item]
+        if early_events:
+            simulator.deliver(process, early_events)
 
 
 def _not_python_error(process: GuestProcess, *, timed_out: bool) -> InfrastructureError:

@@ -33,6 +33,14 @@ class ProcessControl(SimulatorCore, Protocol):
         """Register and return a child process that `parent` is about to start."""
         ...
 
+    def create_child(self, parent: GuestProcess) -> GuestProcess:
+        """Register and return a child process of `parent`, without waiting for it to connect."""
+        ...
+
+    def jobs_of(self, process: GuestProcess) -> list[GuestProcess]:
+        """Return the interpreters that the script of `process` runs besides the attached one."""
+        ...
+
     def kill(self, process: GuestProcess) -> None:
         """Kill a process and its descendants."""
         ...

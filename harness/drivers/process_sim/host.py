@@ -15,11 +15,12 @@ import socket
 import struct
 import subprocess
 import sys
+import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, NoReturn, Protocol
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
@@ -28,7 +29,7 @@ from weaklink.harness.base.hash_seed import FIXED_HASH_SEED_ENV
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.child_env import child_environment
 from weaklink.harness.drivers.live.hosts.libc import pidfd_open, pidfd_send_signal
-from weaklink.harness.drivers.process_sim import fork_server, seccomp
+from weaklink.harness.drivers.process_sim import fork_server, process_state, seccomp
 from weaklink.harness.drivers.process_sim.disk import DurabilityTracker
 from weaklink.harness.drivers.process_sim.fork_server import GUEST_DIR, ForkedProcess
 from weaklink.harness.drivers.process_sim.fs_isolation import FileSystemView
@@ -37,6 +38,8 @@ from weaklink.harness.drivers.process_sim.scheduler import SeededScheduler
 
 PRIVATE_HOME_VAR = "WEAKLINK_HOME"
 TURN_TIMEOUT_S = 60.0  # The limit on one turn, in real time.
+# A turn is inspected at this interval. It is aborted if successive checks find it blocked.
+STALL_CHECK_INTERVAL_S, MAX_BLOCKED_CHECKS = 1.0, 3
 READ_SIZE = 1 << 16
 EXIT_TIMEOUT_S = 5.0  # For a process that has announced its exit.
 
@@ -48,9 +51,10 @@ def guest_environment(named: Mapping[str, str]) -> dict[str, str]:
 
     Launchers such as pyenv and uv need the real HOME to find Python. The guest library replaces it
     with a private directory before the program's own code runs, unless the plan names HOME.
+    Output is unbuffered, as in a live run, so that a killed program's last lines are in its log.
     """
     home = {} if "HOME" in named else {"HOME": os.path.expanduser("~"), PRIVATE_HOME_VAR: "yes"}
-    return child_environment(variables={**home, **named})
+    return child_environment(variables={**home, "PYTHONUNBUFFERED": "1", **named})
 
 
 class VirtualHost:
@@ -131,6 +135,10 @@ class GuestProcess:
         timer_generation: Incremented when `wake_at` changes, which cancels the earlier wakeup.
         is_debugged: Whether it is in a debugger, which disables the turn timeout.
         deferred_events: The input that arrived while the host was paused.
+        generation: How many interpreters have connected as this process before the current one.
+        needs_settings: Whether its interpreter has connected, but has not had its first turn.
+        script: The process whose script started this interpreter next to another one, or None.
+        session_id: The real Unix session of the launched process, or 0 if it is unknown.
         kill_point: A description of the kill point at which it was killed, or "".
     """
 
@@ -148,6 +156,11 @@ class GuestProcess:
         self.deferred_events: list[GuestMessage] = []
         self.exit_code: int | None = None
         self.kill_point = ""
+        self.generation = 0
+        self.needs_settings = False
+        self.script: GuestProcess | None = None
+        self.launcher_pid = self.session_id = self._guest_pid = 0
+        self._first_request_at: float | None = None  # The real time, in the current turn.
         self._log_path = os.devnull
         self._connection: socket.socket | None = None
         # Unlike PIDs, pidfds are never reused. The launcher is the process that was started, and
@@ -208,13 +221,20 @@ class GuestProcess:
 
         The process may be a shell that starts Python, possibly several times.
         """
+        self.launcher_pid = pid
         with suppress(ProcessLookupError):  # It has already exited.
             self._launcher_pidfd = pidfd_open(pid)
+            self.session_id = os.getsid(pid)
 
     @property
     def has_exited(self) -> bool:
         """Whether the launched process has exited."""
         return self._launcher_pidfd < 0 or _wait_for_exit(self._launcher_pidfd, 0)
+
+    @property
+    def is_launcher_the_guest(self) -> bool:
+        """Whether the launched process is itself the latest interpreter, instead of a script."""
+        return self._guest_pid == self.launcher_pid
 
     def log_tail(self) -> str:
         """Return the last three lines of the process's log."""
@@ -231,13 +251,14 @@ class GuestProcess:
 
     def attach(self, connection: socket.socket) -> None:
         """Take over the socket of a Python interpreter that has connected as this process."""
+        self.generation += self.has_connected
         self._connection, self.has_connected, self._recv_buffer = connection, True, bytearray()
+        self.needs_settings, self._first_request_at = True, None
         # A Python-level timeout would cost an extra system call per read.
-        connection.setsockopt(
-            socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", int(TURN_TIMEOUT_S), 0)
-        )
-        peer = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 4)
-        self._guest_pidfd = pidfd_open(int.from_bytes(peer, sys.byteorder))
+        timeout = struct.pack("ll", int(STALL_CHECK_INTERVAL_S), 0)
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, timeout)
+        self._guest_pid = peer_pid(connection)
+        self._guest_pidfd = pidfd_open(self._guest_pid)
 
     def send(self, now: Nanos, events: Sequence[Any]) -> None:
         """Resume the process at time `now`, with new input or the response to its request."""
@@ -254,33 +275,59 @@ class GuestProcess:
 
         Raises:
             EOFError: If the process has exited.
-            InfrastructureError: If it runs for more than `TURN_TIMEOUT_S` without blocking.
+            InfrastructureError: If it runs for more than `TURN_TIMEOUT_S` without blocking, or
+                waits for a lock that cannot be released during its turn.
         """
-        assert self._connection is not None
         buffer = self._recv_buffer
-        try:
-            while len(buffer) < 4 or len(buffer) < (
-                size := 4 + int.from_bytes(buffer[:4], "little")
-            ):
-                if not (chunk := self._connection.recv(READ_SIZE)):
-                    raise EOFError
-                buffer += chunk
-        except BlockingIOError:
-            if self.is_debugged:
-                return self.receive()
-            message = f"{self.name} ran for {TURN_TIMEOUT_S:g} s of real time without blocking"
-            pidfd_send_signal(self._guest_pidfd, signal.SIGSYS)  # It dumps its stack and exits.
-            _wait_for_exit(self._guest_pidfd, EXIT_TIMEOUT_S)
-            raise InfrastructureError(
-                f"{message}, in {self.sigsys_location() or 'C code'}",
-                code=ErrorCode.SIMULATION_STALLED,
-                node=self.name,
-            ) from None
-        except ConnectionResetError:
-            raise EOFError from None
+        while len(buffer) < 4 or len(buffer) < (size := 4 + int.from_bytes(buffer[:4], "little")):
+            if not (chunk := self._read_chunk()):
+                raise EOFError
+            buffer += chunk
         frame: tuple[str, Nanos | None, list[GuestMessage]] = marshal.loads(buffer[4:size])
         del buffer[:size]
+        if frame[0] != "ask" or self.is_debugged:
+            self._first_request_at = None
+        elif self._first_request_at is None:
+            self._first_request_at = time.monotonic()
+        elif time.monotonic() - self._first_request_at > TURN_TIMEOUT_S:
+            self._abort_turn(None)
         return frame
+
+    def _read_chunk(self) -> bytes:
+        """Wait for data from the process while its turn can still end. Return b"" at EOF."""
+        assert self._connection is not None
+        waited_s, blocked_checks = 0.0, 0
+        while True:
+            try:
+                return self._connection.recv(READ_SIZE)
+            except ConnectionResetError:
+                return b""
+            except BlockingIOError:
+                if self.is_debugged:
+                    continue
+            waited_s += STALL_CHECK_INTERVAL_S
+            blocked = process_state.find_blocked_thread(self._guest_pid)
+            # A child that is not simulated may still release the lock.
+            is_stuck = blocked is not None and process_state.is_session_idle(self.session_id)
+            blocked_checks = blocked_checks + 1 if is_stuck else 0
+            if blocked_checks >= MAX_BLOCKED_CHECKS or waited_s >= TURN_TIMEOUT_S:
+                self._abort_turn(blocked)
+
+    def _abort_turn(self, blocked: process_state.BlockedThread | None) -> NoReturn:
+        """Kill a process whose turn does not end, and raise an error that says where it was."""
+        with suppress(ProcessLookupError):  # The receiving thread dumps its stack and exits.
+            os.kill(blocked.thread_id if blocked else self._guest_pid, signal.SIGSYS)
+        _wait_for_exit(self._guest_pidfd, EXIT_TIMEOUT_S)
+        location = self.sigsys_location() or "C code"
+        message = f"ran for {TURN_TIMEOUT_S:g} s of real time without blocking, in {location}"
+        if blocked:
+            message = (
+                f"waits for {blocked.waits_for}, in {location}. This wait cannot be simulated, and "
+                "no other thread or process can run until it ends. Run it live (--driver live)"
+            )
+        raise InfrastructureError(
+            f"{self.name} {message}", code=ErrorCode.SIMULATION_STALLED, node=self.name
+        )
 
     def detach(self) -> None:
         """Close the connection to an interpreter that has exited or is calling exec."""
@@ -311,6 +358,12 @@ class GuestProcess:
         self.stop_interpreter()
         if self.popen is not None:
             self.exit_code = self.popen.wait()
+
+
+def peer_pid(connection: socket.socket) -> int:
+    """Return the operating system PID of the process that opened a Unix socket connection."""
+    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 4)
+    return int.from_bytes(credentials, sys.byteorder)
 
 
 def _wait_for_exit(pidfd: int, timeout_s: float | None) -> bool:

@@ -246,16 +246,26 @@ class ProcessSimulator:
 
     def fork(self, parent: GuestProcess) -> GuestProcess:
         """Register a child that `parent` is about to start."""
-        child = self._create_process(parent.host, parent.sim_pid, parent.name)
+        child = self.create_child(parent)
         self._acceptor.pending.append(child)
         return child
+
+    def create_child(self, parent: GuestProcess) -> GuestProcess:
+        """Register a child of `parent`, without waiting for it to connect."""
+        return self._create_process(parent.host, parent.sim_pid, parent.name)
+
+    def jobs_of(self, process: GuestProcess) -> list[GuestProcess]:
+        """Return the interpreters that the script of `process` runs besides the attached one."""
+        return [other for other in self.processes.values() if other.script is process]
 
     def kill(self, process: GuestProcess) -> None:
         """Kill a process and its descendants, as SIGKILL would."""
         for other in list(self.processes.values()):
-            if other.parent_pid == process.sim_pid:
+            if other.parent_pid == process.sim_pid and other.script is None:
                 self.kill(other)
         self.remove(process)
+        for job in self.jobs_of(process):  # Last, so that the script cannot react to their exit.
+            self.kill(job)
 
     def remove(self, process: GuestProcess) -> None:
         """Kill one process if it still runs, close its sockets, and notify its parent."""
@@ -263,13 +273,26 @@ class ProcessSimulator:
             return
         process.kill_and_reap()
         self.network.close_process_sockets(process)
-        if parent := self.processes.get(process.parent_pid):
+        if process.script:
+            self._wake_pipe_readers(process.host)
+            self.call_at(self.now, self._resume_script, process.script)
+        elif parent := self.processes.get(process.parent_pid):
             self.call_at(
                 self.now + LOCAL_LATENCY, self.deliver, parent, [("child", process.sim_pid)]
             )
         self.on_process_exit(process)
         if process.exit_code == seccomp.SIGSYS_EXIT_CODE and process.has_connected:
             self._requests.reject_real_socket(process)
+
+    def _resume_script(self, script: GuestProcess) -> None:
+        """Let a script start another interpreter or exit, now that one of its jobs has exited."""
+        self._acceptor.pending.append(script)
+        self._acceptor.accept_all()
+
+    def _wake_pipe_readers(self, host: VirtualHost) -> None:
+        """Wake a host's processes, so that they notice the EOF on a pipe that a script set up."""
+        for other in self.processes_on(host):
+            self.call_at(self.now + LOCAL_LATENCY, self.deliver, other, [("look",)])
 
     def _create_process(
         self,
@@ -289,9 +312,9 @@ class ProcessSimulator:
 
     def deliver(self, process: GuestProcess, events: Sequence[GuestMessage]) -> None:
         """Deliver input to a process, and let it run until it blocks."""
-        if process.sim_pid not in self.processes:
+        if process.sim_pid not in self.processes or not process.is_connected:
             return
-        if process.host.is_paused:
+        if process.host.is_paused or process.needs_settings:
             process.deferred_events += events
             return
         self.turns += 1
@@ -346,7 +369,9 @@ class ProcessSimulator:
     def _on_disconnect(self, process: GuestProcess) -> None:
         """Handle the exit of an interpreter. A shell that started it may start another."""
         process.stop_interpreter(is_exiting=True)
-        if process.has_exited:
+        if self.jobs_of(process):
+            self._wake_pipe_readers(process.host)
+        if process.has_exited and process.is_launcher_the_guest:
             self.remove(process)
         else:
             self.network.close_process_sockets(process)

@@ -34,16 +34,17 @@ class SimulationWorkspace:
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(self.socket_path)
         self._listener.listen(64)
-        self._listener.settimeout(ACCEPT_TIMEOUT_S)
 
-    def accept(self) -> tuple[int, socket.socket] | None:
+    def accept(self, *, wait: bool = True) -> tuple[int, socket.socket] | None:
         """Accept a simulated process's connection, and return its simulated PID and socket.
 
-        Returns None if no process connects within a short wait.
+        Returns None if no process connects within a short wait, or, without `wait`, if none has
+        connected yet.
         """
+        self._listener.settimeout(ACCEPT_TIMEOUT_S if wait else 0)
         try:
             connection, _ = self._listener.accept()
-        except TimeoutError:
+        except (TimeoutError, BlockingIOError):
             return None
         if not (pid_bytes := connection.recv(4)):  # The guest exited during startup.
             connection.close()

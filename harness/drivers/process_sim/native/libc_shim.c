@@ -10,9 +10,13 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <ifaddrs.h>
 #include <limits.h>
 #include <link.h>
+#include <net/if.h>
+#include <net/if_arp.h>
 #include <netdb.h>
+#include <netpacket/packet.h>
 #include <poll.h>
 #include <pthread.h>
 #include <semaphore.h>
@@ -23,8 +27,11 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
+#include <sys/file.h>
+#include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
+#include <sys/sem.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
@@ -44,6 +51,7 @@ int64_t *weaklink_clock, *weaklink_disk; /* Mapped control files, or NULL. */
 /* The calls that are forwarded to Python, in the order of _HANDLERS in libc_hooks.py. Socket
  * calls return their result, or a negated errno. */
 enum { CALL_SLEEP, CALL_SYNC, CALL_MSYNC, CALL_KILL_POINT, CALL_FILE_CHANGED, CALL_WAIT_FOR_MUTEX,
+       CALL_WAIT_FOR_SHARED_LOCK, CALL_SPIN,
        CALL_SOCKET, CALL_CONNECT, CALL_SEND, CALL_RECV, CALL_SHUTDOWN, CALL_POLL, CALL_CLOSE,
        CALL_GETSOCKOPT, CALL_GETSOCKNAME, CALL_GETPEERNAME, CALL_RESOLVE_HOST };
 long (*weaklink_callback)(int call_id, int fd, const void *data, long size, long extra);
@@ -134,6 +142,162 @@ static int is_in_interpreter(const void *address) {
            info.dli_fbase == runtime_info.dli_fbase;
 }
 
+/* Locks that processes share. The holder may be suspended by the simulator, and cannot resume
+ * while this process blocks. A wait is therefore a series of non-blocking attempts, between which
+ * simulated time passes. The tests for sharing read glibc's private fields. */
+
+static int can_yield(void) { return has_turn && !in_callback && weaklink_callback; }
+static int is_shared_mutex(const pthread_mutex_t *lock) { return lock->__data.__kind & 128; }
+static int is_shared_condition(const pthread_cond_t *c) { return c->__data.__wrefs & 1; }
+static int is_shared_semaphore(const sem_t *s) { return ((const int *)s)[2]; }
+
+/* Let simulated time pass before the next attempt. Return 0 instead if `deadline`, which may be
+ * NULL, has passed on the clock `id`. */
+static int wait_for_retry(clockid_t id, const struct timespec *deadline) {
+    struct timespec now;
+    if (deadline && !clock_gettime(id, &now) &&
+        (now.tv_sec != deadline->tv_sec ? now.tv_sec > deadline->tv_sec
+                                        : now.tv_nsec >= deadline->tv_nsec))
+        return 0;
+    call_python(CALL_WAIT_FOR_SHARED_LOCK, -1, NULL, 0, 0);
+    return 1;
+}
+
+/* Return the result of a non-blocking attempt. Repeated failures advance simulated time. */
+static int after_attempt(int result, int is_busy) {
+    int saved_errno = errno;
+    if (is_busy && can_yield()) call_python(CALL_SPIN, -1, NULL, 0, 0);
+    errno = saved_errno;
+    return result;
+}
+
+static int try_mutex(pthread_mutex_t *lock) {
+    static int (*real)(pthread_mutex_t *);
+    if (!real) real = dlsym(RTLD_NEXT, "pthread_mutex_trylock");
+    return real(lock);
+}
+
+int pthread_mutex_trylock(pthread_mutex_t *lock) {
+    int error = try_mutex(lock);
+    return after_attempt(error, error == EBUSY && is_shared_mutex(lock));
+}
+
+/* If this thread is the owner, libc decides between EDEADLK and a deadlock. */
+static int must_poll_mutex(const pthread_mutex_t *lock) {
+    return is_shared_mutex(lock) && can_yield() && lock->__data.__owner != syscall(SYS_gettid);
+}
+
+static int poll_mutex(pthread_mutex_t *lock, const struct timespec *deadline) {
+    int error;
+    while ((error = try_mutex(lock)) == EBUSY)
+        if (!wait_for_retry(CLOCK_REALTIME, deadline)) return ETIMEDOUT;
+    return error;
+}
+
+/* POSIX allows spurious wakeups, so the caller checks its condition and waits again. */
+static int poll_condition(pthread_mutex_t *lock, clockid_t id, const struct timespec *deadline) {
+    int error = pthread_mutex_unlock(lock);
+    if (error) return error;
+    int has_waited = wait_for_retry(id, deadline);
+    error = pthread_mutex_lock(lock);
+    return error ? error : has_waited ? 0 : ETIMEDOUT;
+}
+
+int pthread_cond_wait(pthread_cond_t *c, pthread_mutex_t *m) {
+    static int (*real)(pthread_cond_t *, pthread_mutex_t *);
+    if (is_shared_condition(c) && can_yield()) return poll_condition(m, 0, NULL);
+    if (!real) real = find_real("pthread_cond_wait");
+    return real(c, m);
+}
+
+int pthread_rwlock_rdlock(pthread_rwlock_t *lock) {
+    static int (*real)(pthread_rwlock_t *);
+    if (!real) real = find_real("pthread_rwlock_rdlock");
+    if (!lock->__data.__shared || !can_yield()) return real(lock);
+    int error;
+    while ((error = pthread_rwlock_tryrdlock(lock)) == EBUSY) wait_for_retry(0, NULL);
+    return error;
+}
+
+int pthread_rwlock_wrlock(pthread_rwlock_t *lock) {
+    static int (*real)(pthread_rwlock_t *);
+    if (!real) real = find_real("pthread_rwlock_wrlock");
+    if (!lock->__data.__shared || !can_yield()) return real(lock);
+    int error;
+    while ((error = pthread_rwlock_trywrlock(lock)) == EBUSY) wait_for_retry(0, NULL);
+    return error;
+}
+
+int sem_trywait(sem_t *s) {
+    static int (*real)(sem_t *);
+    if (!real) real = dlsym(RTLD_NEXT, "sem_trywait");
+    int result = real(s);
+    return after_attempt(result, result && is_shared_semaphore(s));
+}
+
+static int poll_semaphore(sem_t *s, clockid_t id, const struct timespec *deadline) {
+    while (sem_trywait(s))
+        if (!wait_for_retry(id, deadline)) return errno = ETIMEDOUT, -1;
+    return 0;
+}
+
+int sem_wait(sem_t *s) {
+    static int (*real)(sem_t *);
+    if (is_shared_semaphore(s) && can_yield()) return poll_semaphore(s, 0, NULL);
+    if (!real) real = dlsym(RTLD_NEXT, "sem_wait");
+    return real(s);
+}
+
+/* A System V operation with several parts is left to the kernel, because each has its own flags. */
+int semop(int id, struct sembuf *operations, size_t count) {
+    if (count != 1 || !can_yield()) return syscall(SYS_semtimedop, id, operations, count, NULL);
+    struct sembuf attempt = *operations;
+    attempt.sem_flg |= IPC_NOWAIT;
+    int result;
+    while ((result = syscall(SYS_semtimedop, id, &attempt, 1, NULL)) && errno == EAGAIN) {
+        if (operations->sem_flg & IPC_NOWAIT) return after_attempt(result, 1);
+        wait_for_retry(0, NULL);
+    }
+    return result;
+}
+
+int flock(int fd, int operation) {
+    if (!can_yield()) return syscall(SYS_flock, fd, operation);
+    int result;
+    while ((result = syscall(SYS_flock, fd, operation | LOCK_NB)) && errno == EAGAIN) {
+        if (operation & LOCK_NB) return after_attempt(result, 1);
+        wait_for_retry(0, NULL);
+    }
+    return result;
+}
+
+int fcntl64(int fd, int command, ...) {
+    va_list args;
+    va_start(args, command);
+    void *argument = va_arg(args, void *);
+    va_end(args);
+    int attempt = command == F_SETLKW ? F_SETLK : command == F_OFD_SETLKW ? F_OFD_SETLK : command;
+    if ((attempt != F_SETLK && attempt != F_OFD_SETLK) || !can_yield())
+        return syscall(SYS_fcntl, fd, command, argument);
+    int result;
+    while ((result = syscall(SYS_fcntl, fd, attempt, argument)) && errno == EAGAIN) {
+        if (attempt == command) return after_attempt(result, 1);
+        wait_for_retry(0, NULL);
+    }
+    return result;
+}
+int fcntl(int fd, int command, ...) __attribute__((alias("fcntl64")));
+
+int lockf64(int fd, int command, off64_t size) {
+    static int (*real)(int, int, off64_t);
+    struct flock range = {.l_type = F_WRLCK, .l_whence = SEEK_CUR, .l_len = size};
+    if (command == F_LOCK || command == F_TLOCK)
+        return fcntl(fd, command == F_LOCK ? F_SETLKW : F_SETLK, &range);
+    if (!real) real = find_real("lockf64");
+    return real(fd, command, size);
+}
+int lockf(int fd, int command, off_t size) { return lockf64(fd, command, size); }
+
 /* C code may hold a mutex while it waits for the simulator. Another thread that wants the mutex
  * must then yield, or the process would deadlock. The interpreter's mutexes, such as the one that
  * protects the GIL, are an exception. A thread that waits for the simulator may hold these
@@ -141,9 +305,10 @@ static int is_in_interpreter(const void *address) {
 int pthread_mutex_lock(pthread_mutex_t *lock) {
     static int (*real)(pthread_mutex_t *);
     if (!real) real = find_real("pthread_mutex_lock");
-    while (has_turn && !in_callback && weaklink_callback &&
+    if (must_poll_mutex(lock)) return poll_mutex(lock, NULL);
+    while (can_yield() &&
            threads_in_callback[lock->__data.__owner & (sizeof threads_in_callback - 1)]) {
-        if (!pthread_mutex_trylock(lock)) return 0;
+        if (!try_mutex(lock)) return 0;
         if (is_in_interpreter(lock)) break;
         call_python(CALL_WAIT_FOR_MUTEX, -1, lock, 0, 0);
     }
@@ -370,10 +535,19 @@ static struct timespec to_real_deadline(clockid_t id, const struct timespec *dea
     return to_timespec(now.tv_sec * SECOND + now.tv_nsec + (remaining > 0 ? remaining : 0));
 }
 
+int pthread_mutex_timedlock(pthread_mutex_t *lock, const struct timespec *deadline) {
+    static int (*real)(pthread_mutex_t *, const struct timespec *);
+    if (must_poll_mutex(lock)) return poll_mutex(lock, deadline);
+    struct timespec real_deadline = to_real_deadline(CLOCK_REALTIME, deadline);
+    if (!real) real = find_real("pthread_mutex_timedlock");
+    return real(lock, &real_deadline);
+}
+
 int pthread_cond_timedwait(pthread_cond_t *c, pthread_mutex_t *m, const struct timespec *deadline) {
     static int (*real)(pthread_cond_t *, pthread_mutex_t *, const struct timespec *);
     /* The condition's clock is not accessible, but only wall clocks exceed 30 years. */
     clockid_t id = deadline->tv_sec > 1000000000 ? CLOCK_REALTIME : CLOCK_MONOTONIC;
+    if (is_shared_condition(c) && can_yield()) return poll_condition(m, id, deadline);
     struct timespec real_deadline = to_real_deadline(id, deadline);
     reads_this_turn -= has_turn;
     if (!real) real = find_real("pthread_cond_timedwait");
@@ -383,6 +557,7 @@ int pthread_cond_timedwait(pthread_cond_t *c, pthread_mutex_t *m, const struct t
 int pthread_cond_clockwait(pthread_cond_t *c, pthread_mutex_t *m, clockid_t id,
                            const struct timespec *deadline) {
     static int (*real)(pthread_cond_t *, pthread_mutex_t *, clockid_t, const struct timespec *);
+    if (is_shared_condition(c) && can_yield()) return poll_condition(m, id, deadline);
     struct timespec real_deadline = to_real_deadline(id, deadline);
     if (!real) real = find_real("pthread_cond_clockwait");
     return real(c, m, id, &real_deadline);
@@ -390,6 +565,7 @@ int pthread_cond_clockwait(pthread_cond_t *c, pthread_mutex_t *m, clockid_t id,
 
 int sem_clockwait(sem_t *s, clockid_t id, const struct timespec *deadline) {
     static int (*real)(sem_t *, clockid_t, const struct timespec *);
+    if (is_shared_semaphore(s) && can_yield()) return poll_semaphore(s, id, deadline);
     struct timespec real_deadline = to_real_deadline(id, deadline);
     if (!real) real = find_real("sem_clockwait");
     return real(s, id, &real_deadline);
@@ -397,6 +573,7 @@ int sem_clockwait(sem_t *s, clockid_t id, const struct timespec *deadline) {
 
 int sem_timedwait(sem_t *s, const struct timespec *deadline) {
     static int (*real)(sem_t *, const struct timespec *);
+    if (is_shared_semaphore(s) && can_yield()) return poll_semaphore(s, CLOCK_REALTIME, deadline);
     struct timespec real_deadline = to_real_deadline(CLOCK_REALTIME, deadline);
     if (!real) real = find_real("sem_timedwait");
     return real(s, &real_deadline);
@@ -607,6 +784,128 @@ uint32_t arc4random_uniform(uint32_t bound) {
 
 /* std::random_device::_M_getval() of libstdc++, which would use RDSEED or RDRAND. */
 unsigned _ZNSt13random_device9_M_getvalEv(void *device) { return (void)device, arc4random(); }
+
+/* Network interfaces. Every simulated host has lo and eth0. */
+
+uint32_t weaklink_address; /* Of eth0, in network byte order. */
+enum { INTERFACE_COUNT = 2 };
+
+struct interface {
+    char name[IF_NAMESIZE];
+    unsigned flags, mtu;
+    struct sockaddr_in address, netmask, broadcast;
+    struct sockaddr_ll hardware;
+};
+
+static struct sockaddr_in to_sockaddr(uint32_t address) {
+    return (struct sockaddr_in){.sin_family = AF_INET, .sin_addr = {address}};
+}
+
+/* Return the interface with this index, which starts at 1. */
+static struct interface get_interface(int index) {
+    int is_loopback = index == 1;
+    uint32_t address = is_loopback ? htonl(INADDR_LOOPBACK) : weaklink_address;
+    uint32_t netmask = htonl(is_loopback ? 0xff000000 : 0xffffff00);
+    struct interface found = {
+        .flags = IFF_UP | IFF_RUNNING | (is_loopback ? IFF_LOOPBACK : IFF_BROADCAST),
+        .mtu = is_loopback ? 65536 : 1500,
+        .address = to_sockaddr(address),
+        .netmask = to_sockaddr(netmask),
+        .broadcast = to_sockaddr(address | ~netmask),
+        .hardware = {.sll_family = AF_PACKET, .sll_ifindex = index, .sll_halen = 6,
+                     .sll_hatype = is_loopback ? ARPHRD_LOOPBACK : ARPHRD_ETHER},
+    };
+    strcpy(found.name, is_loopback ? "lo" : "eth0");
+    if (!is_loopback) {
+        found.hardware.sll_addr[0] = 2; /* A locally administered address. */
+        memcpy(found.hardware.sll_addr + 2, &address, sizeof address);
+    }
+    weaklink_access_count++; /* A fork server does not know the address yet. */
+    return found;
+}
+
+/* The list is one allocation, because libc's freeifaddrs frees only the first entry. */
+int getifaddrs(struct ifaddrs **out) {
+    struct {
+        struct ifaddrs entries[2 * INTERFACE_COUNT];
+        struct interface interfaces[INTERFACE_COUNT];
+    } *list = calloc(1, sizeof *list);
+    if (!list) return -1;
+    for (int i = 0; i < INTERFACE_COUNT; i++) {
+        struct interface *item = &list->interfaces[i];
+        struct ifaddrs *link = &list->entries[2 * i], *inet = link + 1;
+        *item = get_interface(i + 1);
+        *link = *inet = (struct ifaddrs){.ifa_name = item->name, .ifa_flags = item->flags};
+        link->ifa_addr = (struct sockaddr *)&item->hardware;
+        link->ifa_next = inet;
+        inet->ifa_addr = (struct sockaddr *)&item->address;
+        inet->ifa_netmask = (struct sockaddr *)&item->netmask;
+        if (item->flags & IFF_BROADCAST) inet->ifa_broadaddr = (struct sockaddr *)&item->broadcast;
+        if (i + 1 < INTERFACE_COUNT) inet->ifa_next = inet + 1;
+    }
+    *out = list->entries;
+    return 0;
+}
+
+unsigned if_nametoindex(const char *name) {
+    for (int index = 1; index <= INTERFACE_COUNT; index++)
+        if (!strncmp(name, get_interface(index).name, IF_NAMESIZE)) return index;
+    return errno = ENODEV, 0;
+}
+
+char *if_indextoname(unsigned index, char name[IF_NAMESIZE]) {
+    if (index < 1 || index > INTERFACE_COUNT) return errno = ENXIO, NULL;
+    return strcpy(name, get_interface(index).name);
+}
+
+struct if_nameindex *if_nameindex(void) {
+    struct if_nameindex *list = calloc(INTERFACE_COUNT + 1, sizeof *list);
+    for (int i = 0; list && i < INTERFACE_COUNT; i++)
+        list[i] = (struct if_nameindex){i + 1, strdup(get_interface(i + 1).name)};
+    return list;
+}
+
+static int list_interfaces(struct ifconf *list) {
+    int count = list->ifc_req ? list->ifc_len / (int)sizeof(struct ifreq) : INTERFACE_COUNT;
+    if (count > INTERFACE_COUNT) count = INTERFACE_COUNT;
+    for (int i = 0; list->ifc_req && i < count; i++) {
+        struct interface item = get_interface(i + 1);
+        memcpy(list->ifc_req[i].ifr_name, item.name, IF_NAMESIZE);
+        memcpy(&list->ifc_req[i].ifr_addr, &item.address, sizeof item.address);
+    }
+    list->ifc_len = count * sizeof(struct ifreq);
+    return 0;
+}
+
+static int query_interface(unsigned long request, struct ifreq *query) {
+    int index = if_nametoindex(query->ifr_name);
+    if (!index) return -1;
+    struct interface item = get_interface(index);
+    switch (request) {
+    case SIOCGIFADDR: memcpy(&query->ifr_addr, &item.address, sizeof item.address); break;
+    case SIOCGIFNETMASK: memcpy(&query->ifr_addr, &item.netmask, sizeof item.netmask); break;
+    case SIOCGIFBRDADDR: memcpy(&query->ifr_addr, &item.broadcast, sizeof item.broadcast); break;
+    case SIOCGIFFLAGS: query->ifr_flags = item.flags; break;
+    case SIOCGIFMTU: query->ifr_mtu = item.mtu; break;
+    case SIOCGIFINDEX: query->ifr_ifindex = index; break;
+    case SIOCGIFHWADDR:
+        query->ifr_hwaddr.sa_family = item.hardware.sll_hatype;
+        memcpy(query->ifr_hwaddr.sa_data, item.hardware.sll_addr, item.hardware.sll_halen);
+        break;
+    default: return errno = EOPNOTSUPP, -1;
+    }
+    return 0;
+}
+
+int ioctl(int fd, unsigned long request, ...) {
+    va_list args;
+    va_start(args, request);
+    void *argument = va_arg(args, void *);
+    va_end(args);
+    if (weaklink_now < 0 || request < SIOCGIFCONF || request > SIOCGIFINDEX)
+        return syscall(SYS_ioctl, fd, request, argument);
+    return request == SIOCGIFCONF ? list_interfaces(argument) : query_interface(request, argument);
+}
 
 /* TCP sockets of C code, such as libpq's, are forwarded to Python's simulated sockets. */
 

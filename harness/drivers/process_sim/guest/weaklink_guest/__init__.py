@@ -61,6 +61,9 @@ for _module in (builtins, io, os, time, select, signal, _socket, _thread):
             _value, types.FunctionType
         ):
             setattr(_module, _name, BuiltinFunction(_value))
+for _functions in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks):
+    _functions.add(os.stat)  # shutil checks these sets.
+import_hooks.save_patched_modules()
 
 for _name in _already_imported:  # They still refer to the original functions.
     importlib.reload(sys.modules[_name])
@@ -69,6 +72,8 @@ for _name in _already_imported:  # They still refer to the original functions.
 def join_simulation() -> None:
     """Connect to the simulator, and apply the settings that it sends."""
     clock.initialize(channel.initialize())
+    if not clock.has_shim:  # The clocks of `time` have only now been replaced.
+        import_hooks.save_patched_modules()
     threads.initialize()
     disks.initialize()
     libc_hooks.initialize()

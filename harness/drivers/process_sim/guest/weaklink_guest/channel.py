@@ -33,7 +33,10 @@ if TYPE_CHECKING:
         wall: int
         fsync: int
         seed: str
+        pid: int
+        generation: int
         parent: int
+        shares_pipes: bool
         is_scheduled: bool
         is_held: bool
 
@@ -144,8 +147,9 @@ def await_kill(kill_point: str) -> "NoReturn":
 
 def initialize() -> int:
     """Connect to the simulator, store this process's settings, and return the simulated time."""
-    global socket_path, settings
+    global socket_path, settings, sim_pid
     socket_path, _, pid_text = os.environ[SIMULATOR_ENV_VAR].rpartition(":")
     connect(int(pid_text))
     now, [settings] = receive()
+    sim_pid = settings["pid"]  # It differs if a shell runs several interpreters at once.
     return now

@@ -28,12 +28,14 @@ if TYPE_CHECKING:
     T = TypeVar("T")
 
 _pipe, _pipe2, real_read, real_write = os.pipe, os.pipe2, os.read, os.write
-_getsid = os.getsid
+_getsid, _stat = os.getsid, os.stat
 _listdir, _scandir, _real_open, _Poll = os.listdir, os.scandir, io.open, select.poll
 PIPE_BUF = 4096  # The bytes that a writable pipe accepts without blocking.
 LOCK_POLL_INTERVAL_NS = 1_000_000
 MAX_SLEEP_POLLS = 100  # How long to wait for a sleeping child, in tenths of a real second.
 CAPABILITY_VERSION = 0x20080522  # For capset(2).
+# The content of /proc/net/dev: two lines of headings, and the counters of each interface.
+NET_DEVICES = f"Inter-| Receive | Transmit\n face |\n    lo:{' 0' * 16}\n  eth0:{' 0' * 16}\n"
 
 _libc = clock.shim
 pipe_fds: set[int] = set()  # Pipes that are waited for in simulated time.
@@ -139,7 +141,7 @@ def _register_pipe(fds: tuple[int, int]) -> tuple[int, int]:
     return fds
 
 
-def _notify_pipe_peers() -> None:
+def notify_pipe_peers() -> None:
     """Wake the other simulated processes on this host, so that they check their shared pipes."""
     if has_shared_pipes and channel.outbox[-1:] != [("look",)]:
         channel.outbox.append(("look",))
@@ -151,9 +153,15 @@ def read(fd: int, size: int) -> bytes:
         return _BorrowedSocket(fd).recv(size)
     if _is_pipe(fd) and os.get_blocking(fd):
         threads.wait(lambda: poll_fd(fd) & (IN | HUP | ERR))
-    data = real_read(fd, size)
+    try:
+        data = real_read(fd, size)
+    except BlockingIOError:
+        threads.record_spin()
+        raise
+    if not data:
+        threads.record_step()
     if fd in pipe_fds:
-        _notify_pipe_peers()  # A writer may be waiting for buffer space.
+        notify_pipe_peers()  # A writer may be waiting for buffer space.
     return data
 
 
@@ -165,12 +173,14 @@ def write(fd: int, data: "ReadableBuffer") -> int:
         _silent_fds.clear()  # A silent child may respond to this input.
         return real_write(fd, data)
     if not os.get_blocking(fd):
-        _notify_pipe_peers()
+        if not poll_fd(fd) & (OUT | ERR):
+            threads.record_spin()
+        notify_pipe_peers()
         return real_write(fd, data)
     view, written = memoryview(data).cast("B"), 0
     while written < len(view):
         threads.wait(lambda: poll_fd(fd) & (OUT | ERR))
-        _notify_pipe_peers()
+        notify_pipe_peers()
         written += real_write(fd, view[written : written + PIPE_BUF])
     return written
 
@@ -207,6 +217,12 @@ def sendfile(
     return write(out_fd, data) if data else 0
 
 
+def stat_file(path: "FileDescriptorOrPath", **options: "Any") -> os.stat_result:
+    """Replace `os.stat`, so that time passes in a loop that waits for a file to change."""
+    threads.record_step()
+    return _stat(path, **options)
+
+
 class _SortedScandir:
     """A replacement for `os.scandir` that yields entries sorted by name."""
 
@@ -238,7 +254,7 @@ def close(fd: int) -> None:
     for fds in (pipe_fds, real_child_fds, _silent_fds, _awaited_fds):
         fds.discard(fd)
     sockets.close(fd)
-    _notify_pipe_peers()
+    notify_pipe_peers()
 
 
 def closerange(low: int, high: int) -> None:
@@ -259,7 +275,10 @@ def _wrap_file_lock(lock: "Callable[..., T]") -> "Callable[..., T]":
             try:
                 return lock(fd, operation | fcntl.LOCK_NB, *rest)
             except OSError as error:
-                if operation & fcntl.LOCK_NB or error.errno not in (errno.EAGAIN, errno.EACCES):
+                if error.errno not in (errno.EAGAIN, errno.EACCES):
+                    raise
+                if operation & fcntl.LOCK_NB:
+                    threads.record_spin()
                     raise
             threads.wait(None, clock.now() + LOCK_POLL_INTERVAL_NS)
 
@@ -281,8 +300,11 @@ class _PipeIO(io.RawIOBase):
     def writable(self) -> bool:
         return "w" in self.mode or "a" in self.mode
 
-    def readinto(self, buffer: "WriteableBuffer") -> int:
-        return readv(self._fd, [buffer])
+    def readinto(self, buffer: "WriteableBuffer") -> "int | None":
+        try:
+            return readv(self._fd, [buffer])
+        except BlockingIOError:
+            return None
 
     def write(self, data: "ReadableBuffer") -> int:
         return write(self._fd, data)
@@ -307,6 +329,8 @@ def open_file(
     """Replace `open`, with support for simulated sockets, pipes and PIDs."""
     if isinstance(file, str) and file.startswith(f"/proc/{channel.sim_pid}/"):  # psutil does this.
         file = "/proc/self/" + file.split("/", 3)[3]
+    if isinstance(file, str) and file == "/proc/net/dev":
+        return io.BytesIO(NET_DEVICES.encode()) if "b" in mode else io.StringIO(NET_DEVICES)
     if not isinstance(file, int) or not (file in sockets.by_fd or _is_pipe(file)):
         return _real_open(file, mode, buffering, encoding, errors, newline, closefd, opener)
     raw = _PipeIO(file, mode, closefd)
@@ -319,15 +343,18 @@ def open_file(
 
 
 def wrap_std_streams() -> None:
-    """Make the standard streams wait in simulated time if they are pipes to the parent."""
+    """Make the standard streams wait in simulated time if they are pipes to other guests."""
     for fd, name, mode in ((0, "stdin", "r"), (1, "stdout", "w"), (2, "stderr", "w")):
         original = getattr(sys, name)
         if original is None or not _is_fifo_or_socket(fd):
             continue
         pipe_fds.add(fd)
-        file = open_file(
-            fd, mode, 1 if fd == 2 else -1, original.encoding, original.errors, None, False
-        )
+        encoding, errors = original.encoding, original.errors
+        if fd and original.write_through:  # PYTHONUNBUFFERED or -u.
+            raw: Any = _PipeIO(fd, mode, False)
+            file: object = io.TextIOWrapper(raw, encoding, errors, write_through=True)
+        else:
+            file = open_file(fd, mode, 1 if fd == 2 else -1, encoding, errors, None, False)
         setattr(sys, name, file)
         setattr(sys, f"__{name}__", file)
 
@@ -339,7 +366,7 @@ patch(io, open=open_file)
 fcntl.flock, fcntl.lockf = _wrap_file_lock(fcntl.flock), _wrap_file_lock(fcntl.lockf)
 os.pipe, os.pipe2 = lambda: _register_pipe(_pipe()), lambda flags: _register_pipe(_pipe2(flags))
 os.read, os.write, os.sendfile, os.close, os.closerange = read, write, sendfile, close, closerange
-patch(os, readv=readv, writev=lambda fd, buffers: write(fd, b"".join(buffers)))
+patch(os, stat=stat_file, readv=readv, writev=lambda fd, buffers: write(fd, b"".join(buffers)))
 if hasattr(os, "readinto"):  # since Python 3.14
     os.readinto = lambda fd, buffer: readv(fd, [buffer])
 patch(os, listdir=lambda path=".": sorted(_listdir(path)), scandir=_SortedScandir)

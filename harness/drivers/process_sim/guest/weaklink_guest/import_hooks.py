@@ -33,6 +33,42 @@ NATIVE_SOCKET_MODULES = {  # Each with its suggested alternatives.
     "confluent_kafka": "kafka-python or aiokafka",
     "gevent": "threads or asyncio",
 }
+# The guest package replaces parts of these at startup. eventlet imports them again, in order to get
+# the functions that it has not replaced itself.
+PATCHED_MODULES = (
+    "_multiprocessing", "_posixsubprocess", "_socket", "_thread",
+    "fcntl", "io", "os", "resource", "select", "signal", "time",
+)  # fmt: skip
+_saved_modules: "dict[str, dict[str, Any]]" = {}  # The attributes of each of PATCHED_MODULES.
+
+
+def save_patched_modules() -> None:
+    """Save the attributes of the patched modules, before the program can change them."""
+    _saved_modules.update({name: vars(sys.modules[name]).copy() for name in PATCHED_MODULES})
+
+
+class SavedModuleLoader:
+    """Loads a copy of a patched module when a program imports that module again."""
+
+    @staticmethod
+    def create_module(spec: machinery.ModuleSpec) -> None:
+        """Let the import system create an empty module."""
+
+    @staticmethod
+    def exec_module(module: "ModuleType") -> None:
+        """Give `module` the saved attributes."""
+        vars(module).update(_saved_modules[module.__name__])
+
+
+def _patch_psutil(extension: "ModuleType") -> None:
+    """Replace the functions of psutil that open a real socket to ask about an interface."""
+    patch(
+        extension,
+        net_if_mtu=lambda name: 65536 if name == "lo" else 1500,
+        net_if_flags=lambda name: ["up", "loopback" if name == "lo" else "broadcast", "running"],
+        net_if_is_running=lambda name: True,
+        net_if_duplex_speed=lambda name: (0xFF, 0),  # Both are unknown.
+    )
 
 
 def _patch_uuid(uuid: "ModuleType") -> None:
@@ -55,6 +91,8 @@ def _patch_forkserver(module: "ModuleType") -> None:
 MODULE_PATCHES: "dict[str, Callable[[ModuleType], None]]" = {
     "multiprocessing.popen_forkserver": _patch_forkserver,
     "pdb": _patch_pdb,
+    "psutil._psutil_linux": _patch_psutil,
+    "psutil._psutil_posix": _patch_psutil,
     "ssl": tls.patch_ssl,
     "uuid": _patch_uuid,
 }
@@ -75,6 +113,9 @@ class PatchingFinder:
         Returns:
             A spec that patches the module after loading it, or None to import it normally.
         """
+        if name in _saved_modules:
+            loader: Any = SavedModuleLoader
+            return machinery.ModuleSpec(name, loader)
         if name in HIDDEN_MODULES:
             message = f"No module named {name!r} (Weaklink hides it in simulations)"
             raise ModuleNotFoundError(message, name=name)

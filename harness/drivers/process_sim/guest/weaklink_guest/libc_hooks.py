@@ -1,4 +1,4 @@
-"""Handle the sleeps, syncs and socket calls of C code, which native/libc_shim.c forwards.
+"""Handle the sleeps, syncs, locks and socket calls of C code, which native/libc_shim.c forwards.
 
 Its sockets are simulated in the same way as Python's. A sleep or sync is short, and blocks the
 whole process, because the C code may hold locks that the simulator cannot see.
@@ -10,7 +10,7 @@ import os
 import socket
 import struct
 
-from weaklink_guest import channel, clock, disks, polling, sockets, threads
+from weaklink_guest import channel, clock, disks, files, polling, sockets, threads
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -90,6 +90,16 @@ def _on_file_changed(fd: int, path: int, size: int, is_new: int) -> None:
 def _wait_for_mutex(fd: int, mutex: int, size: int, extra: int) -> None:
     """Block this thread until the pthread mutex at the address `mutex` is unlocked."""
     threads.wait(lambda: not ctypes.c_int.from_address(mutex).value)
+
+
+def _wait_for_shared_lock(*_: int) -> None:
+    """Block this thread until its next attempt to take a lock that another process holds."""
+    threads.wait(None, clock.now() + files.LOCK_POLL_INTERVAL_NS)
+
+
+def _record_spin(*_: int) -> None:
+    """Count an unsuccessful non-blocking attempt of C code to take such a lock."""
+    threads.record_spin()
 
 
 def _socket(fd: int, data: int, family: int, kind: int) -> int:
@@ -179,6 +189,7 @@ def _resolve_host(fd: int, data: int, size: int, capacity: int) -> None:
 
 _HANDLERS: "tuple[Callable[..., int | None], ...]" = (  # In the order of the enum in libc_shim.c.
     _sleep, _sync, _msync, _on_kill_point, _on_file_changed, _wait_for_mutex,
+    _wait_for_shared_lock, _record_spin,
     _socket, _connect, _send, _recv, _shutdown, _poll, _close,
     _getsockopt, _getsockname, _getpeername, _resolve_host,
 )  # fmt: skip
@@ -201,10 +212,12 @@ def uninstall() -> None:
 
 
 def initialize() -> None:
-    """Pass the libc shim its log, the node's data directory, and which writes trigger faults."""
+    """Pass the libc shim its log, the node's address and data directory, and the triggers."""
     if clock.has_shim:
         log_path = os.fsencode(channel.settings["native_log"])
         (ctypes.c_char * 4096).in_dll(clock.shim, "weaklink_native_log").value = log_path
+        address = socket.inet_aton(channel.settings["address"])
+        (ctypes.c_char * 4).in_dll(clock.shim, "weaklink_address").raw = address
     if clock.has_shim and channel.settings["folder"]:
         data_dir = os.fsencode(os.path.realpath(channel.settings["folder"] + "/data"))
         (ctypes.c_char * 4096).in_dll(clock.shim, "weaklink_data_dir").value = data_dir

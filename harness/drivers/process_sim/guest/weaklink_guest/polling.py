@@ -63,6 +63,7 @@ class Poll:
 
     def poll(self, timeout: "float | None" = None, maxevents: int = -1) -> list[tuple[int, int]]:
         """Wait up to `timeout` simulated ms, and return the ready `(fd, events)` pairs."""
+        threads.record_step()  # A descriptor at EOF is always ready.
         if timeout is None or timeout < 0:
             return threads.wait(self._ready_events)
         if timeout > 0:
@@ -180,6 +181,7 @@ def select(
             [file for file in writers if files.poll_fd(_to_fd(file)) & (OUT | ERR)],
         )
 
+    threads.record_step()
     if timeout != 0:
         threads.wait(lambda: any(ready()), clock.deadline_after(timeout))
     elif not any(ready()):

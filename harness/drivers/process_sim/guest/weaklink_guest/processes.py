@@ -70,8 +70,8 @@ def initialize() -> None:
             os.environ.setdefault("PYTHONUSERBASE", site.getuserbase())
         os.environ["HOME"] = os.environ["TMPDIR"]
     parent_pid = channel.settings["parent"]
-    files.has_shared_pipes = parent_pid != 0
-    if parent_pid:
+    files.has_shared_pipes = channel.settings["shares_pipes"]
+    if files.has_shared_pipes:
         files.wrap_std_streams()
     for state in ast.literal_eval(_simulator_env.pop(INHERITED_SOCKETS_VAR, "[]")):
         sockets.restore_inherited(*state)
@@ -298,8 +298,27 @@ def _on_real_child_exit(pid: int, status: int) -> None:
 def _await_real_child(pid: int, options: int) -> None:
     """Block this thread until an unsimulated child exits, unless `options` has WNOHANG."""
     pidfd = _real_children[pid][1]
-    if not files.poll_fd(pidfd) and not options & os.WNOHANG:
+    if not options & os.WNOHANG:
         threads.wait(lambda: files.poll_fd(pidfd))
+    elif not files.poll_fd(pidfd):
+        threads.record_spin()
+
+
+def _await_zombie(pid: int, options: int) -> int:
+    """Wait until the simulated child `pid` has exited, or any child if `pid` is not positive.
+
+    Returns:
+        The child's simulated PID, or 0 if `options` has WNOHANG and no such child has exited.
+    """
+
+    def find_zombie() -> int:
+        return next((sim_pid for sim_pid in _zombies if pid <= 0 or sim_pid == pid), 0)
+
+    if not options & os.WNOHANG:
+        threads.wait(find_zombie)
+    elif not find_zombie():
+        threads.record_spin()
+    return find_zombie()
 
 
 def waitpid(pid: int, options: int) -> tuple[int, int]:
@@ -312,15 +331,8 @@ def waitpid(pid: int, options: int) -> tuple[int, int]:
         return result
     if not _real_pids or (pid > 0 and pid not in _real_pids):
         raise ChildProcessError(10, "No child processes")
-
-    def matching_zombies() -> list[int]:
-        return [sim_pid for sim_pid in _zombies if pid <= 0 or sim_pid == pid]
-
-    if not options & os.WNOHANG:
-        threads.wait(matching_zombies)
-    if not matching_zombies():
+    if not (sim_pid := _await_zombie(pid, options)):
         return 0, 0
-    sim_pid = matching_zombies()[0]
     _zombies.remove(sim_pid)
     status = _waitpid(_real_pids.pop(sim_pid), 0)[1]
     if os.WTERMSIG(status) == signal.SIGSYS:
@@ -334,20 +346,19 @@ def _wait4(pid: int, options: int) -> "tuple[int, int, resource.struct_rusage]":
 
 
 def waitid(kind: int, pid: int, options: int) -> "os.waitid_result | None":
-    """Replace `os.waitid`. Only P_PID is simulated."""
+    """Replace `os.waitid`. Waiting for a process group waits for any child."""
     if kind == os.P_PID and pid in _real_children:
         _await_real_child(pid, options)
-    if kind != os.P_PID or pid not in _real_pids:
+    is_any_child = kind in (os.P_ALL, os.P_PGID) and bool(_real_pids)
+    if not is_any_child and (kind != os.P_PID or pid not in _real_pids):
         return _waitid(kind, pid, options)
-    if not options & os.WNOHANG:
-        threads.wait(lambda: pid in _zombies)
-    if pid not in _zombies:
+    if not (sim_pid := _await_zombie(-1 if is_any_child else pid, options)):
         return None
-    result = _waitid(kind, _real_pids[pid], options)
+    result = _waitid(os.P_PID, _real_pids[sim_pid], options & ~os.WNOHANG)
     if not options & os.WNOWAIT:
-        _zombies.remove(pid)
-        del _real_pids[pid]
-    return result
+        _zombies.remove(sim_pid)
+        del _real_pids[sim_pid]
+    return result and os.waitid_result((sim_pid, *result[1:]))
 
 
 def _on_child_exit(sim_pid: int) -> None:
@@ -359,6 +370,8 @@ def _on_child_exit(sim_pid: int) -> None:
 
 def kill(pid: int, signum: int) -> None:
     """Replace `os.kill`. Simulated PIDs are never passed to the kernel."""
+    if not signum:  # The caller may be polling for the exit of the process.
+        threads.record_spin()
     if pid in (channel.sim_pid, 0):
         if signum:
             signals.raise_signal(signum)
@@ -372,6 +385,8 @@ def kill(pid: int, signum: int) -> None:
 
 def killpg(group: int, signum: int) -> None:
     """Replace `os.killpg`. Each simulated process leads a group of its descendants."""
+    if not signum:
+        threads.record_spin()
     if group in _real_children:
         try:
             _killpg(group, signum)

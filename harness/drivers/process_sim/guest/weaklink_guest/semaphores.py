@@ -62,13 +62,17 @@ class SemLock:
         return files.poll_fd(self.handle) & sockets.IN
 
     def acquire(self, block: bool = True, timeout: "float | None" = None) -> bool:
+        threads.record_step()
         if self.kind == RECURSIVE_MUTEX and self._is_mine():
             self._hold_count += 1
             return True
         deadline = clock.deadline_after(timeout)
         while True:
             try:
-                os.read(self.handle, 1)
+                # Not `os.read`, which would sleep after many failures. `Event.is_set` holds a lock
+                # during each of its attempts, so other processes could never take that lock.
+                files.real_read(self.handle, 1)
+                files.notify_pipe_peers()
                 break
             except BlockingIOError:
                 if not block or not threads.wait(self._can_acquire, deadline):
@@ -105,10 +109,12 @@ class SemLock:
 
     def _is_zero(self) -> bool:
         """Return whether the semaphore has no permits left."""
+        threads.record_step()
         return not self._can_acquire()
 
     def _get_value(self) -> int:
         """Return the number of available permits."""
+        threads.record_step()
         size = array.array("i", [0])
         fcntl.ioctl(self.handle, termios.FIONREAD, size)
         return size[0]

@@ -519,6 +519,7 @@ class Socket:
         ]
         port = channel.request("bind", state.kind, port, *flags)
         if port is None:
+            threads.record_spin()
             raise _os_error(errno.EADDRINUSE)
         state.local = host or "0.0.0.0", port
         state.is_bound = True
@@ -616,11 +617,9 @@ class Socket:
             )
         release_port(state)
         _connection_count += 1
-        state.local, state.peer, state.endpoint_id = (
-            local,
-            target,
-            (channel.sim_pid << 32) + _connection_count * 2,
-        )
+        # Successive interpreters share a PID, and a connection can outlive its interpreter.
+        first_id = (channel.settings["generation"] << 64) + (channel.sim_pid << 32)
+        state.local, state.peer, state.endpoint_id = local, target, first_id + _connection_count * 2
         state.is_connecting, state.is_connect_reported = True, False
         endpoints[state.endpoint_id] = state
         channel.outbox.append(("connect", state.endpoint_id, local, remote))
@@ -662,6 +661,7 @@ class Socket:
         if state.kind == LISTENING or (state.kind == STREAM and state.endpoint_id is None):
             raise _os_error(errno.ENOTCONN)
         if flags & real.MSG_DONTWAIT and not state.can_read():
+            threads.record_spin()
             raise _os_error(errno.EAGAIN)
         self._block_until(state.can_read)
         if flags & real.MSG_WAITALL and state.kind == STREAM:
@@ -674,6 +674,9 @@ class Socket:
         if state.kind == DATAGRAM:
             return self.recvfrom(size, flags)[0]
         if state.kind == PAIR:
+            if flags & real.MSG_DONTWAIT and not files.poll_fd(self._fd) & (IN | HUP):
+                threads.record_spin()
+                raise _os_error(errno.EAGAIN)
             self._block_until(lambda: files.poll_fd(self._fd) & (IN | HUP))
             return files.real_read(self._fd, size)
         self._wait_readable(size, flags)
@@ -683,6 +686,8 @@ class Socket:
         if data and not flags & real.MSG_PEEK:
             del state.recv_buffer[:size]
             channel.outbox.append(("took", state.endpoint_id, len(data)))
+        elif not data:
+            threads.record_step()
         return data
 
     def recv_into(self, buffer: "WriteableBuffer", nbytes: int = 0, flags: int = 0) -> int:
@@ -825,7 +830,7 @@ def getaddrinfo(
 
 
 patch(real, socket=Socket, SocketType=Socket, socketpair=socketpair)
-patch(real, getaddrinfo=getaddrinfo, has_ipv6=False)
+patch(real, getaddrinfo=getaddrinfo)
 real.gethostname = lambda: channel.settings["host"]
 real.gethostbyname = resolve_host
 real.gethostbyname_ex = lambda host: (host, [], [resolve_host(host)])

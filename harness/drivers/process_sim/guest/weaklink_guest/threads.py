@@ -31,12 +31,11 @@ _RealLock, _start_real_thread, get_ident = (
 )
 _real_native_id = _thread.get_native_id
 MAX_SPINS = 100  # Unsuccessful non-blocking polls before time advances.
-# A thread that acquires more locks than this in one turn is assumed to be in a busy wait.
-MAX_ACQUIRES_PER_TURN = 10_000
+MAX_STEPS_PER_TURN = 10_000  # See `record_step`.
 MAX_LEAP_NS = 10_000_000  # The longest single time step during a busy wait.
 GUEST_PACKAGE_DIR = os.path.dirname(__file__)
 STDLIB_PREFIXES = os.path.dirname(os.__file__), "<"
-_acquires_this_turn = 0
+_steps_this_turn = _step_leap_count = 0
 
 
 class GuestThread:
@@ -204,6 +203,20 @@ def record_spin() -> bool:
     return True
 
 
+def record_step() -> None:
+    """Count a call that may be part of a busy wait, and advance time if a turn has too many.
+
+    Unlike an unsuccessful poll, such a call is also frequent in useful work, so the limit is
+    higher. Acquiring a lock is an example.
+    """
+    global _steps_this_turn, _step_leap_count
+    _steps_this_turn += 1
+    # The limit varies, so that a loop does not always sleep at a point where it holds a lock.
+    if _steps_this_turn > MAX_STEPS_PER_TURN + _step_leap_count % 7:
+        _step_leap_count += 1
+        leap_forward()
+
+
 _last_leap = [0, 0]  # The end and the length of the last leap.
 
 
@@ -275,9 +288,9 @@ def yield_to_simulator(deadline: "int | None" = None) -> None:
 
 def begin_turn(now: int) -> None:
     """Advance the clock to `now`, and reset the busy-wait detection."""
-    global _acquires_this_turn
+    global _steps_this_turn
     clock.advance_to(now)
-    _acquires_this_turn = 0
+    _steps_this_turn = 0
 
 
 def start_new_thread(
@@ -325,10 +338,7 @@ class Lock:
         return not self.held
 
     def acquire(self, blocking: bool = True, timeout: "float | None" = -1) -> bool:
-        global _acquires_this_turn
-        _acquires_this_turn += 1
-        if _acquires_this_turn > MAX_ACQUIRES_PER_TURN:
-            leap_forward()
+        record_step()
         if not preemption_disabled:
             _preemption_point()
         if self.held:
@@ -346,6 +356,7 @@ class Lock:
             _preemption_point()
 
     def locked(self) -> bool:
+        record_step()
         return self.held
 
     def _at_fork_reinit(self) -> None:
@@ -389,7 +400,7 @@ class RLock:
         self.release()
 
     def locked(self) -> bool:
-        return self._lock.held
+        return self._lock.locked()
 
     def _is_owned(self) -> bool:
         return self._owner == get_ident()
@@ -432,15 +443,16 @@ class ThreadHandle:
         self.ident, self._done = ident, False
 
     def is_done(self) -> bool:
+        record_step()
         return self._done
 
     def _set_done(self) -> None:
         self._done = True
 
     def join(self, timeout: "float | None" = None) -> None:
-        wait(
-            self.is_done, None if timeout is None or timeout < 0 else clock.deadline_after(timeout)
-        )
+        record_step()
+        deadline = None if timeout is None or timeout < 0 else clock.deadline_after(timeout)
+        wait(lambda: self._done, deadline)
 
 
 _to_join: list[ThreadHandle] = []
