@@ -193,6 +193,7 @@ class GuestProcess:
             **FIXED_HASH_SEED_ENV,
             "MALLOC_ARENA_MAX": "1",  # Otherwise threads race for arenas, and addresses vary.
             "OPENBLAS_NUM_THREADS": "1",  # NumPy's threads would bypass the scheduler.
+            "EVENTLET_NO_GREENDNS": "yes",  # Its resolver would ask the real name server.
         }
         self._log_path, environment = log_path or os.devnull, {**environment, **overrides}
         with open(self._log_path, "ab") as output:

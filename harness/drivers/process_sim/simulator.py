@@ -281,7 +281,10 @@ class ProcessSimulator:
                 self.now + LOCAL_LATENCY, self.deliver, parent, [("child", process.sim_pid)]
             )
         self.on_process_exit(process)
-        if process.exit_code == seccomp.SIGSYS_EXIT_CODE and process.has_connected:
+        code = process.exit_code
+        if code == 128 - seccomp.SIGSYS_EXIT_CODE and not process.is_launcher_the_guest:
+            code = seccomp.SIGSYS_EXIT_CODE  # A shell reports the signal that killed its command.
+        if code == seccomp.SIGSYS_EXIT_CODE and process.has_connected:
             self._requests.reject_real_socket(process)
 
     def _resume_script(self, script: GuestProcess) -> None:

@@ -71,7 +71,7 @@ import ctypes, fcntl, socket, struct
 print(socket.if_nameindex(), socket.if_nametoindex("eth0"), socket.if_indextoname(1))
 sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 print(socket.inet_ntoa(fcntl.ioctl(sock, 0x8915, struct.pack("40s", b"eth0"))[20:24]))
-c, first = ctypes.CDLL(None), ctypes.c_void_p()
+c, first = ctypes.CDLL("libc.so.6"), ctypes.c_void_p()
 c.getifaddrs(ctypes.byref(first))
 entry = first.value
 while entry:

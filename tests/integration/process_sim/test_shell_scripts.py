@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 import weaklink
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError
 
 PROGRAMS = {
     # It keeps its connections open, so they outlive the clients.
@@ -25,6 +27,7 @@ print(socket.create_connection((sys.argv[1], 80), timeout=1).recv(9).decode())
 """,
     "say": "import sys, time; time.sleep(float(sys.argv[1])); print(sys.argv[1])",
     "double": "import sys; print(2 * int(sys.stdin.read()))",
+    "udp": "import ctypes; ctypes.CDLL(None).socket(2, 2, 0)",
     "token": "import os; print(os.urandom(8).hex())",
     "system": "import os, sys, time; os.system(sys.argv[1]); print('back'); time.sleep(5)",
 }
@@ -67,6 +70,12 @@ def test_programs_of_a_script_have_distinct_reproducible_randomness(tmp_path: Pa
     tokens = run_script(tmp_path, script)
     assert len(set(tokens)) == 4
     assert run_script(tmp_path, script) == tokens
+
+
+def test_unsupported_socket_in_a_program_of_a_script_is_rejected(tmp_path: Path) -> None:
+    with pytest.raises(InfrastructureError) as caught:
+        run_script(tmp_path, "./udp && ./say 0")
+    assert caught.value.code == ErrorCode.SIMULATION_UNSUPPORTED
 
 
 def test_killing_a_script_kills_its_background_programs() -> None:

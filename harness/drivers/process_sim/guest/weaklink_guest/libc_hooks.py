@@ -11,6 +11,7 @@ import socket
 import struct
 
 from weaklink_guest import channel, clock, disks, files, polling, sockets, threads
+from weaklink_guest.patching import patch
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
 
 POLLFD = struct.Struct("ihh")  # struct pollfd: fd, events, revents.
 REPEATED_SLEEP_NS = 1_000_000  # A sleep that starts this soon after the last one is a repeat.
+LIBC_NAMES = ("libc.so.6", "libpthread.so.0", "librt.so.1")
+_real_dlopen = vars(ctypes)["_dlopen"]
 _last_sleep_end: dict[threads.GuestThread, int] = {}
 _sockets: dict[int, sockets.Socket] = {}  # The sockets of C code, by descriptor.
 
@@ -203,6 +206,12 @@ def _dispatch(call_id: int, *args: int) -> int:
         return -(error.errno or errno.EIO)
 
 
+def _dlopen(name: "str | bytes | None", *mode: int) -> object:
+    """Replace `ctypes._dlopen`. A handle to libc itself would bypass the shim's functions."""
+    is_libc = name is not None and os.path.basename(os.fsdecode(name)) in LIBC_NAMES
+    return _real_dlopen(None if is_libc else name, *mode)
+
+
 def uninstall() -> None:
     """Stop receiving calls from the libc shim, because the interpreter is about to exit."""
     if clock.has_shim:
@@ -227,6 +236,7 @@ def initialize() -> None:
 
 
 if clock.has_shim:
+    patch(ctypes, _dlopen=_dlopen)
     _long, _int = ctypes.c_long, ctypes.c_int
     _callback = ctypes.CFUNCTYPE(_long, _int, _int, ctypes.c_void_p, _long, _long)(_dispatch)
     _callback_slot = ctypes.c_void_p.in_dll(clock.shim, "weaklink_callback")
