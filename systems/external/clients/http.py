@@ -49,6 +49,8 @@ from weaklink.systems.external.clients.response import (
 REDIRECT_STATUSES = (301, 302, 307, 308)
 NO_CONTENT, SEE_OTHER = 204, 303
 MAX_REDIRECTS = 3
+# Operations that had no effect if the response means "not found".
+_WRITE_OPERATIONS = frozenset(("write", "cas", "add", "enqueue", "transfer"))
 
 
 def render_request(request: HttpRequest, placeholders: Mapping[str, Any]) -> dict[str, Any]:
@@ -156,10 +158,14 @@ class HttpTemplateClient:
             may_have_written = may_have_written or not request.get
         try:
             response = await self.send(last, placeholders)
+            if response.not_found and op.f in _WRITE_OPERATIONS:
+                raise DefiniteFailureError("refused")
         except DefiniteFailureError as error:
             if op.f in REJECTION_CODES and error.args[0] == "refused":
                 raise DefiniteFailureError(REJECTION_CODES[op.f]) from error
             raise (_error_after_partial_write(error) if may_have_written else error) from None
+        if op.f == "dequeue" and response.raw.status_code == NO_CONTENT:
+            return ok(op, None, node=response.node.name)
         returns_value = last.value_path or op.f in READ_OPERATIONS | TAKE_OPERATIONS
         if op.f in ("dequeue", "drain") and response.raw.is_redirect and not last.value_path:
             raise IndeterminateError("unconfirmed", "the response is a redirect, not a value")

@@ -98,7 +98,9 @@ def test_client_follows_leader_redirect_only_if_configured(
     completion = cluster.run_op({"http": put, "follow_redirects": follow}, WRITE)
     assert (completion.type, completion.node) == ("ok", "n2")
     assert cluster.requests == ["n1 PUT /3 5", "n2 PUT /3 5"]
-    assert cluster.run_op({"http": put}, WRITE).type == ("fail" if follow is True else "info")
+    assert cluster.run_op({"http": put}, WRITE).type == "info"
+    declared = {"write": {**put["write"], "fail_on": redirect[0]}}
+    assert cluster.run_op({"http": declared}, WRITE).type == "fail"
 
 
 def test_redirect_to_unknown_node_is_reported() -> None:

@@ -169,6 +169,24 @@ def test_not_found_on_accepts_success_status(body: str, value: Any) -> None:
     assert run_op(options, http_response(200, body)) == ("ok", value)
 
 
+def test_response_is_classified_by_its_body() -> None:
+    absent = {"not_found_if": {"equals": "not found"}}
+    options = client_options(
+        http={
+            "read": {"get": "/{key}", **absent},
+            "cas": {"put": "/{key}", **absent},
+            "write": {"put": "/{key}", "fail_if": {"path": "ok", "equals": False}},
+            "dequeue": {"post": "/take", "value_path": "job"},
+        }
+    )
+    for body in ("not found", '"not found"'):
+        assert run_op(options, http_response(200, body)) == ("ok", None)
+    assert run_op(options, http_response(200, '"5"')) == ("ok", 5)
+    assert run_op(options, http_response(200, "not found"), "cas", [1, 2])[0] == "fail"
+    assert run_op(options, http_response(200, '{"ok": false}'), "write", 7) == ("fail", "refused")
+    assert run_op(options, http_response(204), "dequeue") == ("ok", None)
+
+
 def test_whole_body_is_the_value_without_value_path() -> None:
     options = client_options(http={"read": {"get": "/{key}"}})
     assert run_op(options, http_response(200, "5\n")) == ("ok", 5)
