@@ -118,7 +118,11 @@ class FaultImpact(Struct, frozen=True):
 
 
 def find_fault_impacts(history: History, faults: Sequence[FaultInterval]) -> list[FaultImpact]:
-    """Return the longest outages around the start and the end of each fault."""
+    """Return the longest outages around the start and the end of each fault.
+
+    They are computed for each operation type, over the period from the fault's start (or end) until
+    the next start or end of any fault.
+    """
     outages_by_f = find_outages_by_f(history)
     boundaries = sorted({time for fault in faults for time in (fault.start, fault.end)})
 
@@ -136,6 +140,7 @@ def find_fault_impacts(history: History, faults: Sequence[FaultInterval]) -> lis
 
 
 def _client_ops_by_time(history: History) -> list[Op]:
+    """Return the clients' invocations and completions, sorted by time."""
     ops = [op for op in history.ops if type(op.process) is int]
     # Other tools may not sort by time.
     if any(later.time < op.time for op, later in pairwise(ops)):

@@ -107,13 +107,17 @@ class WeaklinkError(Exception):
     code: str = ErrorCode.INTERNAL_ERROR
 
     def __init__(self, message: str, *, code: str = "", **fields: Unpack[ErrorFields]) -> None:
+        """Create an error with a stable kebab-case `code`, by default that of its class.
+
+        `fields` are structured details for programs, such as the node or path; see `ErrorFields`.
+        """
         self.code = code or self.code
         self.info = ErrorInfo(str(self.code), message, fields)
         super().__init__(str(self.info))
 
     @classmethod
     def from_info(cls, info: ErrorInfo) -> Self:
-        """Create the exception for an error that was passed as data."""
+        """Create an exception from the message, code and fields of a serializable ErrorInfo."""
         return cls(info.message, code=info.code, **info.fields)
 
     def with_context(self, prefix: str = "", **fields: Unpack[ErrorFields]) -> Self:
@@ -171,6 +175,7 @@ class PlanError(UserError):
     code: str = ErrorCode.INVALID_PLAN
 
     def __init__(self, issues: Sequence[ValidationIssue]) -> None:
+        """Combine all problems found in a plan into one error, with one per line."""
         super().__init__("\n".join(map(str, issues)))
         self.issues = tuple(issues)
 
@@ -202,6 +207,7 @@ class InfrastructureError(WeaklinkError):
     """A host, a process or a node failed. There is no default code."""
 
     def __init__(self, message: str, *, code: str, **fields: Unpack[ErrorFields]) -> None:
+        """Create an error with a stable `code`, and structured details in `fields`."""
         super().__init__(message, code=code, **fields)
 
 

@@ -31,10 +31,12 @@ class _Functions(functions.Functions):
 
     @functions.signature({"types": []})
     def _func_from_json(self, value: Any) -> Any:
+        """Implement the JMESPath function `from_json`: parse a string, and keep other values."""
         return json.loads(value, parse_constant=str) if isinstance(value, str) else value
 
     @functions.signature({"types": ["string", "null"]}, {"types": ["string"]})
     def _func_split(self, text: str | None, separator: str) -> list[str]:
+        """Implement the JMESPath function `split`. An empty or null `text` gives []."""
         return text.split(separator) if text else []
 
 
@@ -50,6 +52,11 @@ class _RecordingInterpreter(visitor.TreeInterpreter):
         self.missed: dict[int, str] = {}
 
     def visit(self, node: Node, value: Any) -> Any:  # type: ignore[override]
+        """Evaluate one node of a JMESPath syntax tree against the JSON data `value`.
+
+        Also record whether the key or container that the node selects was found, for error
+        messages.
+        """
         if node["type"] == "field":
             if isinstance(value, dict) and node["value"] in value:
                 self.found.add(id(node))
@@ -67,7 +74,7 @@ class _RecordingInterpreter(visitor.TreeInterpreter):
 
 
 def search(path: str, document: Any) -> Any:
-    """Evaluate a JMESPath expression.
+    """Evaluate the JMESPath expression `path` against the parsed JSON `document`.
 
     Raises:
         LookupError: If the result is empty or zero, and a required key exists nowhere.
@@ -108,10 +115,12 @@ def find_syntax_error(path: str) -> str | None:
 
 @functools.lru_cache(256)
 def _parse(path: str) -> Any:
+    """Parse a JMESPath expression into its syntax tree."""
     return jmespath.compile(path).parsed
 
 
 def _walk(node: Node) -> Iterator[Node]:
+    """Yield a node of a JMESPath syntax tree and all its descendants."""
     yield node
     for child in node["children"]:
         if isinstance(child, dict):  # The children of a slice are numbers.
@@ -119,10 +128,11 @@ def _walk(node: Node) -> Iterator[Node]:
 
 
 def _required_nodes(node: Node, *, is_condition: bool = False) -> Iterator[Node]:
-    """Yield the nodes of a tree, except those that the expression allows to be missing.
+    """Yield the nodes of a JMESPath syntax tree that must find data in a document.
 
     A key may be missing if the expression tests for it, as in `[?error]` and `[?error != null]`, or
-    provides a default with `||` or `not_null`.
+    provides a default with `||` or `not_null`. `is_condition` means that `node` is part of such a
+    test.
     """
     kind, children = node["type"], [it for it in node["children"] if isinstance(it, dict)]
     if is_condition and kind in ("field", "subexpression"):

@@ -26,6 +26,10 @@ class PathNotFoundError(LookupError):
     """
 
     def __init__(self, path: str, document: Any, reason: str = "") -> None:
+        """Create the error for a `path` that selects nothing from the JSON data `document`.
+
+        `reason`, such as "there is no key 'id'", is appended to the message.
+        """
         sample = truncate_middle(json.dumps(document, ensure_ascii=False, default=str), 200)
         super().__init__(f"{path!r} selects nothing from {sample}{reason and f': {reason}'}")
         self.path, self.document = path, document
@@ -33,6 +37,9 @@ class PathNotFoundError(LookupError):
 
 def parse_body(text: str, content_type: str = "") -> tuple[Any, bool]:
     """Parse the body of a response or the output of a command, if it is JSON.
+
+    The text is tried as JSON if the HTTP `content_type` is JSON, or if it starts with a brace, a
+    bracket or a quote.
 
     Returns:
         The value, and whether it is plain text. An empty body is None.
@@ -82,6 +89,10 @@ def select_path(document: Any, path: str) -> Any:
 
 
 def _select(value: Any, path: str) -> Any:
+    """Return the part of the JSON data `value` that a dotted or JMESPath `path` selects.
+
+    Raise LookupError if the path names a key that does not exist.
+    """
     if path.endswith(BASE64_SUFFIX):
         return _decode_base64(_select(value, path.removesuffix(BASE64_SUFFIX)))
     if _JMESPATH_SYNTAX.search(path):
@@ -99,6 +110,7 @@ def _select(value: Any, path: str) -> Any:
 
 
 def _decode_base64(value: Any) -> Any:
+    """Decode a Base64 string, or each one in a list, to text. None is returned unchanged."""
     if isinstance(value, list):
         return [_decode_base64(item) for item in value]
     return None if value is None else b64decode(str(value), validate=True).decode(errors="replace")

@@ -99,6 +99,10 @@ class OptionError(OptionErrors):
     def __init__(
         self, path: Sequence[str | int], message: str, code: OptionCode = OptionCode.INVALID_VALUE
     ) -> None:
+        """Create the error for the option at `path`, a sequence of keys and list indexes.
+
+        `message` says what is wrong, without repeating the path. `code` classifies the problem.
+        """
         self.path: OptionPath = (path,) if isinstance(path, str) else tuple(path)
         self.message = message
         self.code = code
@@ -187,6 +191,11 @@ class ScalarType:
         parse: Callable[[Any], Any],
         dump: Callable[[Any], Any] = lambda value: value,
     ) -> None:
+        """Define an option type by the functions that `parse` and `dump` its YAML form.
+
+        `expected` describes a valid value in error messages, as in "a duration such as 10s".
+        `schema` is the JSON Schema of the YAML form.
+        """
         self.expected = expected
         self.schema = schema
         self.parse = parse
@@ -413,6 +422,10 @@ class PrimitiveShape(OptionShape):
     """None, a boolean, a number or a string."""
 
     def __init__(self, json_type: str, expected: str) -> None:
+        """Accept option values of one JSON type, such as "integer".
+
+        `expected` describes a valid value in error messages, as in "an integer".
+        """
         self.json_type = json_type
         self.expected = expected
 
@@ -466,6 +479,7 @@ class ScalarShape(OptionShape):
     """A custom type with its own parser."""
 
     def __init__(self, scalar: ScalarType, annotation: Any) -> None:
+        """Accept option values that `scalar` can parse. `annotation` is their Python type."""
         self.scalar = scalar
         self.expected = scalar.expected
         self._annotation = annotation
@@ -509,6 +523,7 @@ class ConstrainedShape(OptionShape):
     """A shape with the constraints of a msgspec `Meta`, which apply to the converted value."""
 
     def __init__(self, inner: OptionShape, meta: Meta) -> None:
+        """Accept the option values of `inner` that satisfy the limits in `meta`, such as `ge`."""
         self.inner = inner
         self.meta = meta
         self.expected = inner.expected
@@ -557,6 +572,10 @@ class ListShape(OptionShape):
     """A list, a set or a tuple of any length."""
 
     def __init__(self, item: OptionShape, container: type, *, allows_single: bool = False) -> None:
+        """Accept a YAML list of `item` values, to be stored in a `container` such as tuple.
+
+        With `allows_single`, one item may also be written without the enclosing list.
+        """
         self.item = item
         self.container = container
         self.allows_single = allows_single
@@ -589,6 +608,7 @@ class TupleShape(OptionShape):
     """A tuple of fixed length."""
 
     def __init__(self, items: Sequence[OptionShape]) -> None:
+        """Accept a YAML list with exactly one value for each option type in `items`."""
         self.items = items
         self.expected = f"a list of {len(items)} items"
 
@@ -613,6 +633,7 @@ class MappingShape(OptionShape):
     expected = "a mapping"
 
     def __init__(self, key: OptionShape, value: OptionShape) -> None:
+        """Accept a YAML mapping whose keys and values have the given option types."""
         self.key = key
         self.value = value
 
@@ -655,6 +676,7 @@ class StructShape(OptionShape):
     expected = "a mapping"
 
     def __init__(self, cls: type[Struct]) -> None:
+        """Accept a YAML mapping with the fields of the options struct `cls`."""
         self.cls = cls
 
     @property
@@ -772,6 +794,7 @@ class UnionShape(OptionShape):
     """A union. The first member that converts the data wins."""
 
     def __init__(self, members: Sequence[OptionShape]) -> None:
+        """Accept a value of any of the option types in `members`, which are tried in order."""
         self.members = members
         self.expected = _join_alternatives(
             member.expected for member in members if member is not _NULL_SHAPE
@@ -813,7 +836,8 @@ class UnionShape(OptionShape):
         """Choose the errors to report when `data` is invalid for every struct in a union.
 
         These are the errors of the struct that `data` resembles most. If no key identifies a
-        struct, the unknown or missing keys are reported instead.
+        struct, the unknown or missing keys are reported instead. `failures` pairs each struct with
+        the errors from converting `data` to it.
         """
         # A wrong tag rules out a member only if the tag is right for another member.
         has_tag = any(True in shape.match_tags(data) for shape, _ in failures)

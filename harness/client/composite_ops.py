@@ -124,6 +124,10 @@ class RecipeClient:
     """
 
     def __init__(self, inner: ClientStateMachine, timeout: Nanos) -> None:
+        """Create a client that builds composite operations from those of the client `inner`.
+
+        `timeout` limits each whole composite operation, in nanoseconds.
+        """
         self.inner = inner
         self.timeout = timeout
         self.request_count = self.event_count = 0

@@ -195,7 +195,10 @@ class DriverConfig(Struct, frozen=True):
         return select_options(cls, self.options)
 
     def create_client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
-        """Create a workload client: the system's client, inside `wrap_client` if that is set."""
+        """Create a workload client: the system's client, inside `wrap_client` if that is set.
+
+        The client contacts the node `home` first.
+        """
         client = self.system.client(client_id, home, rng)
         reject_renamed_members(client, RENAMED_STATE_MACHINE_MEMBERS)
         return self.wrap_client(client, client_id, rng) if self.wrap_client else client

@@ -689,6 +689,10 @@ class GatewayClient:
     """
 
     def __init__(self, home: NodeId, system: ExternalSystem) -> None:
+        """Create a client of an external system, which sends its operations to the node `home`.
+
+        An operation may name another node instead. Timeouts come from the settings of `system`.
+        """
         self._home, self._settings = home, system.client_settings
         self._startup_timeout = round(system.node_settings.startup_timeout_s * SECOND)
         self._pending: dict[int, _PendingRequest] = {}  # By request ID.
@@ -752,6 +756,7 @@ class GatewayClient:
         return [self._reset_timer(now), *effects]
 
     def _timeout_for(self, op: Op) -> Nanos:
+        """Return how long the client waits for `op` to complete, in nanoseconds."""
         return self._settings.operation_timeouts.get(op.f, self._settings.timeout)
 
     def _reset_timer(self, now: Nanos) -> Effect:

@@ -141,6 +141,11 @@ class NodeServiceTimes:
     def __init__(
         self, service_times: ServiceTimes, kinds: Mapping[str, MessageKind], factor: float
     ) -> None:
+        """Compute how long one simulated node takes to receive and to send each message type.
+
+        `service_times` are the plan's times by message name, and `kinds` resolves those names to
+        message classes. `factor` multiplies all times for this node.
+        """
         self._receive = _build_message_costs(service_times.receive, kinds, factor)
         self._send = _build_message_costs(service_times.send, kinds, factor)
 
@@ -224,7 +229,10 @@ def list_message_kinds(system: System) -> dict[str, MessageKind]:
 def _build_message_costs(
     service_times: Mapping[str, Nanos], kinds: Mapping[str, MessageKind], factor: float
 ) -> dict[type, MessageCost]:
-    """Convert processing times by message name to costs by message class, scaled by `factor`."""
+    """Convert processing times by message name to costs by message class, scaled by `factor`.
+
+    `kinds` resolves each name in `service_times` to its message class and operation.
+    """
     costs: dict[type, MessageCost] = {}
     for name, nanos in service_times.items():
         kind = kinds[name]
@@ -241,7 +249,11 @@ def _build_message_costs(
 
 
 def _operation_name(carried: Any) -> str:
-    """Return the lowercase name of a message's operation, given as a string or a struct."""
+    """Return the lowercase name of the operation in a message, such as "read".
+
+    `carried` is the message's operation field: either a name, or a struct whose class gives the
+    name.
+    """
     return (carried if isinstance(carried, str) else type(carried).__name__).lower()
 
 

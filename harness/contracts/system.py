@@ -170,6 +170,7 @@ class System(ABC):
     drivers: ClassVar[Mapping[DriverMode, DriverKind]]
 
     def __init__(self, nodes: int | Sequence[NodeId] = 3) -> None:
+        """Set the system's nodes, given as a list of names or as a count (n1, n2, ...)."""
         self.nodes = node_names(nodes) if isinstance(nodes, int) else tuple(nodes)
 
     @abstractmethod
@@ -228,6 +229,7 @@ class DelegatingSystem(StateMachineSystem):
     """Forwards everything to another system. Subclass it to instrument nodes or invariants."""
 
     def __init__(self, inner: StateMachineSystem) -> None:
+        """Wrap the system `inner`, and copy its name, nodes, message types and capabilities."""
         self.inner = inner
         self.name, self.nodes, self.managers = inner.name, inner.nodes, inner.managers
         self.services, self.supports, self.roles = inner.services, inner.supports, inner.roles
@@ -259,7 +261,10 @@ def union_members(union: Any) -> list[type]:
 
 
 def node_names(count: int, prefix: str = "n", first: int = 1) -> tuple[NodeId, ...]:
-    """Return `count` node names: n1, n2, ... Raises ValueError above `MAX_NODES`."""
+    """Return `count` node names: n1, n2, ... Raises ValueError above `MAX_NODES`.
+
+    Each name is `prefix` followed by a number, counting from `first`.
+    """
     if count > MAX_NODES:
         raise ValueError(f"too many nodes: {count} (the maximum is {MAX_NODES})")
     return tuple(f"{prefix}{i}" for i in range(first, first + count))

@@ -168,6 +168,10 @@ class MembershipTracker:
     """
 
     def __init__(self, nodes: Collection[NodeId], triggers: TriggerSet | None = None) -> None:
+        """Start tracking which of `nodes` are voting members. None are known at first.
+
+        Each membership change is reported to `triggers`, for faults that wait for one.
+        """
         self.current: tuple[NodeId, ...] = ()
         self._nodes = frozenset(nodes)
         self._epoch = -1
@@ -373,7 +377,7 @@ def run_nemesis_op(
 
     Yields batches of actions. The driver applies the actions of a batch concurrently, and sends
     back their results. Only node starts are batched, because starting nodes may wait for each
-    other.
+    other. `view` is the current state of the cluster, from which `nemesis` chooses its targets.
     """
     planned = nemesis.plan_actions(op, view, rng)
     actions: list[Action] = []

@@ -100,7 +100,11 @@ class TriggerEvent(Options):
 
 
 def _check_pattern(verb: str, pattern: str, path: OptionPath) -> Iterator[OptionError]:
-    """Yield an error at `path` if a trigger's regular expression or file glob is invalid."""
+    """Yield an error at `path` if a trigger's regular expression or file glob is invalid.
+
+    `verb` is the kind of trigger: `pattern` is a regular expression for "logs", and a glob for
+    "creates" and "writes".
+    """
     if verb == LOGS:
         try:
             re.compile(pattern)
@@ -319,6 +323,11 @@ class TriggerSet:
     def __init__(
         self, triggers: Iterable[str], on_trigger: Callable[[NodeId, str, str], object]
     ) -> None:
+        """Prepare to match node events against `triggers`, the events that faults wait for.
+
+        On each match, `on_trigger` is called with the node, the trigger, and a description of the
+        event, such as "creates 7.snap".
+        """
         self._triggers, self._on_trigger = dict.fromkeys(triggers), on_trigger
         # The number of events of each type. Only counted for `rare` triggers.
         self._occurrences = Counter[tuple[str, str]]()
@@ -341,6 +350,8 @@ class TriggerSet:
 
         For `rare` triggers, records are counted separately for each type of preceding message. A
         snapshot received from another node is therefore rare even if local snapshots are common.
+        `verb` is "sends", "receives" or "persists", and `type_name` is the class of the message or
+        record.
         """
         if verb == RECEIVES:
             self._last_received[node] = type_name

@@ -260,7 +260,8 @@ def randomize_config(
     """Return `plan` with random changes to its cluster size, settings, clients and workload.
 
     With `maximize_observation`, it always tries the changes that help clients to notice a bug: more
-    clients, clients pinned to faulty nodes, and bursts of requests.
+    clients, clients pinned to faulty nodes, and bursts of requests. `plans` are the fuzzer's base
+    plans, from which some option values are borrowed.
     """
     driver = plan_info.driver_kind(plan)
     for probability, vary, sim_only in CONFIG_VARIATIONS:

@@ -65,6 +65,11 @@ class FaultSampler:
     """
 
     def __init__(self, plan: Plan, plans: Sequence[Plan], rng: Random) -> None:
+        """Prepare to generate random faults for the system of `plan`.
+
+        Besides the standard fault kinds, the faults in `plans`, the fuzzer's base plans, may be
+        reused.
+        """
         self._plan, self._rng = plan, rng
         self._system = system = plan_info.build_plan_system(plan)
         self._is_live = not plan.driver.deterministic

@@ -189,6 +189,11 @@ class _Shrinker:
     def __init__(
         self, original: FailingRun, reproduce: Reproducer, budget_used: Callable[[], float]
     ) -> None:
+        """Prepare to shrink the failing run `original`.
+
+        `reproduce(plan)` runs a candidate plan, and returns the run if it fails in the same way, or
+        else None. `budget_used` returns the fraction of the time budget that has been spent.
+        """
         self.best = self._original = original
         self._reproduce, self._budget_used = reproduce, budget_used
         self._rng = Random(original.plan.seed)
@@ -403,7 +408,8 @@ def _trim_start(run: FailingRun, misses: int, rng: Random) -> Plan | None:
     """Return the failing run's plan with its beginning cut out, or None if nothing can be cut.
 
     A late fault or operation is chosen, and everything is shifted so that it occurs just after the
-    cluster has started.
+    cluster has started. `misses`, the number of failed attempts in a row, allows the choice to move
+    to earlier events.
     """
     plan = run.plan
     end = _failure_time(run)
@@ -471,6 +477,11 @@ class _ProbabilisticDeletion:
     """
 
     def __init__(self, field: str, estimate_priors: Callable[[FailingRun], list[float]]) -> None:
+        """Create a shrinking pass that deletes items from the plan's list named `field`.
+
+        `field` is "nemesis" or "ops". `estimate_priors` returns the initial probability that each
+        item is needed to reproduce the failure.
+        """
         self._field, self._estimate_priors = field, estimate_priors
         self._posteriors: dict[str, float] = {}
         self._last_deleted: dict[str, float] = {}  # Each item's probability of being needed.
@@ -846,7 +857,7 @@ def _pin_trigger(entry: ComponentSpec, trigger_time: Nanos | None) -> dict[str, 
 
     This applies to triggers on a program's log or file activity, which cannot be replaced by a
     fixed time: no simulated time passes between two statements. For other faults, the result is
-    empty.
+    empty. `entry` is the fault as written in the plan.
     """
     if trigger_time is None or not any(
         trigger_verb(trigger) in PROGRAM_VERBS for trigger in parse_triggers(entry.options)
@@ -862,7 +873,11 @@ def _pin_trigger(entry: ComponentSpec, trigger_time: Nanos | None) -> dict[str, 
 
 
 def _extract_targets(entry: ComponentSpec, report: dict[str, Any]) -> dict[str, Any]:
-    """Return a `targets` option for the nodes that a fault hit or the links it blocked."""
+    """Return a `targets` option for the nodes that a fault hit or the links it blocked.
+
+    `entry` is the fault as written in the plan, and `report` is its completion value in the
+    history.
+    """
     if "links" in entry.options:
         return {}
     if blocked := report.get("blocked"):

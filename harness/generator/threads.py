@@ -295,6 +295,7 @@ def _remove_weight(weights: tuple[float, ...], i: int) -> tuple[float, ...]:
 
 
 def _random_draws(rng: Random) -> Iterator[float]:
+    """Yield an endless stream of random numbers in [0, 1)."""
     while True:
         yield rng.random()
 

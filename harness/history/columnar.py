@@ -150,7 +150,9 @@ def pair_columns(
 ) -> Any:
     """Match each invocation with its completion, given NumPy arrays with one entry per event.
 
-    This is the vectorized form of `history._pair_ops`.
+    This is the vectorized form of `history._pair_ops`. `process`, `types`, `f` and `time` hold
+    those fields of the events as integers. `non_client_ops` has the nemesis events and
+    observations, by index.
 
     Returns:
         An array with the index of each event's matching event (-1 for none), or None if the history

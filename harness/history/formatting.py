@@ -103,7 +103,10 @@ class CallDescription(Struct, frozen=True):
 
 
 def describe_call(call: Call, is_timed: bool = True) -> CallDescription:
-    """Describe an operation, as in "write 7 by process 1 through n2 was acknowledged at 5 ms"."""
+    """Describe an operation, as in "write 7 by process 1 through n2 was acknowledged at 5 ms".
+
+    If `is_timed` is false, the history has no real times, so the time is omitted.
+    """
     op, is_determinate = call.invoke, not call.is_indeterminate
     committed = _describe_transaction(op.f, call.result) if call.is_ok else None
     request = committed or _describe_request(op.f, op.value)
@@ -126,6 +129,8 @@ def format_call_label(call: Call, max_width: int = 28, max_parts: int = 3) -> st
     """Format a short label, such as "write 7 ✓", "read → 4", "cas 3→5 ✗ saw 4" or "write 7 ?".
 
     ✓ means that the operation took effect, ✗ that it failed, and ? that its outcome is unknown.
+    `max_width` limits the characters of each value, and `max_parts` limits how many steps of a
+    transaction are shown.
     """
     description = describe_call(call)
     phrases = description.request, description.outcome
@@ -292,11 +297,14 @@ def truncate_end(text: str, max_width: int) -> str:
     return text if len(text) <= max_width else text[: max_width - 3] + "..."
 
 
-def format_zxid(position: int | None) -> str:
-    """Format a zxid as "epoch:counter", or as a plain number if its epoch is 0, as for etcd."""
-    if position is None:
+def format_zxid(zxid: int | None) -> str:
+    """Format a ZooKeeper transaction ID as "epoch:counter", or None as "?".
+
+    An ID whose epoch is 0, such as an etcd revision, is formatted as a plain number.
+    """
+    if zxid is None:
         return "?"
-    return f"{position >> 32}:{position & 0xFFFFFFFF}" if position >> 32 else str(position)
+    return f"{zxid >> 32}:{zxid & 0xFFFFFFFF}" if zxid >> 32 else str(zxid)
 
 
 def pluralize(count: int, noun: str) -> str:

@@ -143,6 +143,12 @@ class History:
         line_numbers: Sequence[int] | None = None,
         is_timed: bool = True,
     ) -> None:
+        """Pair each invocation in `ops` with its completion, or raise HistoryError.
+
+        `node_states` are the nodes' states at the end of the run. `source` and `line_numbers` are
+        the file's name and each event's line, for error messages. `is_timed` is false if the events
+        have no real times.
+        """
         self.ops = ops
         self.is_timed = is_timed
         self.line_numbers = line_numbers
@@ -336,7 +342,7 @@ def _pairing_error(
     if j < 0:
         return HistoryError.from_location(
             location,
-            f"{op.type} of {op.f!r} by process {op.process}, which has no pending operation",
+            f"process {op.process} completes {op.f!r} as {op.type}, but has no pending operation",
         )
     invocation, invocation_line = ops[j], f"line {_op_location(source, line_numbers, j).line}"
     if op.type == INVOKE:
@@ -348,7 +354,7 @@ def _pairing_error(
     if invocation.f != op.f:
         return HistoryError.from_location(
             location,
-            f"{op.type} of {op.f!r} by process {op.process}, whose pending operation "
+            f"process {op.process} completes {op.f!r} as {op.type}, but its pending operation "
             f"({invocation_line}) is {invocation.f!r}",
         )
     return HistoryError.from_location(
@@ -437,7 +443,9 @@ def try_load_columnar(
 ) -> History | None:
     """Load a large JSON Lines history with the fast NumPy parser.
 
-    Returns None if the file is small, or if that parser does not support its contents.
+    Returns None if the file is small, or if that parser does not support its contents. With
+    `require_native`, every line must have a time and an index, as in the files that Weaklink
+    writes. `node_states` are the nodes' states at the end of the run.
     """
     if len(data) < COLUMNAR_MIN_BYTES:
         return None

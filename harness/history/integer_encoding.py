@@ -85,6 +85,11 @@ class ValueInterner:
     """
 
     def __init__(self, identify: IdentityFunction | None = None) -> None:
+        """Create an empty table that encodes values as integers.
+
+        `identify` maps an object to a hashable key, so that equal objects get the same code.
+        Without it, only integers, strings and None can be encoded.
+        """
         self.objects: list[Any] = []
         self._identify = identify
         self._codes: dict[Hashable, int] = {}
@@ -148,7 +153,8 @@ def encode_events(
 ) -> EncodedEvents:
     """Encode ops as parallel lists of integers, the input of the linearizability checker.
 
-    `partner` has the index of each event's matching invocation or completion.
+    `partner` has the index of each event's matching invocation or completion. `identify` maps an
+    object to a hashable key, so that equal objects get the same code.
 
     Raises:
         ValueError: If `identify` is None and a value is not an integer, a string, null or a pair of

@@ -31,6 +31,7 @@ class PendingOp:
     """
 
     def __init__(self, value: Any) -> None:
+        """Start an operation whose result defaults to `value`."""
         self.value = value
         self.error: str | None = None
 

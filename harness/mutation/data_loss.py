@@ -35,6 +35,10 @@ class DataLoss(Mutation):
     inapplicable_reason = "no node is killed, or too few nodes are killed at the same time"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
+        """Prepare to wipe the disks of killed nodes, waiting for a majority kill if `plan` has one.
+
+        `read_ops` names the workload's custom read-only operations.
+        """
         super().__init__(plan, read_ops)
         self.start_time = 0
         targets = [fault.options.get("targets") for fault in plan.nemesis]
@@ -45,7 +49,11 @@ class DataLoss(Mutation):
 
     @classmethod
     def is_applicable(cls, operations: Collection[str], action_types: Collection[type]) -> bool:
-        """Return whether the plan's faults can kill a node."""
+        """Return whether the plan's faults can kill a node.
+
+        `action_types` are the classes of the actions that those faults use. `operations` is
+        ignored.
+        """
         return any(action_type in action_types for action_type in KILL_ACTIONS)
 
     def should_wipe(self, nodes: Collection[NodeId], view: ClusterView) -> bool:
@@ -68,6 +76,7 @@ class _WipingNemesis:
     """
 
     def __init__(self, inner: Nemesis, mutation: DataLoss) -> None:
+        """Wrap the nemesis `inner`, so that `mutation` can add disk wipes to one of its kills."""
         self._inner, self._mutation = inner, mutation
         self._wipe_indexes: Collection[int] = ()  # Indexes into the current op's actions.
 

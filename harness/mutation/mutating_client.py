@@ -48,6 +48,10 @@ class Mutation:
     inapplicable_reason = ""  # Shown if the run offers no opportunity to inject it.
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
+        """Choose a random time in the run of `plan` after which to inject the anomaly.
+
+        `read_ops` names the workload's custom read-only operations.
+        """
         self.start_time = round(random_stream(plan.seed, "lie").uniform(0.1, 0.5) * plan.time_limit)
         self.read_ops = READ_OPS | frozenset(read_ops)
         self.effect = ""
@@ -92,6 +96,7 @@ class MutatingClient:
     """
 
     def __init__(self, inner: ClientStateMachine, mutation: Mutation) -> None:
+        """Wrap the client `inner`, so that `mutation` can alter its requests and results."""
         self._inner, self._mutation = inner, mutation
         self._pending: dict[Any, Interception] = {}  # By process.
 

@@ -64,7 +64,10 @@ def is_read(op: Op, read_ops: Collection[str] = READ_OPS) -> bool:
 
 
 def is_write(op: Op, read_ops: Collection[str] = READ_OPS) -> bool:
-    """Return whether `op` is a write that a mutation can drop or duplicate."""
+    """Return whether `op` is a write that a mutation can drop or duplicate.
+
+    `read_ops` names the operations that only read.
+    """
     is_log = op.f == "txn" and not get_micro_ops(op)  # A transaction on a log may also poll.
     return not (is_read(op, read_ops) or op.f in NON_WRITE_OPS or is_log)
 
@@ -96,6 +99,7 @@ def get_register_values(op: Op) -> set[Any]:
 
 
 def get_accessed_keys(op: Op) -> frozenset[Any]:
+    """Return the keys that a transaction reads or writes, or any other operation's single key."""
     return (
         frozenset(key for _, key, _ in get_micro_ops(op)) if op.f == "txn" else frozenset({op.key})
     )

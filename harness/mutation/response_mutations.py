@@ -26,6 +26,7 @@ class WriteMutation(Mutation):
     """A mutation of a write. It is injected again if the write is overwritten unobserved."""
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
+        """Prepare to alter one write in a run of `plan`. `read_ops` names read-only operations."""
         super().__init__(plan, read_ops)
         # Mutated keys that have not been read since.
         self._unobserved_keys: frozenset[Any] = frozenset()
@@ -34,7 +35,10 @@ class WriteMutation(Mutation):
         self._has_lists = False  # If values are lists, writes append and never overwrite.
 
     def mark_applied(self, op: Op, description: str) -> None:
-        """Record that the anomaly was injected into `op`, and start watching for reads of it."""
+        """Record that the anomaly was injected into `op`, and start watching for reads of it.
+
+        `description` tells the user what was injected.
+        """
         self.effect, self._unobserved_keys, self._newer_values = (
             description,
             self.get_overwritten_keys(op),
@@ -74,6 +78,7 @@ class DroppedWrite(WriteMutation):
     inapplicable_reason = "no client writes anything"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
+        """Prepare to drop one write in a run of `plan`. `read_ops` names read-only operations."""
         super().__init__(plan, read_ops)
         # The last ok (invocation, completion), by `f` and by `(f, key)`.
         self._last_calls: dict[Any, tuple[Op, Op]] = {}
@@ -135,6 +140,7 @@ class StaleRead(Mutation):
     inapplicable_reason = "no client rereads a value that has changed"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
+        """Prepare one stale read in a run of `plan`. `read_ops` names read-only operations."""
         super().__init__(plan, read_ops)
         # By (process, session, query): the most recent distinct results, as (node, value).
         self._past_responses: dict[Any, list[tuple[Any, Any]]] = {}
@@ -190,6 +196,7 @@ class DuplicateRequest(WriteMutation):
     inapplicable_reason = "no client sends a write that can be duplicated"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
+        """Prepare to repeat a write in a run of `plan`. `read_ops` names read-only operations."""
         super().__init__(plan, read_ops)
         self._pending_duplicate: Op | None = None  # A register write to repeat later.
         self._is_due = False  # Whether another write to its key has been acknowledged.
@@ -234,6 +241,7 @@ class FracturedRead(Mutation):
     inapplicable_reason = "no read covers several keys that one transaction wrote"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
+        """Prepare a fractured read in a run of `plan`. `read_ops` names read-only operations."""
         super().__init__(plan, read_ops)
         # The writes of multi-key transactions, newest last.
         self._recent_txns: list[TxnWrites] = []

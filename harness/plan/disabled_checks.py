@@ -43,6 +43,7 @@ def find_disabled_checks(plan: Plan, checks: Collection[str]) -> tuple[DisabledC
 
 
 def _find_run_settings(plan: Plan) -> Iterator[DisabledCheck]:
+    """Yield the checks that a plan disables through driver options, faults or `expect`."""
     if plan.driver_options.get("invariants") is False:
         yield DisabledCheck("invariants", "driver_options.invariants")
     if plan.nemesis and not plan.thresholds.all_faults_applied:
@@ -56,6 +57,7 @@ def _find_run_settings(plan: Plan) -> Iterator[DisabledCheck]:
 
 
 def _find_zero_thresholds(plan: Plan) -> Iterator[DisabledCheck]:
+    """Yield the minimum operation counts that a plan disables by setting them to 0."""
     thresholds = plan.thresholds
     if thresholds.min_ok_ops == 0:
         yield DisabledCheck("", "thresholds.min_ok_ops", "minimum of successful operations")
@@ -67,6 +69,7 @@ def _find_zero_thresholds(plan: Plan) -> Iterator[DisabledCheck]:
 
 
 def _find_workload_settings(plan: Plan) -> Iterator[DisabledCheck]:
+    """Yield the parts of checks that a built-in workload's options, such as `allow`, disable."""
     if is_import_path(plan.workload.name):  # Its options can mean anything.
         return
     options = plan.workload.options
@@ -83,6 +86,7 @@ def _find_workload_settings(plan: Plan) -> Iterator[DisabledCheck]:
 
 
 def _find_property_settings(plan: Plan) -> Iterator[DisabledCheck]:
+    """Yield the parts of property checks that options such as `ignore_others` disable."""
     for index, entry in enumerate(plan.properties):
         for timing in ("always", "eventually"):
             name, query = str(entry.get("name")), _as_mapping(entry.get(timing))
@@ -97,6 +101,7 @@ def _find_property_settings(plan: Plan) -> Iterator[DisabledCheck]:
 
 
 def _find_log_settings(plan: Plan) -> Iterator[DisabledCheck]:
+    """Yield the parts of the log check that a plan, its system or its services disable."""
     system = {} if is_import_path(plan.system.name) else plan.system.options
     sections = [("logs", dump_options(plan.logs)), ("system.logs", system.get("logs"))]
     sections += [
@@ -108,6 +113,10 @@ def _find_log_settings(plan: Plan) -> Iterator[DisabledCheck]:
 
 
 def _find_log_exceptions(path: str, rules: Mapping[str, Any]) -> Iterator[DisabledCheck]:
+    """Yield the parts of the log check that one `logs` section disables.
+
+    `rules` is the content of the section, and `path` is its dotted path in the plan.
+    """
     if rules.get("builtin_patterns") is False:
         yield DisabledCheck("logs", f"{path}.builtin_patterns", "the built-in patterns")
     if rules.get("allow"):  # The patterns are not quoted, because they may contain secrets.

@@ -98,7 +98,8 @@ def read_plan(
 ) -> Plan:
     """Read a plan file without validating its system, workload and fault options.
 
-    Deprecated keys are translated without a warning.
+    Deprecated keys are translated without a warning. `overrides` are changes like those of `--set`.
+    `environ` supplies the values of `${NAME}` variables.
 
     Raises:
         PlanError: If the file or the top level of the plan is invalid.

@@ -48,6 +48,7 @@ class SecretRedactor:
     """
 
     def __init__(self, plan: Plan) -> None:
+        """Collect the secret values of the environment variables that `plan` uses."""
         saved = dump_plan(plan) if plan.variables else ""
         self._placeholders = {
             variant: f"${{{name}}}"

@@ -143,6 +143,10 @@ class PlanRenamer:
     def __init__(
         self, rules: Sequence[RenameRule], root: PlanNode, issues: list[ValidationIssue]
     ) -> None:
+        """Prepare to update the deprecated names in the plan's YAML tree `root`, in place.
+
+        Errors are appended to `issues`, and deprecation warnings to `self.warnings`.
+        """
         self.warnings: list[str] = []
         self._rules = rules
         self._root = root
@@ -326,6 +330,7 @@ class PlanRenamer:
             self._warn(node, f"`{rule.old}` is deprecated; use `{rule.new}`")
 
     def _warn(self, node: PlanNode, message: str) -> None:
+        """Record a deprecation warning for the place where `node` was written."""
         self.warnings.append(f"{node.location}: {message}")
 
     def _fail(self, node: PlanNode, message: str, code: OptionCode) -> None:

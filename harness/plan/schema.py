@@ -296,7 +296,7 @@ class ScheduledOp(Options, kw_only=False):
         given = {"client": self.client is not None, "f": bool(self.f)}
         if any(given.values()) or self.node or (self.key, self.value) != (None, None):
             for key in (key for key, is_given in given.items() if not is_given):
-                message = "required, unless `at` is the only key"
+                message = "this key is required, unless `at` is the only key"
                 yield OptionError((key,), message, OptionCode.MISSING_KEY)
 
     @property

@@ -57,7 +57,8 @@ def find_settings(
     """Return the numeric settings of a system that a plan can override, by name.
 
     They include its options and the named numbers in a program's command line. A name that occurs
-    with different values is omitted.
+    with different values is omitted. `defaults` returns the default options of a system, given its
+    name.
 
     >>> command = ["./kv", "--port", "{client}", "--batch=64", "--lease", "0.5"]
     >>> find_settings("program", {"command": command}, lambda name: {"timeout": "1s"})
@@ -80,6 +81,9 @@ def override_settings(
     overrides: SystemOptionValues,
 ) -> SystemOptionValues:
     """Return `options` with each setting in `overrides` changed to its new value.
+
+    `options` belong to the system named `system`. `defaults` returns the default options of a
+    system, given its name.
 
     >>> options = {"command": ["./kv", "--batch", "64"]}
     >>> override_settings("program", options, lambda name: {}, {"--batch": 2})

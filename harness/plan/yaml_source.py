@@ -39,6 +39,7 @@ class UnexpandedEnviron(Mapping[str, str]):
     """
 
     def __getitem__(self, name: str) -> str:
+        """Return the text `$NAME` in place of the value of the variable `name`."""
         return f"${name}"
 
     def __iter__(self) -> Iterator[str]:
@@ -258,7 +259,8 @@ def parse_yaml_file(
 def build_tree(value: Any, field: str = "", depth: int = 0) -> PlanNode:
     """Build a tree from a plan that is given as Python mappings, lists and scalars.
 
-    A class or function may stand in for a component's name, and becomes its import path.
+    A class or function may stand in for a component's name, and becomes its import path. In
+    recursive calls, `field` is the dotted path of `value`, and `depth` is its nesting level.
 
     Raises:
         PlanError: If a value is nested too deeply, is out of range or has an unsupported type.
@@ -343,8 +345,8 @@ def _set_at_path(
             if not part.isdecimal() or int(part) >= len(node.value):
                 parent_path = ".".join(parts[:i])
                 return (
-                    f"no entry {part!r} in {parent_path}, which has {len(node.value)} entries "
-                    "(numbered from 0)"
+                    f"there is no entry {part!r} in {parent_path}, which has {len(node.value)} "
+                    "entries (numbered from 0)"
                 )
             if is_last:
                 node.value[int(part)] = new
@@ -386,7 +388,7 @@ def _read_text(path: Path) -> str:
             text = file.read(MAX_PLAN_LENGTH + 1)
         if len(text) > MAX_PLAN_LENGTH:
             raise _unreadable_error(
-                path, f"too long for a plan: over {MAX_PLAN_LENGTH:,} characters"
+                path, f"the file is too long for a plan: it has over {MAX_PLAN_LENGTH:,} characters"
             )
     except FileNotFoundError:
         raise _unreadable_error(path, "no such file") from None
@@ -395,7 +397,9 @@ def _read_text(path: Path) -> str:
     except OSError as error:
         raise _unreadable_error(path, f"cannot be read: {error.strerror}") from None
     except UnicodeDecodeError as error:
-        raise _unreadable_error(path, f"not UTF-8 text (byte {error.start})") from None
+        raise _unreadable_error(
+            path, f"the file is not UTF-8 text (byte {error.start} is invalid)"
+        ) from None
     for number, line in enumerate(text.splitlines(), 1):
         bad = next((c for c in line if not (c.isprintable() or c in "\t\ufeff")), None)
         if bad is not None:
@@ -438,6 +442,11 @@ class _TreeBuilder:
         issues: list[ValidationIssue],
         location: SourceLocation | None = None,
     ) -> None:
+        """Prepare to convert the YAML that `loader` parses, expanding variables from `environ`.
+
+        `source` is the file's name. Problems are appended to `issues`. If `location` is given, as
+        for a `--set` flag, it replaces the file and line of every value.
+        """
         self.loader = loader
         self.source = source
         self.environ = environ
@@ -541,6 +550,7 @@ class _TreeBuilder:
     def build_sequence(
         self, node: yaml.SequenceNode, field: str, location: SourceLocation
     ) -> PlanNode:
+        """Convert a YAML list to a PlanNode. `field` is its dotted path in the plan."""
         children = [self.build(child, f"{field}.{i}") for i, child in enumerate(node.value)]
         return PlanNode(children, location)
 

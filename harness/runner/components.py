@@ -76,6 +76,7 @@ def import_plugin(reference: str, *, is_trusted: bool = False) -> Any:
 
 
 def _plugin_error(reference: str, problem: str) -> OptionError:
+    """Build the error for user code that a plan names as `reference` ("module:name")."""
     return OptionError((), f"{reference}: {problem}", OptionCode.PLUGIN_FAILED)
 
 
@@ -133,7 +134,10 @@ def _factory_arguments(
 
 
 def system_factory(name: str, *, is_trusted: bool = False) -> Callable[..., Any]:
-    """Return the factory of a registered system or of a "module:factory" reference."""
+    """Return the factory of a registered system or of a "module:factory" reference.
+
+    `is_trusted` allows user code that is not marked with `@plugin`.
+    """
     registry = REGISTRY | EXTERNAL_SYSTEMS
     if not is_import_path(name) and name not in registry:
         raise _unknown_name_error("system", name, registry)
@@ -163,7 +167,8 @@ def bind_workload(system: System, spec: SystemSpec) -> System:
 def create_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
     """Construct the system that `spec` describes, without passing it the workload's options.
 
-    If the option `bug` names a seeded bug, the system contains that bug.
+    If the option `bug` names a seeded bug, the system contains that bug. `is_trusted` allows user
+    code that is not marked with `@plugin`.
     """
     factory = system_factory(spec.name, is_trusted=is_trusted)
     has_bug = "bug" in spec.options and spec.name in SEEDED_BUG_MODULES

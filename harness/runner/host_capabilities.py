@@ -92,7 +92,7 @@ HOST_FEATURES = (
         "network isolation",
         (IP, NFT, Prerequisite("networks-as-local", NAMESPACE_HINT)),
         controller_only=True,
-        fallback="the host's network; relays can partition programs, but not databases",
+        fallback="nodes share the host's network; relays can partition programs, but not databases",
     ),
     HostFeature(
         DRIVERS_GROUP,
@@ -113,21 +113,21 @@ HOST_FEATURES = (
         "partitions (nftables)",
         (NFT,),
         remote_prerequisites=(ROOT,),
-        fallback="bundled systems: the harness's proxy; databases: none",
+        fallback="bundled systems use Weaklink's proxy; databases cannot get these faults",
     ),
     HostFeature(
         FAULTS_GROUP,
         "packet loss (nftables)",
         (_apt_package("nft-loss", "nftables"),),
         remote_prerequisites=(ROOT,),
-        fallback="bundled systems: the harness's proxy; databases: none",
+        fallback="bundled systems use Weaklink's proxy; databases cannot get these faults",
     ),
     HostFeature(
         FAULTS_GROUP,
         "packet delay (netem)",
         (Prerequisite("netem", NETEM_HINT),),
         remote_prerequisites=(ROOT,),
-        fallback="bundled systems: the harness's proxy; databases: none",
+        fallback="bundled systems use Weaklink's proxy; databases cannot get these faults",
     ),
     HostFeature(
         FAULTS_GROUP, "clock faults (databases)", (_apt_package("cc", "gcc", "libc6-dev"),)
@@ -251,5 +251,5 @@ def format_feature_table(host: str, probes: ProbeResults, statuses: Sequence[Fea
         lines.append(f"  {mark}  {status.name:{width}}  {status.detail}".rstrip())
         pad = " " * (width + 9)
         lines += [f"{pad}install: {hint}" for hint in status.install_hints]
-        lines += [f"{pad}without it: {status.fallback}"] if status.fallback else []
+        lines += [f"{pad}fallback: {status.fallback}"] if status.fallback else []
     return "\n".join(lines)

@@ -89,6 +89,11 @@ class PlanBuilder:
     """
 
     def __init__(self, plan: Plan, *, imports_plugins: bool) -> None:
+        """Prepare to construct and validate the system, workload and faults of `plan`.
+
+        If `imports_plugins` is false, user code that the plan names is neither imported nor
+        validated.
+        """
         self.plan = plan
         self.system: System | None = None
         self._imports_plugins = imports_plugins

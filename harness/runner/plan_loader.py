@@ -74,7 +74,9 @@ def options_from_flags(
 ) -> dict[str, Any]:
     """Return the options that `--set` flags give to a command that has no plan.
 
-    Old keys are translated as in a plan. Variables are not expanded.
+    Old keys are translated as in a plan. Variables are not expanded. `set_options` are the flags'
+    "section.option=value" values, where `section` is a plan key such as "workload". If `struct` is
+    given, the options are validated against it.
 
     >>> options_from_flags(["system.session_timeout=5s"], "system", "zookeeper")
     {'session_timeout': '5s'}

@@ -96,6 +96,7 @@ class _PoolWorker(Generic[T, R]):
     """A worker process that executes one task at a time, and is restarted if it dies."""
 
     def __init__(self, fn: Callable[[T], R]) -> None:
+        """Start a worker process that applies `fn` to each item that is submitted to it."""
         self._fn = fn
         self._task: tuple[int, T]
         self.is_busy = False
@@ -120,7 +121,10 @@ class _PoolWorker(Generic[T, R]):
         child_end.close()
 
     def submit(self, index: int, item: T, timeout_s: float) -> None:
-        """Send a task to the worker, and set its deadline."""
+        """Send `item` to the worker, which must finish it within `timeout_s` seconds.
+
+        `index` is the item's position in the input, and is returned with the result.
+        """
         self._task, self.is_busy, self.deadline = (index, item), True, monotonic() + timeout_s
         with suppress(OSError):  # The worker died, which `collect_result` reports.
             self.pipe.send(item)
@@ -172,6 +176,8 @@ def _worker_main(
     """Set up a worker process and serve tasks.
 
     The caller's environment is passed explicitly, because the fork server's copy may be outdated.
+    The worker applies `fn` to each item from the multiprocessing connection `pipe`, and sends back
+    the result.
     """
     os.environ.clear()
     os.environ.update(environment)

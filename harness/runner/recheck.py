@@ -44,6 +44,8 @@ def recheck_run(
     the plan's checkers cannot be built, there are no results, and a note gives the reason. With
     `only`, just those checks run, even if the plan also has `checkers` that are user code.
 
+    `time_limit` applies to each checker.
+
     Raises:
         UserError: If `run_dir` is not a readable run directory.
     """

@@ -92,6 +92,11 @@ class OpRecorder:
     def __init__(
         self, run_dir: RunDirectory | None, online: OnlineChecker | None, secrets: SecretRedactor
     ) -> None:
+        """Create a recorder that removes `secrets` from each operation before storing it.
+
+        Operations are also written to `run_dir`, and passed to `online`, the checker that runs
+        during the test, unless those are None.
+        """
         self.ops: list[Op] = []
         self._redact = secrets.redact_op if secrets else None
         self._write = run_dir.record if run_dir else None
@@ -270,7 +275,8 @@ def _drive_test(
     """Run the driver to completion while monitoring the nodes' logs and failing operations.
 
     Forbidden log lines and assertion results are appended to the history. Without a `run_dir`, the
-    nodes' files go to a temporary directory.
+    nodes' files go to a temporary directory. `ops` is the history, which grows as `interpreter`
+    records events.
     """
     # A custom operation may be meant to fail. The evidence check decides that after the run.
     is_external = isinstance(test.driver_config.system, ExternalSystem)
@@ -436,7 +442,8 @@ def _build_run_result(
 ) -> RunResult:
     """Summarize a finished run and its check results as a RunResult with no directory yet.
 
-    `command` reproduces the run. `start` is the `time.monotonic()` at which it began.
+    `command` reproduces the run. `start` is the `time.monotonic()` at which it began. `started` is
+    the same moment as a date.
     """
     from weaklink.checker.run import node_reports
 
@@ -587,6 +594,7 @@ def _save_causal_trace(
     """Replay a failed `sim` run, and save the steps that led to the failure.
 
     Return notes about any problem with the replay. Such a problem never affects the verdict.
+    `results` are the checkers' full results, and `outcome` is the run's summary.
     """
     from weaklink.harness.drivers.sim.tracer import replay_with_trace
     from weaklink.harness.report.plots.swimlanes import find_related_observations, index_calls
@@ -637,7 +645,10 @@ def _save_causal_trace(
 def _render_report(
     run_dir: Path, run: _FinishedRun, results: Mapping[str, CheckResult], outcome: RunResult
 ) -> list[RunNote]:
-    """Write the report and plots, and return notes about any errors instead of raising."""
+    """Write the report and plots, and return notes about any errors instead of raising.
+
+    `results` are the checkers' full results, and `outcome` is the run's summary.
+    """
     try:
         from weaklink.harness import report
 

@@ -229,7 +229,10 @@ def check_fault_nodes(
 def check_fault(
     path: OptionPath, fault: ComponentSpec, nemesis: Nemesis, system: System
 ) -> Iterator[OptionError]:
-    """Yield an error for each operation, trigger or target of a fault that the system lacks."""
+    """Yield an error for each operation, trigger or target of a fault that the system lacks.
+
+    `path` locates `fault` in the plan, and `nemesis` is the object that was built from it.
+    """
     missing = sorted(nemesis.required_operations - system.supports)
     shards, available_shards = fault.options.get("shards", 0), system.capabilities.shards
     # `_check_external_system` has a better message for `corrupt`.

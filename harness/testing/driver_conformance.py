@@ -240,7 +240,10 @@ def assert_clock_offset(offset: Nanos, tolerance: Nanos) -> ScenarioCoroutine:
 
 
 def check_clock_bump_and_reset(tolerance: Nanos = 0) -> ScenarioCoroutine:
-    """Check that a clock jump in either direction affects one node, and survives a restart."""
+    """Check that a clock jump in either direction affects one node, and survives a restart.
+
+    `tolerance` is the allowed error of a clock reading, in nanoseconds.
+    """
     yield from assert_clock_offset(0, tolerance)
     for delta in (-100 * SECOND, 100 * SECOND):
         evidence = yield from inject(BumpClock("n1", delta))
@@ -253,7 +256,10 @@ def check_clock_bump_and_reset(tolerance: Nanos = 0) -> ScenarioCoroutine:
 
 
 def check_clock_strobe_oscillates(tolerance: Nanos = 0) -> ScenarioCoroutine:
-    """Check that a strobed clock jumps back and forth until it is reset."""
+    """Check that a strobed clock jumps back and forth until it is reset.
+
+    `tolerance` is the allowed error of a clock reading after the reset, in nanoseconds.
+    """
     evidence = yield from inject(StrobeClock("n1", 60 * SECOND, 20 * MS))
     assert abs(evidence["moved_ms"] - 60_000) < 5, evidence
     readings: list[Nanos] = []

@@ -47,6 +47,11 @@ class ClusterOperator:
         get_layout: Callable[[ClusterMember], NodeLayout],
         adapter_failures: AdapterFailures,
     ) -> None:
+        """Prepare to back up, restore and reconfigure the nodes of an external system.
+
+        `get_layout` returns a node's address, its peers' addresses and its directory.
+        `adapter_failures` collects the exceptions that the system's adapter raises.
+        """
         self._config, self._system, self._get_layout = config, system, get_layout
         self._adapter_failures = adapter_failures
         self._reconfigured: dict[NodeId, ExternalSystem] = {}
@@ -194,7 +199,11 @@ class ClusterOperator:
         build_command: BackupCommandBuilder,
         backup_path: str,
     ) -> None:
-        """Run a backup or restore command on a node's host, or raise InfrastructureError."""
+        """Run a backup or restore command on a node's host, or raise InfrastructureError.
+
+        `build_command` is the method of the node's `service` that returns the command line.
+        `backup_path` is the backup file on that host.
+        """
         address, addresses, directory = self._get_layout(member)
         service_addresses = {name: addresses[name] for name in all_node_ids(service)}
         command = check_return_type(

@@ -43,7 +43,8 @@ def select_hosts(
     Local external programs get their own network namespaces where possible, so that they can be
     partitioned like separate machines. State machines do not need them.
 
-    `failed` completes when a host is lost.
+    `failed` completes when a host is lost. `directory` is the run directory. `reaper` kills the
+    nodes' processes if the controller dies.
     """
     requested, names = config.hosts, all_node_ids(config.system)
     shares_network = (

@@ -54,6 +54,11 @@ class BlockingCluster:
         on_observation: Callable[[Op], None],
         on_error: Callable[[ErrorInfo], None],
     ) -> None:
+        """Prepare a live cluster for use from synchronous code. It starts in `__enter__`.
+
+        The callbacks run in a background thread. `on_observation` receives events such as role
+        changes, and `on_error` receives node failures and infrastructure errors.
+        """
         assert config.pipeline == THREADS_PER_CLIENT
         self._config = config
         self._on_observation = on_observation
@@ -92,7 +97,8 @@ class BlockingCluster:
     ) -> tuple[Op, Op]:
         """Run an operation on a client, and return its invocation and its completion.
 
-        If `node` is given, the operation is sent to that node.
+        If `node` is given, the operation is sent to that node. `client_index` counts from 0. `f` is
+        the operation's name, such as "write", and `value` is its argument.
         """
         op = invoke(
             f, value, process=THREADS_PER_CLIENT * client_index, key=key, node=node, time=self.now()
@@ -100,7 +106,10 @@ class BlockingCluster:
         return op, self.run_coroutine(self._invoke(op, THREADS_PER_CLIENT * client_index))
 
     def invoke_nowait(self, client_index: int, f: str, value: Any) -> None:
-        """Start an operation on a client without waiting for its completion."""
+        """Start the operation named `f` on a client, without waiting for its completion.
+
+        `client_index` counts from 0, and `value` is the operation's argument.
+        """
         thread = THREADS_PER_CLIENT * client_index + 1
         op = invoke(f, value, process=thread, time=self.now())
         self._loop.call_soon_threadsafe(self._environment.clients.invoke, InvokeCommand(thread, op))
@@ -161,7 +170,10 @@ class BlockingCluster:
             self._ready.set_exception(error)
 
     async def _run_cluster(self, directory: Any) -> None:
-        """Start the cluster, pass its errors to `on_error` until cancelled, then stop it."""
+        """Start the cluster, pass its errors to `on_error` until cancelled, then stop it.
+
+        `directory` is the path of the directory that holds the nodes' files.
+        """
         loop = asyncio.get_running_loop()
         self._loop_error: asyncio.Future[None] = loop.create_future()
         loop.set_exception_handler(self._on_loop_exception)

@@ -82,6 +82,11 @@ class LiveClientPool:
         on_completion: Callable[[Op], None],
         on_observation: Callable[[Op], None],
     ) -> None:
+        """Create an empty pool of clients, which are added as operations need them.
+
+        `on_completion` receives each completed operation. `on_observation` receives other events
+        for the history, such as watch notifications.
+        """
         self._config = config
         self._clock = clock
         self._on_completion = on_completion
@@ -201,7 +206,10 @@ class LiveClientPool:
     def _create_client(
         self, client_id: NodeId, home_node: NodeId, factory: ClientFactory
     ) -> LiveClient:
-        """Create and register a client that contacts `home_node` first."""
+        """Create and register a client that contacts `home_node` first.
+
+        `factory` builds its state machine.
+        """
         state_machine = factory(client_id, home_node, random_stream(self._config.seed, client_id))
         timers = NamedTimers(self._loop, self._clock, partial(self._on_timer, client_id))
         client = self._clients[client_id] = LiveClient(client_id, state_machine, timers)
@@ -239,7 +247,9 @@ class LiveClientPool:
             elif isinstance(effect, CompleteOp | RecordObservation):
                 outputs.append(effect)
             else:
-                assert isinstance(effect, ReportState), f"a client cannot do {effect!r}"
+                assert isinstance(effect, ReportState), (
+                    f"a client returned an effect that only nodes may use: {effect!r}"
+                )
         is_admin = client is self._admin_client
         for effect in outputs:
             if is_admin:
@@ -277,6 +287,7 @@ class _GatewaySession:
     """A library client, which may still be opening, and its pending operations."""
 
     def __init__(self, open_task: asyncio.Task[ExternalClient]) -> None:
+        """Track one client library connection, which `open_task` is opening."""
         self.open_task = open_task
         self.op_tasks: set[asyncio.Task[None]] = set()
         self.lock = asyncio.Lock()  # Serializes the operations of a shared slow-start client.
@@ -302,6 +313,11 @@ class ExternalClientGateway:
         addresses: NodeAddresses,
         on_message: Callable[[NodeId, Message], None],
     ) -> None:
+        """Prepare to run operations on `node` through the client library of `system`.
+
+        `addresses` says how clients reach each node. Responses are passed to `on_message(client_id,
+        message)`.
+        """
         self._system, self._node, self._addresses = system, node, addresses
         self._on_message = on_message
         self._sessions: dict[tuple[NodeId, bool], _GatewaySession] = {}

@@ -38,7 +38,10 @@ RESET_TOLERANCE = 20 * MS  # The largest offset that a clock may have after a re
 
 
 async def reset_faults(call: HostCall, wal_path: Path) -> None:
-    """Clear any clock and disk faults that an earlier run left in a node's directory."""
+    """Clear any clock and disk faults that an earlier run left in a node's directory.
+
+    `call` runs a function on the node's host. `wal_path` is the node's write-ahead log.
+    """
     await call(
         clocks_and_timers.write_clock_fault,
         str(wal_path.with_name(clocks_and_timers.CLOCK_CONTROL_FILE)),
@@ -56,7 +59,9 @@ async def apply_clock_fault(
     """Bump, strobe or reset a node's clock, and measure by how much it moved.
 
     `read_clock` asks the node for its time before and after the change. It is None for a node that
-    is down or paused, whose clock can only be reset, without a measurement.
+    is down or paused, whose clock can only be reset, without a measurement. `call` runs a function
+    on the node's host. The clock is controlled through a file in the same directory as `wal_path`,
+    the node's write-ahead log.
     """
     before = await read_clock() if read_clock else None
     path = str(wal_path.with_name(clocks_and_timers.CLOCK_CONTROL_FILE))
@@ -110,6 +115,7 @@ async def apply_disk_fault(action: DiskAction, call: HostCall, wal_path: Path) -
     """Slow down, fill, corrupt or heal a node's disk.
 
     After a heal, the result counts the syncs that were delayed or the writes that were rejected.
+    `call` runs a function on the node's host. `wal_path` is the node's write-ahead log.
     """
     if isinstance(action, SlowDisk):
         await call(wal.set_sync_delay, str(wal_path), action.delay)
@@ -136,7 +142,8 @@ async def discard_unsynced_records(
 ) -> dict[str, int]:
     """Simulate a power failure by discarding the unsynced records of a killed node's log.
 
-    If `torn`, a random prefix of the unsynced bytes survives.
+    If `torn`, a random prefix of the unsynced bytes survives. `call` runs a function on the node's
+    host. `wal_path` is the node's write-ahead log.
 
     Returns:
         The number of records "lost", and `"torn": 1` if unsynced bytes remain.

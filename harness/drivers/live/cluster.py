@@ -69,6 +69,10 @@ class LiveCluster(ABC):
     """
 
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
+        """Prepare the nodes and hosts of a live run, without starting any process.
+
+        `directory` is the run directory, and `options` are the plan's `driver_options`.
+        """
         self._config = config
         self._options = options
         self._rng = random_stream(config.seed, "crash")
@@ -234,7 +238,7 @@ class LiveCluster(ABC):
     # Faults
 
     async def terminate(self, node: NodeId, grace: Nanos) -> ActionResult:
-        """Request a graceful shutdown, then kill whatever is left of the node."""
+        """Ask a node to shut down, and kill it if it is still running after `grace` ns."""
         await self._supervisor.request_shutdown(self._nodes[node], grace)
         return await self.kill(node)
 

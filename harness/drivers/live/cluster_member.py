@@ -19,6 +19,7 @@ class ClusterMember:
     """A node, its host, and the state of its process. Paths refer to the node's host."""
 
     def __init__(self, name: NodeId, host: Host) -> None:
+        """Create the record of a node that is assigned to `host` and has not started yet."""
         self.name = name
         self.host = host
         self.directory = host.node_directory(name)
@@ -47,7 +48,9 @@ class ClusterMember:
     ) -> ProcessHandle:
         """Start a new process for the node, and increment its incarnation number.
 
-        `task_fields` are additional fields of the `ProcessSpec`.
+        `task_fields` are additional fields of the `ProcessSpec`. `environment` holds the process's
+        environment variables. If `pipe` is given, the process gets a control channel to the
+        controller.
 
         Raises:
             InfrastructureError: If the host cannot start the process.
@@ -103,7 +106,11 @@ class ClusterMember:
     async def make_error(
         self, code: ErrorCode, event: str, **fields: Unpack[ErrorFields]
     ) -> InfrastructureError:
-        """Return an error with the message "node NAME `event`" and the end of the node's log."""
+        """Return an error with the message "node NAME `event`" and the end of the node's log.
+
+        `event` says what happened, as in "exited with code 1". `fields` are additional structured
+        details.
+        """
         try:
             lines, fields["fatal_error"], self._inspected_log_size = await self.host.call(
                 host_files.inspect_log, self.log_path, self._log_start

@@ -67,6 +67,9 @@ class LiveDriver:
     ) -> DriverResult:
         """Run one test, and return its result.
 
+        `interpreter` decides which operations and faults to execute. `on_status` receives progress
+        updates.
+
         Raises:
             KeyboardInterrupt: After a stop signal, once all processes are reaped. The history that
                 `interpreter` has recorded so far remains available.
@@ -92,6 +95,11 @@ class _LiveRun:
         on_status: Callable[[DriverStatus], None],
         directory: Path,
     ) -> None:
+        """Prepare one live run, whose files go in `directory`.
+
+        `interpreter` decides which operations and faults to execute. `on_status` receives progress
+        updates.
+        """
         self._config = config
         self._interpreter = interpreter
         self._on_status = on_status

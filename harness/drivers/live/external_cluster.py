@@ -83,6 +83,10 @@ class ExternalCluster(LiveCluster):
     """A cluster whose nodes are external programs."""
 
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
+        """Prepare the network, disks and clocks for external programs, without starting them.
+
+        `directory` is the run directory, and `options` are the plan's `driver_options`.
+        """
         super().__init__(config, directory, options)
         system = config.system
         assert isinstance(system, ExternalSystem)
@@ -180,7 +184,11 @@ class ExternalCluster(LiveCluster):
         return ActionResult(True, "", await self._launcher.operator.fetch_version(member, "is"))
 
     async def _monitor_start(self, member: ClusterMember, incarnation: int) -> None:
-        """Record a failure if a restarted node never accepts connections."""
+        """Record a failure if a restarted node never accepts connections.
+
+        `incarnation` is the node's start count at that restart. Nothing is recorded if the node has
+        since been killed or started again.
+        """
         try:
             await self._probe.wait_until_up(member)
         except InfrastructureError as error:

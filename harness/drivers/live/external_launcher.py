@@ -57,6 +57,12 @@ class ExternalLauncher:
         active_faults: NodeFaults,
         adapter_failures: AdapterFailures,
     ) -> None:
+        """Create a launcher that starts the programs of `system`.
+
+        `network`, `disks` and `clocks` provide each node's addresses, data directory and clock.
+        `active_faults` tracks the nodes' current clock and disk faults. `adapter_failures` collects
+        the exceptions that the system's adapter raises.
+        """
         self._system = system
         self._network = network
         self._disks = disks

@@ -56,6 +56,11 @@ class ExternalNetwork:
         base_port: int,
         is_local: bool,
     ) -> None:
+        """Prepare to assign addresses and ports to the `nodes` of an external system.
+
+        `base_port` is the first port to assign, or 0 to choose free ports. `is_local` says whether
+        the plan has `hosts: local`, even if the nodes get network namespaces.
+        """
         self._system = system
         self._hosts = hosts
         self._nodes = nodes

@@ -46,6 +46,11 @@ class ReadinessProbe:
         network: ExternalNetwork,
         is_blocked: Callable[[ClusterMember], bool],
     ) -> None:
+        """Create a probe that waits for the nodes of `system` to start.
+
+        `is_blocked(node)` returns whether a node may be waiting for peers that are down or
+        partitioned. That time does not count toward its startup timeout.
+        """
         self._system = system
         self._network = network
         self._is_blocked = is_blocked
@@ -144,7 +149,10 @@ class ReadinessProbe:
     async def _startup_error(
         self, member: ClusterMember, code: ErrorCode, event: str
     ) -> InfrastructureError:
-        """Return an error for a node that did not start, with its log tail and network hints."""
+        """Return an error for a node that did not start, with its log tail and network hints.
+
+        `event` says what happened, as in "exited before it was ready".
+        """
         error = await member.make_error(code, event)
         hints = await self._network.unreachable_service_hints(member.host)
         return error.with_context(hint="\n".join(hints))
@@ -165,6 +173,8 @@ async def poll_role(
     Few databases read their role and their term atomically, so one response can combine values from
     before and after an election. A term's leader is therefore recorded in the history only after
     two identical responses in a row.
+
+    Exceptions from the system's adapter are collected in `adapter_failures`.
     """
     service = system.service_of(member.name)
     has_terms = service.capabilities.has_terms

@@ -33,6 +33,7 @@ class StartupSequence:
         launcher: ExternalLauncher,
         probe: ReadinessProbe,
     ) -> None:
+        """Prepare to start the nodes, one-off jobs and setup tasks of `system` in order."""
         self._system = system
         self._network = network
         self._supervisor = supervisor
@@ -102,7 +103,10 @@ class StartupSequence:
             )
 
     async def _run_setup_task(self, system: SupportsSetupTasks, name: str) -> None:
-        """Retry a setup task until it succeeds or times out."""
+        """Retry the system's setup task called `name` until it succeeds.
+
+        Raise InfrastructureError if it still fails after the startup timeout.
+        """
         timeout_s = self._system.node_settings.startup_timeout_s
         deadline = time.monotonic() + timeout_s
         while True:

@@ -44,12 +44,19 @@ class ExternalClocks:
     """Injects clock faults into the external programs of one run."""
 
     def __init__(self, nemesis: Nemesis, capabilities: HostCapabilities) -> None:
+        """Decide whether programs need a preloaded library for the clock faults of `nemesis`.
+
+        They do not if `capabilities` says that the hosts control their clocks, as simulated hosts
+        do.
+        """
         self._needs_preload = has_clock_faults(nemesis) and not capabilities.controls_clocks
 
     async def prepare_environment(
         self, member: ClusterMember, programs: Sequence[str]
     ) -> dict[str, str]:
         """Return the environment variables that a node needs for clock faults, if any.
+
+        `programs` are the executables whose clock must be changed.
 
         Raises:
             InfrastructureError: If one of the node's `programs` does not support clock faults.

@@ -79,7 +79,8 @@ def _query_pkg_config(source: str, packages: Sequence[str]) -> list[str]:
 def _compile(source: Path, binary: Path, flags: Sequence[str], packages: Sequence[str]) -> None:
     """Compile a C file to `binary`, or raise InfrastructureError.
 
-    The output is renamed into place, because other processes may build it concurrently.
+    The output is renamed into place, because other processes may build it concurrently. `flags` are
+    passed to the compiler.
     """
     compiler = which("cc") or which("gcc")
     if compiler is None:

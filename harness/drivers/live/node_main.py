@@ -196,7 +196,9 @@ class NodeRuntime:
                 if sequence:
                     deferred.append(sequence)
             else:
-                assert isinstance(effect, ReportState), f"a node cannot do {effect!r}"
+                assert isinstance(effect, ReportState), (
+                    f"a node returned an effect that only clients may use: {effect!r}"
+                )
                 self._emit_or_defer(effect)
 
     def _emit_or_defer(
@@ -271,6 +273,12 @@ class NodeTransport:
         on_message: MessageCallback,
         listener: AuthenticatingListener,
     ) -> None:
+        """Prepare the connections of the node `node_id` to its peers and clients.
+
+        `peers` has the address at which to reach each peer, which may be a proxy's. `listener`
+        authenticates incoming connections. Received messages are passed to `on_message(sender,
+        message)`.
+        """
         self._node_id = node_id
         self._peers = peers
         self._codec = codec
@@ -281,7 +289,11 @@ class NodeTransport:
         self._client_connection: FramedConnection | None = None
 
     async def listen(self, address: str, ports: tuple[int, int]) -> tuple[int, int]:
-        """Listen for peers and clients and return the ports, or raise InfrastructureError."""
+        """Listen for peers and clients and return the ports, or raise InfrastructureError.
+
+        `ports` and the result are `(peer port, client port)`. A requested port of 0 selects a free
+        one.
+        """
         purpose = f"node {self._node_id} needs this port"
         peer_port = await self._listener.listen(
             self._create_connection, (address, ports[0]), purpose

@@ -60,6 +60,11 @@ class PropertyPoller:
         clock: MonotonicClock,
         on_observation: Callable[[Op], None],
     ) -> None:
+        """Prepare to evaluate a plan's `properties` by querying `system` during the run.
+
+        `addresses` reach the nodes without passing through injected faults. `on_observation`
+        receives each result as a history entry, timed by `clock`.
+        """
         self._properties, self._system, self._addresses = properties, system, addresses
         self._clock, self._on_observation = clock, on_observation
         self.operations = OperationLog()

@@ -63,6 +63,11 @@ class StdioCluster(LiveCluster):
     """A cluster whose nodes exchange messages through the controller, over pipes."""
 
     def __init__(self, config: DriverConfig, directory: Path, options: LiveOptions) -> None:
+        """Prepare a cluster of programs that communicate over stdin and stdout.
+
+        No process starts yet. `directory` is the run directory, and `options` are the plan's
+        `driver_options`.
+        """
         super().__init__(config, directory, options)
         assert isinstance(config.system, StdioSystem)
         self._system = config.system
@@ -111,7 +116,10 @@ class StdioCluster(LiveCluster):
         )
 
     async def crash(self, node: NodeId, *, torn: bool) -> ActionResult:
-        """Kill a node. Its writes are not tracked, so none of them is lost."""
+        """Kill a node. Its writes are not tracked, so none of them is lost.
+
+        `torn` is therefore ignored.
+        """
         return await self.kill(node)
 
     async def set_clock(self, action: ClockAction) -> ActionResult:
@@ -143,7 +151,8 @@ class StdioCluster(LiveCluster):
     ) -> bool:
         """Write a client's request to a node's stdin, and return whether the node was up.
 
-        If the node is down, the client receives an error response.
+        If the node is down, the client receives an error response. `line` is the encoded message,
+        and `body` is its parsed body.
         """
         if self._deliver_to_node(node, body, line):
             return True
@@ -157,7 +166,8 @@ class StdioCluster(LiveCluster):
     ) -> bool:
         """Write a message to a node's stdin, and return whether the node was up.
 
-        While the node initializes, the message is queued unless it is `immediate`.
+        While the node initializes, the message is queued unless it is `immediate`. `line` is the
+        encoded message, and `body` is its parsed body.
         """
         if self._nodes[node].process is None:
             return False
@@ -186,7 +196,7 @@ class StdioCluster(LiveCluster):
         """Send a message to a node, service or client. Return False if the target is unknown.
 
         `source` is the node or service that wrote the message. This differs from `message.src` when
-        a node forwards a client's request.
+        a node forwards a client's request. `line` is the encoded form of `message`.
         """
         target = message.dest
         if target in self._nodes:
@@ -224,7 +234,11 @@ class StdioCluster(LiveCluster):
     def _log_message(
         self, in_flight: InFlightMessage, sent_at: Nanos, ended_at: Nanos, is_lost: bool
     ) -> None:
-        """Record a message's delivery or loss in the message log, once the run has started."""
+        """Record a message's delivery or loss in the message log, once the run has started.
+
+        `sent_at` and `ended_at` are monotonic clock readings at the send, and at the delivery or
+        loss.
+        """
         if self.origin:
             start = self.origin + self._options.warmup + self.stalled_time
             self._message_log.write(
@@ -258,6 +272,10 @@ class StdioLauncher:
     def __init__(
         self, system: StdioSystem, on_line: Callable[[ClusterMember, bytes], None]
     ) -> None:
+        """Create a launcher for the program of `system`.
+
+        `on_line` is called with the node and each line that the node writes to standard output.
+        """
         self._system = system
         self._on_line = on_line
         program, *arguments = system.program
@@ -339,6 +357,7 @@ class StdioConnection:
     """The clients' connection to a stdio node, with the interface that `LiveClientPool` needs."""
 
     def __init__(self, send: Callable[[NodeId, MessageBody], None]) -> None:
+        """Create a connection to one node, through which `send(client, body)` sends requests."""
         self.send = send
 
     async def wait_connected(self) -> None:
@@ -352,6 +371,7 @@ class StdoutReader(asyncio.Protocol):
     """Calls `on_line` with each non-blank line that a program writes."""
 
     def __init__(self, on_line: Callable[[bytes], None]) -> None:
+        """Create a reader that calls `on_line` with each non-blank line of a program's output."""
         self._on_line = on_line
         self._buffer = b""
 
@@ -371,6 +391,7 @@ class StdinWriter:
     """
 
     def __init__(self, pipe: asyncio.WriteTransport) -> None:
+        """Wrap the pipe to a program's stdin. Lines are queued until the program is initialized."""
         self._pipe = pipe
         self._handshake_started = False
         self._backlog: list[bytes] | None = []
@@ -427,6 +448,11 @@ class InMemoryFabric(NetworkFabric):
     def __init__(
         self, rng: Random, log: Callable[[InFlightMessage, Nanos, Nanos, bool], None]
     ) -> None:
+        """Create a network layer that passes messages within the controller's process.
+
+        `rng` decides which messages link faults affect. `log(message, sent_at, ended_at, is_lost)`
+        is called when a message is delivered or lost.
+        """
         self._random, self._log = rng.random, log
         self._link_faults = LinkFaults()
         # The latest scheduled arrival on each link with faults.

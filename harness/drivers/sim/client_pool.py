@@ -40,6 +40,12 @@ class SimClientPool:
         on_observed: Callable[[Op], None],
         on_admin_completed: Callable[[Op], None],
     ) -> None:
+        """Create an empty pool of simulated clients, which will connect to `nodes`.
+
+        `on_completed` receives completed workload operations, and `on_observed` receives events
+        such as watch notifications. `on_admin_completed` receives completed administrative
+        operations, such as membership changes.
+        """
         self._config = config
         self._sim = sim
         self._nodes = nodes
@@ -53,7 +59,10 @@ class SimClientPool:
         self._endpoint_count = len(nodes)
 
     def invoke(self, thread: int, op: Op) -> None:
-        """Start a workload operation on the client of `op.process`, creating one if necessary."""
+        """Start a workload operation on the client of `op.process`, creating one if necessary.
+
+        `thread` is the index of the logical thread that runs the process.
+        """
         client = self._by_process.get(op.process)
         if client is None:
             client = self._by_process[op.process] = self._assign_client(thread, op.process)

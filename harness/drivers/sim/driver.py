@@ -106,6 +106,10 @@ class SimRun:
     """The main loop of one run. It executes the interpreter's commands and checks invariants."""
 
     def __init__(self, config: DriverConfig, interpreter: InterpreterPort) -> None:
+        """Set up the simulator, nodes and clients for one run.
+
+        `interpreter` decides which operations and faults to execute.
+        """
         assert isinstance(config.system, StateMachineSystem)
         self._config = config
         self._interpreter = interpreter
@@ -263,7 +267,11 @@ class SimRun:
     # Simulator events, which always take two arguments
 
     def _start_workload(self, _a: None, _b: None) -> None:
-        """Start generating client operations and faults, at the end of the warm-up."""
+        """Start generating client operations and faults, at the end of the warm-up.
+
+        The unused parameters exist because the simulator passes two arguments to every event
+        callback.
+        """
         self.cluster.roles.start_reporting(self._report_observation)
         self._commands.extend(self._interpreter.start(0))
 
@@ -273,7 +281,11 @@ class SimRun:
             self._commands.extend(self._interpreter.on_wake(self.time()))
 
     def _reseed(self, _a: None, _b: None) -> None:
-        """Reseed all random streams, and schedule the next reseeding (the `reseed` option)."""
+        """Reseed all random streams, and schedule the next reseeding (the `reseed` option).
+
+        The unused parameters exist because the simulator passes two arguments to every event
+        callback.
+        """
         self._streams.reseed(self._sim.now)
         self._sim.schedule(self._sim.now + self._options.reseed, self._reseed)
 

@@ -15,7 +15,9 @@ def collect_metrics(
 ) -> dict[str, Any]:
     """Return the message and event totals and the trace hash of a simulated run.
 
-    For nodes with simulated service times, also include busy time and maximum queue length.
+    For nodes with simulated service times, also include busy time and maximum queue length. `end`
+    is the simulated time at which the run ended, and `invariant_checks` is how often the invariants
+    were checked.
     """
     metrics: dict[str, Any] = {
         "messages": sim.message_count,

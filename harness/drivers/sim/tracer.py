@@ -125,6 +125,10 @@ class _TracingSystem(DelegatingSystem):
         interpreter: InterpreterPort,
         windows: Sequence[tuple[Nanos, Nanos]],
     ) -> None:
+        """Wrap the system of `config`, to record its steps during a replay of the run.
+
+        Only steps within the `(start, end)` time `windows` are recorded.
+        """
         assert isinstance(config.system, StateMachineSystem)
         super().__init__(config.system)
         self._wrap_client = config.wrap_client
@@ -184,6 +188,7 @@ class _TracingSystem(DelegatingSystem):
         """Run `call`, which handles one input of a state machine, and return its effects.
 
         If it starts a node or falls within a traced time window, also fill in and record `step`.
+        `wrapper` holds the state machine, and `now` is the time on its own clock.
         """
         node_id, step.time = wrapper.node_id, self.run.time()
         if step.time > self._end:
@@ -271,6 +276,7 @@ class _TracedMachine:
     """A wrapper that routes the calls to a node's or client's state machine through the tracer."""
 
     def __init__(self, tracer: _TracingSystem, node_id: NodeId, machine: Any) -> None:
+        """Wrap `machine`, the state machine of a node or client, so that `tracer` sees calls."""
         self._tracer, self.node_id, self.machine = tracer, node_id, machine
 
     def start(self, records: Sequence[Any], now: Nanos) -> Iterable[Effect]:
@@ -301,7 +307,8 @@ class _TracedMachine:
     ) -> Iterable[Effect]:
         """Run `call` as one traced step, and return its effects.
 
-        `kind` is START, INVOKE, MESSAGE or TIMER, and `payload` is the input of that step.
+        `kind` is START, INVOKE, MESSAGE or TIMER, and `payload` is the input of that step. For a
+        message, `source` is the sender.
         """
         step = RecordedStep(0, self.node_id, kind, payload, source)
         return cast(Iterable[Effect], self._tracer.run_step(self, step, now, call))

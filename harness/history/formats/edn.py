@@ -59,6 +59,11 @@ class EdnReader:
     """An EDN parser that tracks the offset of each form, for error messages."""
 
     def __init__(self, text: str, source: str = "edn", first_line: int = 1) -> None:
+        """Prepare to parse the EDN in `text`.
+
+        For error messages, `source` is the file's name and `first_line` is the line at which `text`
+        starts.
+        """
         self._text = text
         self._source = source
         self._first_line = first_line
@@ -178,7 +183,10 @@ class EdnReader:
         return items
 
     def _expect_closer(self, token: re.Match[str], closer: str, open_offset: int) -> None:
-        """Raise HistoryError unless `token` is the expected closing delimiter `closer`."""
+        """Raise HistoryError unless `token` is the expected closing delimiter `closer`.
+
+        `open_offset` is the position of the opening delimiter in the text.
+        """
         if token["close"] != closer:
             raise self._syntax_error(
                 self._token_start,
@@ -187,10 +195,13 @@ class EdnReader:
             )
 
     def _build_map(self, items: list[Any], open_offset: int) -> dict[Any, Any]:
-        """Build a dict from alternating keys and values, or raise HistoryError if unpaired."""
+        """Build a dict from alternating keys and values, or raise HistoryError if unpaired.
+
+        `open_offset` is the position of the map's opening brace, for the error message.
+        """
         if len(items) % 2:
             raise self._syntax_error(
-                open_offset, f"a map with a key that has no value: {self._excerpt(open_offset)}"
+                open_offset, f"this map has a key without a value: {self._excerpt(open_offset)}"
             )
         return {
             _to_hashable(key): value for key, value in zip(items[::2], items[1::2], strict=True)
@@ -267,6 +278,9 @@ class EdnReader:
 
 def loads(text: str, source: str = "edn", first_line: int = 1) -> list[Any]:
     """Parse all top-level forms of an EDN string.
+
+    For error messages, `source` is the file's name and `first_line` is the line at which `text`
+    starts.
 
     Raises:
         HistoryError: If the string is not valid EDN.

@@ -287,6 +287,7 @@ class EtcdReport:
     """
 
     def __init__(self, operations: _JsonObjectSource, watches: _JsonObjectSource) -> None:
+        """Create an etcd robustness report from its undecoded JSON operations and watches."""
         self.operations, self.watches = operations, watches
 
     def read_operation(self, index: int) -> EtcdOperation:
@@ -460,6 +461,7 @@ class _HistoryObjectSource:
     """
 
     def __init__(self, calls: Sequence[Call]) -> None:
+        """Present the client operations `calls` as the JSON objects of an etcd report."""
         self.calls = calls
 
     def __len__(self) -> int:

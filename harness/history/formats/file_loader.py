@@ -232,7 +232,11 @@ def _decode_text(data: bytes, source: str) -> str:
 
 
 def _load_json(path: Path, data: bytes, split_key: bool) -> History:
-    """Load a JSON history, using the columnar fast path if possible."""
+    """Load a JSON history, using the columnar fast path if possible.
+
+    `data` is the content of the file at `path`. With `split_key`, each `[key value]` value is split
+    into the op's key and value.
+    """
     source = str(path)
     is_array = _JSON_ARRAY_START.match(data) is not None
     history = None if is_array else try_load_columnar(data)
@@ -371,7 +375,9 @@ def _history_from_rows(
 ) -> History:
     """Build a history from parsed rows, numbering the ops in order.
 
-    `values_include_keys` means that ops with a `key` field repeat it in a `[key value]` value.
+    `values_include_keys` means that ops with a `key` field repeat it in a `[key value]` value. With
+    `split_key`, such a value is split even if the op has no `key` field. `source` is the file's
+    name, for error messages.
 
     Raises:
         HistoryError: If there are no rows, or a row is not a valid op.
@@ -400,6 +406,8 @@ def _history_from_ops(ops: list[Op], source: str, lines: list[int], *, is_timed:
     """Validate ops and build a history, precomputing the checker's integer encoding if possible.
 
     A file is loaded once but may be checked several times, so this saves repeating the encoding.
+    `source` and `lines` are the file's name and each op's line number, for error messages.
+    `is_timed` is false if the file has no times.
     """
     history = History(
         validate_op_types(ops, source, lines), source=source, line_numbers=lines, is_timed=is_timed
@@ -414,7 +422,8 @@ def _resolve_times(
 ) -> list[int] | None:
     """Validate the ops' recorded times, and return them with any gaps filled in.
 
-    A non-client op without a time gets the time of the preceding op.
+    A non-client op without a time gets the time of the preceding op. `times`, `processes` and
+    `lines` (line numbers in the file `source`) have one entry per op.
 
     Returns:
         The time of each op, or None if the order in the file must be used instead. That is the case
@@ -520,7 +529,9 @@ def is_jepsen_log(text: str) -> bool:
 def read_jepsen_log(text: str, source: str, split_key: bool) -> History:
     """Parse the operations in a jepsen.log or history.txt, skipping other log messages.
 
-    Parsed operations are cached, because most lines differ only in their process.
+    Parsed operations are cached, because most lines differ only in their process. `source` is the
+    file's name, for error messages. With `split_key`, each `[key value]` value is split into the
+    op's key and value.
 
     Raises:
         HistoryError: If a line is neither an operation nor a log message, or there are no
@@ -620,7 +631,8 @@ def _parse_op(type_: str, f: str, rest: str, split_key: bool) -> Op | None:
     """Parse a client op from the type, function and remaining text of a log line.
 
     The result is cached and shared. It is None if parsing fails, or if the op has nested mutable
-    values that must not be shared.
+    values that must not be shared. With `split_key`, a `[key value]` value is split into the op's
+    key and value.
     """
     try:
         row = _parse_log_fields(("0", type_, f, rest), "", 0)
@@ -745,7 +757,10 @@ def _is_txn(value: Any) -> bool:
 
 
 def op_from_fields(fields: dict[str, Any], index: int, time: int, location: SourceLocation) -> Op:
-    """Validate parsed fields and build an op from them. Raises HistoryError."""
+    """Validate parsed fields and build an op from them. Raises HistoryError.
+
+    `index` and `time` become those of the op. `location` is its file and line, for error messages.
+    """
     missing = [name for name in ("process", "type", "f") if fields.get(name) is None]
     if missing:
         raise HistoryError.from_location(location, f"this operation has no :{missing[0]} field")

@@ -48,6 +48,10 @@ class StringTable:
     """
 
     def __init__(self, *initial: str | None, max_size: int = MAX_DISTINCT_STRINGS) -> None:
+        """Create a table of the distinct strings in one field, starting with `initial`.
+
+        The fast parser gives up on a file that needs more than `max_size` entries.
+        """
         self.max_size = max_size
         self.values = list(initial)
         self.raw = [msgspec.json.encode(text) for text in initial]
@@ -80,7 +84,11 @@ class VectorCursor:
     """
 
     def __init__(self, buffer: Any, offsets: Any) -> None:
-        """Create a cursor over a uint8 array that ends with `PADDING_BYTES` zero bytes."""
+        """Create a cursor that parses many lines at once, with one position in each.
+
+        `buffer` is a uint8 array that ends with `PADDING_BYTES` zero bytes. `offsets` is an integer
+        array of the starting positions in it.
+        """
         self._buffer = buffer
         # An overlapping view of the 16 bytes at each offset. Fetching 16 is as fast as fetching 8.
         self._windows = np.ndarray(
@@ -94,7 +102,10 @@ class VectorCursor:
         return len(self.offsets)
 
     def select(self, rows: Any) -> VectorCursor:
-        """Return a cursor for a subset of the lines. Use `merge` to apply its progress."""
+        """Return a cursor for a subset of the lines. Use `merge` to apply its progress.
+
+        `rows` is a NumPy array that indexes this cursor's lines.
+        """
         subset = VectorCursor.__new__(VectorCursor)
         subset._buffer, subset._windows, subset._cached_words = self._buffer, self._windows, None
         subset.offsets, subset.failed = self.offsets[rows], self.failed[rows]
@@ -428,7 +439,10 @@ class _ColumnReader:
     """Parses batches of lines into preallocated columns."""
 
     def __init__(self, data: bytes, line_offsets: Any) -> None:
-        """Allocate columns with one row for each line of `data`."""
+        """Allocate columns with one row for each line of `data`.
+
+        `line_offsets` is an array of the byte offset of each line, plus one entry for the end.
+        """
         size = len(line_offsets) - 1
         self._data = data
         self._line_offsets = line_offsets
@@ -490,6 +504,7 @@ class _ColumnReader:
         """Parse the next JSON field of each line, and return a cursor positioned after it.
 
         `prefixes` caches the `(leading bytes, field name)` pairs seen at this position in a line.
+        `lines` is an array of the indexes of the lines that `cursor` covers.
         """
         after: VectorCursor | None = None
         is_unmatched = np.ones(len(lines), np.bool_)
@@ -528,7 +543,10 @@ class _ColumnReader:
             raise FastPathError from None
 
     def _read_value(self, name: str, cursor: VectorCursor, lines: Any) -> None:
-        """Read the value of the field `name` in each line, and store it if it has a column."""
+        """Read the value of the field `name` in each line, and store it if it has a column.
+
+        `lines` is an array of the indexes of the lines that `cursor` covers.
+        """
         arrays: tuple[Any, ...] = ()
         if name == _END_OF_LINE:
             return

@@ -154,6 +154,10 @@ class _TableReader:
     """Converts one table to events. `field_columns` maps each op field to its column."""
 
     def __init__(self, table: HistoryTable, mapping: ColumnMapping) -> None:
+        """Find the column of `table` for each op field, guessing those that `mapping` omits.
+
+        `mapping` holds the user's `--columns` settings.
+        """
         self.table, self.mapping = table, mapping
         self.notes = list(table.notes)
         self.column_names = list({name: None for record in table.records for name in record.cells})

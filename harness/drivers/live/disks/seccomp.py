@@ -123,7 +123,11 @@ class SyncTracker:
     """Snapshots each file that a program syncs, in response to notifications on `notify_fd`."""
 
     def __init__(self, node_dir: Path, notify_fd: int) -> None:
-        """Snapshot all files on first use, and discard the snapshots of deleted files."""
+        """Start tracking which contents of a node's data files have been synced to disk.
+
+        `notify_fd` is the seccomp descriptor that reports the node's system calls. On first use,
+        all existing files count as synced. Saved copies of deleted files are discarded.
+        """
         self._data_dir, self._synced_dir, self._notify_fd = (
             node_dir / DATA_DIR,
             node_dir / SYNCED_DIR,
@@ -159,7 +163,11 @@ class SyncTracker:
                     raise
 
     def _handle_syscall(self, notify_id: int, tid: int, syscall: int, args: list[int]) -> None:
-        """Snapshot the files that a system call syncs, then let the call continue."""
+        """Snapshot the files that a system call syncs, then let the call continue.
+
+        `notify_id` identifies the seccomp notification to answer. `tid` is the calling thread, and
+        `syscall` and `args` are the call's number and arguments.
+        """
         if syscall in self._file_sync_calls:
             self._snapshot_file(f"/proc/{tid}/fd/{args[0]}")
         elif syscall in self._global_sync_calls:
@@ -173,7 +181,10 @@ class SyncTracker:
         ioctl(self._notify_fd, NOTIF_SEND, struct.pack("=QqiI", notify_id, 0, 0, 1))
 
     def _decode_open_args(self, tid: int, args: list[int]) -> tuple[str, int, int]:
-        """Return the real path, the flags and the mode after umask of an `openat` call."""
+        """Return the real path, the flags and the mode after umask of an `openat` call.
+
+        `args` are the raw arguments of the call, which the thread `tid` made.
+        """
         dir_fd, path_pointer, flags, mode = args[0] & 0xFFFFFFFF, args[1], args[2], args[3]
         with open(f"/proc/{tid}/mem", "rb", buffering=0) as memory:
             path = os.fsdecode(os.pread(memory.fileno(), 4096, path_pointer).partition(b"\0")[0])
@@ -183,7 +194,11 @@ class SyncTracker:
         return os.path.realpath(path), flags & 0xFFFFFFFF, mode & 0o7777 & ~int(umask, 8)
 
     def _open_write_through(self, notify_id: int, path: str, flags: int, mode: int) -> None:
-        """Open an O_DSYNC file on the program's behalf, and mark its inode as always synced."""
+        """Open an O_DSYNC file on the program's behalf, and mark its inode as always synced.
+
+        The new descriptor, or the error, is sent as the response to the seccomp notification
+        `notify_id`.
+        """
         try:
             fd = os.open(path, flags, mode)
         except OSError as error:

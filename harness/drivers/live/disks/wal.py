@@ -57,7 +57,10 @@ class WalFile:
     """The log file. Writes block until they are durable."""
 
     def __init__(self, path: Path, faults: WalFaultInjector | None = None) -> None:
-        """Open or create the log, remove leftover staged files, and sync its directory."""
+        """Open or create the write-ahead log at `path`, and remove leftover temporary files.
+
+        `faults` injects slow syncs and full-disk errors into its writes.
+        """
         self._path = path
         self._faults = faults or WalFaultInjector()
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o644)
@@ -99,7 +102,8 @@ class WalFile:
     def write_staged(self, data: bytes, suffix: str) -> StagedWalFile:
         """Write records to a temporary file that can later replace the log (see `commit_staged`).
 
-        The file is synced in chunks, so that a concurrent append does not wait for all of it.
+        The file is synced in chunks, so that a concurrent append does not wait for all of it. Its
+        name is that of the log, followed by a dot and `suffix`.
         """
         path = self._path.with_name(f"{self._path.name}.{suffix}")
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_APPEND, 0o644)
@@ -164,6 +168,11 @@ class WalWriter:
         on_durable: Callable[[int], None],
         faults: WalFaultInjector | None = None,
     ) -> None:
+        """Open the write-ahead log at `path`, for records of the msgspec type `record_type`.
+
+        `on_durable(sequence)` is called in `loop` once all records up to that sequence number are
+        synced. `faults` injects slow syncs and full-disk errors.
+        """
         self._file = WalFile(path, faults)
         self._encode = msgspec.msgpack.Encoder().encode
         self._decode = msgspec.msgpack.Decoder(record_type).decode
@@ -231,13 +240,20 @@ class WalWriter:
         return 0
 
     def _write_compacted(self, body: bytes, compaction_id: int) -> None:
-        """Write a snapshot to a temporary file, then notify the event loop. Runs in a thread."""
+        """Write a snapshot to a temporary file, then notify the event loop. Runs in a thread.
+
+        `body` is the encoded snapshot. `compaction_id` lets the event loop detect that a later
+        compaction has superseded this one.
+        """
         with _exit_on_write_error():
             staged = self._file.write_staged(frame_record(body), str(compaction_id))
         self._loop.call_soon_threadsafe(self._on_compacted, staged, compaction_id)
 
     def _on_compacted(self, staged: StagedWalFile, compaction_id: int) -> None:
-        """Arrange for a written snapshot to replace the log, or delete it if it is obsolete."""
+        """Arrange for a written snapshot to replace the log, or delete it if it is obsolete.
+
+        It is obsolete if `compaction_id` is not that of the compaction in progress.
+        """
         if self._since_compaction is None or compaction_id != self._compaction_id:
             self._file.discard_staged(staged)
             return
@@ -308,6 +324,7 @@ def _remove_staged_files(path: Path) -> None:
 
 
 def _sync_directory(directory: Path) -> None:
+    """Call fsync on a directory, so that the creation or renaming of its files is durable."""
     fd = os.open(directory, os.O_RDONLY)
     os.fsync(fd)
     os.close(fd)
@@ -379,6 +396,10 @@ class WalFaultInjector:
     """Applies slow-disk and full-disk faults to the WAL, inside the node's process."""
 
     def __init__(self, path: Path | None = None) -> None:
+        """Read disk faults from the file at `path`, which the controller writes.
+
+        If `path` is None, no faults are injected.
+        """
         self._slots = memoryview(bytearray(48)).cast("q") if path is None else map_slots(path, 6)
 
     def check_space(self) -> None:

@@ -68,6 +68,10 @@ class LocalHost(LocalCallMixin):
     protected_port = 0
 
     def __init__(self, directory: Path, reaper: RunReaper, *, name: str = "local") -> None:
+        """Create a host that runs processes on this machine, with their files in `directory`.
+
+        `reaper` kills those processes if the controller dies. `name` appears in error messages.
+        """
         self.name = name
         self.address = self.controller_address = LOOPBACK
         self.netns_fd: int | None = None  # From unshare.create_netns.
@@ -268,6 +272,11 @@ class LocalHosts:
     def __init__(
         self, names: Sequence[NodeId], directory: Path, reaper: RunReaper, fallback_reason: str = ""
     ) -> None:
+        """Assign all nodes in `names` to this machine, with their files in `directory`.
+
+        `reaper` kills their processes if the controller dies. `fallback_reason` says why network
+        namespaces are not used although they were preferred, or is "".
+        """
         self.fallback_reason = fallback_reason
         self.token = reaper.token
         self.controller_host: Host = LocalHost(directory, reaper)
@@ -288,6 +297,10 @@ class LocalProcess:
     """
 
     def __init__(self, process: subprocess.Popen[bytes], mark: str, reaper: RunReaper) -> None:
+        """Wrap a started process, and have `reaper` kill it if the controller dies.
+
+        `mark` is a unique string that its descendants inherit, so that they can be found later.
+        """
         self._process = process
         self._reaper = reaper
         self._channel: control_channel.ControlChannel | None = None

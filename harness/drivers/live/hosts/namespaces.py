@@ -89,6 +89,11 @@ class NamespaceHosts:
     def __init__(
         self, names: Sequence[NodeId], directory: Path, reaper: RunReaper, subnet: str
     ) -> None:
+        """Assign each node in `names` a network namespace, which `open` creates.
+
+        Addresses come from the first /24 of `subnet`, and the nodes' files go in `directory`.
+        `reaper` kills their processes if the controller dies.
+        """
         self.token = reaper.token
         self._subnet = next(IPv4Network(subnet).subnets(new_prefix=24))
         self._controller = LocalHost(directory, reaper)

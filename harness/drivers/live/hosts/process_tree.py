@@ -41,6 +41,10 @@ class ProcessTableEntry:
     __slots__ = ("is_stopped", "parent", "pid", "session")
 
     def __init__(self, pid: int, parent: int, session: int, state: str) -> None:
+        """Describe a process by its ID, its parent's ID and its session ID.
+
+        `state` is its one-letter state in /proc, where "T" and "t" mean stopped.
+        """
         self.pid, self.parent, self.session = pid, parent, session
         self.is_stopped = state in "Tt"
 
@@ -155,6 +159,10 @@ class _TreeScanner:
     """
 
     def __init__(self, roots: Collection[TreeRoot], excluded_session: int | None = None) -> None:
+        """Prepare to find the descendants of `roots`, each a `(pid, inherited marker)` pair.
+
+        Processes whose session ID is `excluded_session` are ignored.
+        """
         self._excluded_session = excluded_session
         self._marks = [f"{MARK_VARIABLE}={mark}".encode() for _, mark in roots if mark]
         self._member_ids = {pid for pid, _ in roots}  # Both pids and session IDs.

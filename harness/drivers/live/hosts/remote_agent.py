@@ -39,6 +39,10 @@ class HostAgent:
     """Executes the controller's requests on this host."""
 
     def __init__(self, name: str, directory: Path) -> None:
+        """Create the agent that runs the controller's processes on the remote host `name`.
+
+        `directory` holds the nodes' files, and is deleted when the run ends.
+        """
         self._directory = directory
         self._reaper = RunReaper()
         # Retry once, because a process that is being killed may still create a file.
@@ -66,7 +70,7 @@ class HostAgent:
             self.channel.send(agent_protocol.AgentHeartbeat())
             if time.monotonic() - self._last_received_at > agent_protocol.HEARTBEAT_TIMEOUT_S:
                 _log(
-                    "no heartbeat from the controller for "
+                    "the controller has sent no heartbeat for "
                     f"{agent_protocol.HEARTBEAT_TIMEOUT_S:.0f} s"
                 )
                 break
@@ -202,7 +206,10 @@ def _log(text: str) -> None:
 
 
 async def _main(name: str, directory: Path, output_fd: int) -> None:
-    """Serve the controller's requests from stdin, responding on `output_fd`, until it is gone."""
+    """Serve the controller's requests from stdin, responding on `output_fd`, until it is gone.
+
+    `name` is this host's name, and `directory` holds the nodes' files.
+    """
     agent = HostAgent(name, directory)
     loop = asyncio.get_running_loop()
     for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):

@@ -199,7 +199,11 @@ def _verify_host_key(
     server_key: paramiko.PKey,
     accept_unknown: bool,
 ) -> None:
-    """Raise InfrastructureError if the host key has changed, or is unknown and not accepted."""
+    """Raise InfrastructureError if the host key has changed, or is unknown and not accepted.
+
+    `server_key` is the key that the server presented. `known_keys` are the host's keys in
+    known_hosts, by key type. `accept_unknown` allows a host that has none there.
+    """
     if known_keys.get(server_key.get_name()) == server_key:
         return
     actual = f"{server_key.get_name()} {server_key.fingerprint}"

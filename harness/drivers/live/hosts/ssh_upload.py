@@ -335,7 +335,11 @@ def _upload_archives(
     cache: str,
     token: str,
 ) -> None:
-    """Upload archives into the remote `cache` directory with SFTP."""
+    """Upload archives into the remote `cache` directory with SFTP.
+
+    `host` is the name for error messages. The file names include `token`, so that concurrent
+    uploads do not collide.
+    """
     try:
         client = paramiko.SFTPClient.from_transport(transport)
         assert client is not None

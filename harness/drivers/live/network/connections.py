@@ -61,6 +61,11 @@ class FramedConnection(asyncio.Protocol):
         on_message: MessageCallback,
         on_close: Callable[[], None] | None = None,
     ) -> None:
+        """Create a connection that exchanges length-prefixed messages, encoded with `codec`.
+
+        Each received message is passed to `on_message(name, message)`, where `name` is the node or
+        client named in its frame. `on_close` is called when the connection closes.
+        """
         self._codec = codec
         self._on_message = on_message
         self._on_close = on_close
@@ -177,6 +182,7 @@ class FrameCodec:
     """
 
     def __init__(self, message_type: Any) -> None:
+        """Create a codec for messages of `message_type`, a msgspec struct or union of structs."""
         self._encode = msgspec.msgpack.Encoder().encode
         self._decode = msgspec.msgpack.Decoder(message_type).decode
         self._headers: dict[str, bytes] = {}
@@ -232,7 +238,11 @@ class ReconnectingStream:
     def __init__(
         self, secret: bytes, address: SocketAddress, codec: FrameCodec, on_message: MessageCallback
     ) -> None:
-        """Start connecting in a background task of the running event loop."""
+        """Start connecting to `address` in a background task, and reconnect until closed.
+
+        `secret` authenticates the connection. Received messages are decoded with `codec`, and
+        passed to `on_message`.
+        """
         self._secret = secret
         self._address = address
         self._protocol_factory: Callable[[], FramedConnection] = lambda: FramedConnection(
@@ -253,7 +263,10 @@ class ReconnectingStream:
             await asyncio.wait([self._task])
 
     def send(self, name: NodeId, message: Message) -> None:
-        """Send a message at the end of this event loop iteration, or drop it if disconnected."""
+        """Send a message at the end of this event loop iteration, or drop it if disconnected.
+
+        `name` identifies the sending node or client to the receiver.
+        """
         if self._connection is not None:
             self._connection.send(name, message)
 
@@ -331,6 +344,10 @@ class AuthenticatingListener:
     """
 
     def __init__(self, secret: bytes, on_rejected: Callable[[], None]) -> None:
+        """Create a listener that accepts only peers that prove that they know `secret`.
+
+        `on_rejected` is called for each connection that fails to authenticate.
+        """
         self.secret = secret
         self.on_rejected = on_rejected
         self.unauthenticated: dict[asyncio.Protocol, asyncio.Transport] = {}  # Oldest first.
@@ -376,6 +393,7 @@ class _ClientHandshake(asyncio.Protocol):
     """The client side of the handshake. `proof` resolves to the final MAC to send."""
 
     def __init__(self, secret: bytes) -> None:
+        """Prepare the client's side of a handshake, which proves knowledge of `secret`."""
         self._secret = secret
         self._nonce = secrets.token_bytes(NONCE_BYTES)
         self._buffer = b""
@@ -412,6 +430,10 @@ class _ServerHandshake(asyncio.Protocol):
     def __init__(
         self, listener: AuthenticatingListener, protocol_factory: Callable[[], asyncio.Protocol]
     ) -> None:
+        """Prepare to authenticate one connection that `listener` has accepted.
+
+        On success, the connection is handed to a new protocol from `protocol_factory`.
+        """
         self._listener = listener
         self._protocol_factory = protocol_factory
         self._buffer = b""

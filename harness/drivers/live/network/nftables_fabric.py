@@ -104,6 +104,12 @@ class NftablesFabric(NetworkFabric):
         match_ports: bool,
         no_netem_reason: str = "",
     ) -> None:
+        """Create a network layer that injects link faults with the kernel's nftables and netem.
+
+        Each node in `names` gets two ports, counting from `base_port` (0 selects a default). With
+        `match_ports`, a fault affects only those ports, and otherwise all traffic between the
+        addresses. `no_netem_reason` says why the hosts lack netem, or is "" if they have it.
+        """
         self._hosts = hosts
         self._table = f"weaklink_{hosts.token}"
         first_port = base_port or DEFAULT_BASE_PORT
@@ -131,7 +137,10 @@ class NftablesFabric(NetworkFabric):
         return {n: (self._get_address(n), ports[1]) for n, ports in self._ports.items()}
 
     async def attach(self, node: NodeId, ports: tuple[int, int]) -> None:
-        """Wait for peers to reconnect to a restarted node, so that no early message is lost."""
+        """Wait for peers to reconnect to a restarted node, so that no early message is lost.
+
+        `ports` is ignored, because each node's ports are fixed in advance.
+        """
         if node in self._attached_nodes:
             await asyncio.sleep(2 * RECONNECT_DELAY_S)
         self._attached_nodes.add(node)
@@ -269,6 +278,11 @@ class NetemShaper:
         hosts: HostGroup,
         match_link: Callable[[DirectedLink], tuple[Host, tc_nft_commands.PacketMatch]],
     ) -> None:
+        """Prepare to delay, duplicate and reorder packets on `hosts` with the kernel's netem.
+
+        `match_link(link)` returns the host that shapes a link's traffic, and the rule that selects
+        the link's packets.
+        """
         self._uses_namespaces = hosts.kind == "namespaces"
         self._token = hosts.token
         self._match_link = match_link

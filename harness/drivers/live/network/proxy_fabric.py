@@ -40,6 +40,10 @@ class ProxyHandle:
     """The controller's handle to a proxy process, which serves one request at a time."""
 
     def __init__(self, host: Host, name: str, failed: asyncio.Future[None]) -> None:
+        """Create the controller's handle to a proxy process on `host`, without starting it.
+
+        `failed` receives an exception if the proxy exits unexpectedly.
+        """
         self.host = host
         self.links: list[DirectedLink] = []
         self._name = name
@@ -66,6 +70,8 @@ class ProxyHandle:
         self, link_ports: list[tuple[NodeId, NodeId, int]], seed: str, secret: bytes
     ) -> dict[DirectedLink, SocketAddress]:
         """Make the proxy listen on a port for each `(source, target, port)` link.
+
+        `seed` seeds the proxy's random packet loss and delays. `secret` authenticates connections.
 
         Returns:
             For each link, the proxy address to which its source must connect.
@@ -146,7 +152,12 @@ class ProxyFabric(NetworkFabric):
         secret: bytes,
         failed: asyncio.Future[None],
     ) -> None:
-        """Assign each link to a proxy, without starting the proxies."""
+        """Assign each link between the nodes in `names` to a proxy, without starting the proxies.
+
+        `base_port` is the first port to use, or 0 for free ports. `seed` seeds random packet loss
+        and delays, and `secret` authenticates connections. `failed` receives an exception if a
+        proxy exits unexpectedly.
+        """
         self._names = tuple(names)
         self._hosts = hosts
         self._base_port = base_port

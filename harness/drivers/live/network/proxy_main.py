@@ -44,6 +44,11 @@ class ProxyConnection(asyncio.Protocol):
     """A connection that feeds its frames into `read_link`, and is the sink of `write_link`."""
 
     def __init__(self, read_link: ProxyLink | None, write_link: ProxyLink | None) -> None:
+        """Create one socket of the proxy, which carries up to two directed links.
+
+        Frames that it receives are forwarded over `read_link`. Frames that `write_link` forwards
+        are written to it. None means that the direction is unused.
+        """
         self._read_link = read_link
         self._write_link = write_link
         self._buffer = b""
@@ -94,6 +99,10 @@ class ProxyUpstream:
     """The proxy's connections to one node, one for each link that ends there."""
 
     def __init__(self, secret: bytes, address: str, ports: tuple[int, int]) -> None:
+        """Prepare the proxy's connections to the node at `address`, authenticated by `secret`.
+
+        `ports` are the node's peer port and client port.
+        """
         self._secret = secret
         self._address = address
         self._ports = ports
@@ -123,7 +132,11 @@ class ProxyUpstream:
     async def _keep_connected(
         self, link: ProxyLink, reverse_link: ProxyLink | None, ready: asyncio.Event
     ) -> None:
-        """Keep a link connected to its target node until cancelled. Set `ready` once connected."""
+        """Keep a link connected to its target node until cancelled. Set `ready` once connected.
+
+        Frames that the node sends back on this connection are forwarded over `reverse_link`, if
+        any.
+        """
         port = self._ports[1 if link.source == CLIENTS else 0]
         while True:
             with contextlib.suppress(OSError):
@@ -265,6 +278,10 @@ class ProxyLink:
     def __init__(
         self, source: NodeId, target: NodeId, rules: LinkRules, rng: Random, loop: AbstractEventLoop
     ) -> None:
+        """Create the proxy's link from `source` to `target`, which starts out disconnected.
+
+        `rules` holds the link's active faults, and `rng` decides which messages they affect.
+        """
         self.source = source
         self.target = target
         self.sink: Any = None

@@ -64,7 +64,8 @@ def format_add_clsact(interface: str) -> str:
 def format_redirect(device: str, interface: str, rule: PacketMatch) -> str:
     """Return the `tc` script that redirects matching packets on `interface` through `device`.
 
-    The device's netem has no effect until `format_change_netem` configures it.
+    The device's netem has no effect until `format_change_netem` configures it. `rule` selects the
+    packets.
     """
     direction, local, remote = (
         ("ingress", "dst", "src") if rule.direction == INBOUND else ("egress", "src", "dst")
@@ -199,6 +200,8 @@ class PacketMatch(Struct, frozen=True):
 
     def format_nft(self, fault_id: int) -> str:
         """Return the nft rule that counts matching packets and marks them to be dropped.
+
+        `fault_id` becomes the rule's comment, by which the rule is found when the fault heals.
 
         >>> PacketMatch(INBOUND, "10.77.0.2", port=7100).format_nft(3)
         'ip saddr 10.77.0.2 tcp dport 7100 counter meta mark set meta mark | 0x40000000 comment "3"'

@@ -48,7 +48,11 @@ class TcpRelay:
         address: str,
         on_accept: Callable[[TcpRelay, socket.socket], None],
     ) -> None:
-        """Bind a socket to a free port of `address`, without accepting connections yet."""
+        """Bind a free port of `address` for relaying to `node`, without accepting connections yet.
+
+        `sources` are the nodes that will connect through it. `on_accept` receives this relay and
+        each accepted socket.
+        """
         self.node, self.sources = node, sources
         self._on_accept = on_accept
         self._is_listening = False
@@ -105,6 +109,10 @@ class TcpRelayFabric(NetworkFabric):
     kind = "relays"
 
     def __init__(self, seed: str, address: str) -> None:
+        """Create a network layer of TCP relays, which will listen on the IP address `address`.
+
+        `seed` seeds the random effects of link faults.
+        """
         self._rng = Random(seed)
         self._address = address
         self._relays: list[TcpRelay] = []

@@ -63,10 +63,13 @@ def test_path_may_be_a_string(tmp_path: Path) -> None:
             [json_line(), json_line()],
             ":2: process 0 invokes 'read' while its 'read' of line 1 is pending",
         ),
-        ([json_line(type="ok")], ":1: ok of 'read' by process 0, which has no pending operation"),
+        (
+            [json_line(type="ok")],
+            ":1: process 0 completes 'read' as ok, but has no pending operation",
+        ),
         (
             [json_line(), json_line(type="ok", f="write")],
-            ":2: ok of 'write' by process 0, whose pending operation (line 1) is 'read'",
+            ":2: process 0 completes 'write' as ok, but its pending operation (line 1) is 'read'",
         ),
         (
             [json_line(time=5), "", json_line(type="ok", time=4)],

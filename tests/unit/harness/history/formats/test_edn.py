@@ -67,7 +67,7 @@ def test_fast_path_agrees_with_the_general_parser() -> None:
         ("{:a 1}\n{:a", "x:2: unexpected end of file in the form that starts here: '{:a'"),
         ("[1 2", "x:1: unexpected end of file in the form that starts here"),
         ('{:a "b', "x:1: unterminated string"),
-        ("{:a 1 :b}", "x:1: a map with a key that has no value"),
+        ("{:a 1 :b}", "x:1: this map has a key without a value"),
         ("[1\n2}", "x:2: expected ']' to close the collection from line 1, got '}'"),
         ("1 )", "x:1: unexpected ')'"),
         ("12x", "x:1: not a number: '12x'"),

@@ -250,7 +250,7 @@ EDN_INVOKE = "{:process 0, :type :invoke, :f :read}\n"
         ),
         (
             EDN_INVOKE + "{:process 1, :type :ok, :f :read}",
-            ":2: ok of 'read' by process 1, which has",
+            ":2: process 1 completes 'read' as ok, but has",
         ),
         ("{:process 0, :type :invoke}", ":1: this operation has no :f field"),
         ('{:process "a", :type :invoke, :f :read}', ":1: process is 'a'"),
@@ -276,7 +276,7 @@ EDN_INVOKE = "{:process 0, :type :invoke, :f :read}\n"
             JEPSEN_LOG + "INFO  jepsen.util - ,\t:invoke\t:read\tnil",
             ":10: this operation has no :process field",
         ),
-        (JEPSEN_LOG + "INFO  jepsen.util - 9\t:ok\t:read\t3", ":10: ok of 'read' by process 9"),
+        (JEPSEN_LOG + "INFO  jepsen.util - 9\t:ok\t:read\t3", ":10: process 9 completes 'read'"),
         (JEPSEN_LOG + "INFO  jepsen.util - 9\t:done\t:read\t3", ":10: type is 'done'"),
         (
             JEPSEN_LOG + "INFO  jepsen.util - 9\t:invoke\t:cas\t[1 2",
