@@ -11,7 +11,6 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from msgspec import UNSET, Struct
 
 from weaklink.checker.base.op_queries import group_by
-from weaklink.checker.run.node_reports import ASSERTION_F
 from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.analysis.operation_counts import count_operations
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
@@ -19,6 +18,7 @@ from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize, truncate_end
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import ASSERTION_F
 from weaklink.harness.plan.schema import Thresholds
 
 MAX_ERRORS_SHOWN, MAX_ERROR_DETAIL_CHARS = 3, 60

@@ -166,7 +166,8 @@ class RunDirectory:
             write_json(self.path / RESULTS_FILE, serialize_result(result))
         for name, check in result.results.items():
             detail = f": {check.message}" if check.message else ""
-            self.log(f"{name}: {check.verdict} (expected {check.expected}){detail}")
+            verdict = "disabled" if check.is_disabled else check.verdict
+            self.log(f"{name}: {verdict} (expected {check.expected}){detail}")
         for note in result.notes:
             self.log(note.message)
         self.log(
