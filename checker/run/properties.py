@@ -142,6 +142,8 @@ class QueryPropertyChecker:
             return result_from_violations(
                 history, [Violation(rule, cause + fault_context + hint, fields=fields)], data
             )
+        if failure.hint:  # The summary of a run shows the headline instead of the cause.
+            data = data | {"warning": failure.hint}
         first, *others = related[: MAX_LISTED_VALUES + 1]
         similar = [call.invoke.index for call in filter_calls(others, first.invoke.f)]
         lost = first if first.is_ok else None

@@ -369,6 +369,10 @@ def _check_references(
     reference = FIELD_REFERENCE.fullmatch(expect) if isinstance(expect, str) else None
     if reference and reference[2] != COUNT_FIELD and not parsed.for_each:
         yield OptionError(path, f'expected {{contains_each: "{expect}"}}')
+    if not reference and not parsed.for_each:
+        for nested_path, name, field in _find_references(expect, path):
+            message = f'select one value with `value_path`, and expect only "{{{name}.{field}}}"'
+            yield OptionError(nested_path, message)
     if operations is None:
         return
     expected = expect.contains_each if isinstance(expect, ExpectEach) else expect
@@ -379,7 +383,9 @@ def _check_references(
 
 def _find_references(data: Any, path: OptionPath = ()) -> Iterator[tuple[OptionPath, str, str]]:
     """Yield `(path, operation, field)` for each reference such as `{order.id}`."""
-    if isinstance(data, Mapping):
+    if isinstance(data, ExpectEqual):
+        yield from _find_references(data.equals, (*path, "equals"))
+    elif isinstance(data, Mapping):
         for key, value in data.items():
             yield from _find_references(key, (*path, key))
             yield from _find_references(value, (*path, key))

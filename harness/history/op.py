@@ -170,7 +170,7 @@ def observation(f: str, value: Any, **fields: Any) -> Op:
     - "session": "opened", "moved", "closed" or "expired".
     - "role": a node's role and epoch, such as `["leader", 3]`.
     - "state": a state such as "joining", or another trigger. Generators see it; it is not recorded.
-    - `PROPERTY_F`: a dict with the property's name, the query time in ns, and the result or error.
+    - `PROPERTY_F`: an evaluation of a property, in the format of docs/reference/properties.md.
     - "logged" and "assertion": see harness/runner/log_monitor.py.
 
     Set `session`, `node` and `position` in `fields` if they are known.

@@ -253,6 +253,6 @@ def _describe_invented(prop: QueryProperty, tally: ValueTally, values: list[Any]
     explained = f" (unknown outcomes explain at most {allowance:,})" if allowance else ""
     return wrong_result(
         FindingCode.PROPERTY_ITEMS_INVENTED,
-        f"{len(values):,} found that no {name} operation has{explained}: {format_sample(values)}",
+        f"{len(values):,} found that belong to no {name}{explained}: {format_sample(values)}",
         hint=_OTHERS_HINT,
     )

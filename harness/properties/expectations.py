@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from itertools import zip_longest
 from typing import Any
 
@@ -56,7 +56,7 @@ def assess_evaluation(
         log: The client operations, at least up to the time when the query returned.
         baseline: The result before the workload began, or None if there is none.
     """
-    answer = evaluation.answer
+    answer = _read_null(prop.query, evaluation.answer)
     if answer.error is not None:
         return failed_query(answer.error)
     if prop.for_each:
@@ -69,9 +69,17 @@ def assess_evaluation(
         baseline = None
     elif baseline and baseline.path_missing:
         baseline = _NOTHING
+    elif baseline:
+        baseline = _read_null(prop.query, baseline)
     states = log.classify(prop.counted_operation, evaluation.asked, evaluation.returned)
     assess = _assess_contains_each if isinstance(prop.expect, ExpectEach) else _assess_count
     return assess(prop, answer, states, baseline)
+
+
+def _read_null(query: ServiceRequest, answer: QueryAnswer) -> QueryAnswer:
+    """Read the body `null` as null even without a JSON content type. Go writes it for no items."""
+    is_null = answer.is_text and answer.value == "null" and query.kind is RequestKind.HTTP
+    return replace(answer, value=None) if is_null else answer
 
 
 def _assess_answer(query: ServiceRequest, answer: QueryAnswer, expect: Expectation) -> Assessment:
@@ -327,12 +335,12 @@ def _assess_lookups(prop: QueryProperty, lookups: tuple[QueryLookup, ...]) -> As
 
 
 def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
-    answer, expect = lookup.answer, prop.expect
+    answer, expect = _read_null(prop.query, lookup.answer), prop.expect
     if answer.error is not None:
         return failed_query(answer.error)
-    reference = FIELD_REFERENCE.fullmatch(expect) if isinstance(expect, str) else None
-    if reference:
-        expect = ExpectEqual(equals=lookup.fields.get(reference[2]))
+    if not isinstance(expect, (Emptiness, ExpectRange)):
+        literal = expect.equals if isinstance(expect, ExpectEqual) else expect
+        expect = ExpectEqual(equals=_bind_fields(literal, lookup.fields))
     record = answer.value if isinstance(answer.value, dict) and not answer.path_missing else None
     if isinstance(expect, Emptiness) and record:
         if not shapes.is_empty_wrapper(record, [*lookup.fields.values()]):
@@ -343,6 +351,19 @@ def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
     if assessment.status is AssessmentStatus.WRONG and is_absent:
         return wrong_result(FindingCode.PROPERTY_ITEMS_MISSING, "not found")
     return assessment
+
+
+def _bind_fields(expected: Any, fields: Mapping[str, Any]) -> Any:
+    """Replace references such as `{order.id}` in an expected value with an operation's fields."""
+    if isinstance(expected, dict):
+        return {name: _bind_fields(item, fields) for name, item in expected.items()}
+    if isinstance(expected, list):
+        return [_bind_fields(item, fields) for item in expected]
+    if not isinstance(expected, str):
+        return expected
+    if reference := FIELD_REFERENCE.fullmatch(expected):
+        return fields.get(reference[2])
+    return FIELD_REFERENCE.sub(lambda match: format_query_value(fields.get(match[2])), expected)
 
 
 def _describe_lost_lookups(prop: QueryProperty, lost: list[QueryLookup], total: int) -> Assessment:

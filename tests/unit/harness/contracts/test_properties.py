@@ -87,6 +87,11 @@ def test_emptiness_of_other_statements_is_accepted(statement: str) -> None:
         ),
         ({"always": {"sql": "s", "expect": 1, "settle": "1s"}}, "0.always.settle", "conflict"),
         ({"always": {"sql": "s", "expect": 1, "distinct": True}}, "0.always.distinct", "conflict"),
+        (
+            {"always": {"sql": "s", "expect": ["{order.count}"]}},
+            "0.always.expect.0",
+            "invalid-value",
+        ),
         ({"always": {"get": "/{order.id}", "expect": 1}}, "0.always.get", "conflict"),
     ],
 )

@@ -89,7 +89,7 @@ def short_code(assessment: Assessment) -> str:
         ({"min": 0, "max": 2}, [0, [[2]], text("1.50")], [-1, 3, None], ["1.50", "many", [1, 2]]),
         (
             "empty",
-            [[], None, "", {}, text(None)],
+            [[], None, "", {}, text(None), text("null")],
             [[[0]], [0], "x", text("7")],
             [0, 3, False, text("0"), {"items": []}, {"count": 0}],
         ),
@@ -207,13 +207,16 @@ def test_suggested_path_selects_the_expected_values(document: Any) -> None:
         ("{order.id}", [QueryAnswer(error="timeout"), 2], "query-failed"),
         ("{order.id}", [[[1]], [[2], [2]]], "wrong-value"),
         ("{order.id}", [{"id": 1}, {"id": 2}], "shape-mismatch"),
+        (["{order.id}", "paid"], [[[1, "paid"]], [[2, "paid"]]], "holds"),
+        ({"equals": {"ref": "o-{order.id}"}}, [{"ref": "o-1"}, {"ref": "o-2"}], "holds"),
+        ("o-{order.id}", ["o-1", "o-1"], "wrong-value"),
         ("empty", [NOT_FOUND, []], "holds"),
         ("empty", [NOT_FOUND, {"id": 2}], "not-empty"),
         ("not_empty", [{"id": 1, "tags": []}, {"state": "paid"}], "holds"),
         ("not_empty", [{"items": [{"id": 1}]}, {"items": []}], "shape-mismatch"),
     ],
 )
-def test_lookups_are_combined(expect: str, results: list[Any], code: str) -> None:
+def test_lookups_are_combined(expect: Any, results: list[Any], code: str) -> None:
     lookups = tuple(QueryLookup({"id": n}, as_answer(found)) for n, found in enumerate(results, 1))
     prop = parse_query({"get": "/{order.id}", "expect": expect})
     evaluation = Evaluation(EvaluationPhase.POLL, 0, 0, lookups=lookups)
