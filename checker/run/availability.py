@@ -18,7 +18,11 @@ from weaklink.checker.run.recovery import (
     Disruption,
     RecoveryAnalysis,
 )
-from weaklink.harness.analysis.fault_intervals import FaultInterval, find_fault_intervals
+from weaklink.harness.analysis.fault_intervals import (
+    NODE_STATUS_BY_FAULT,
+    FaultInterval,
+    find_fault_intervals,
+)
 from weaklink.harness.analysis.outages import FaultImpact, Outage, find_fault_impacts, find_outages
 from weaklink.harness.base.durations import SECOND, Nanos, format_duration, parse_duration
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult
@@ -89,7 +93,7 @@ class AvailabilityChecker:
             "recovery": [_recovery_metrics(stall, ok_times) for stall in fault_stalls],
             "without_ok": {name: _summarize_stalls(by_fault[name]) for name in sorted(by_fault)},
         }
-        outcome = self._check_recovery(history, faults, data)
+        outcome = self._check_recovery(history, _end_killed_pauses(faults), data)
         if isinstance(outcome, Violation):
             return result_from_violations(history, [outcome], data)
         if self._max_outage is not None and longest.length > self._max_outage:
@@ -154,6 +158,20 @@ class AvailabilityChecker:
             f"{message}. Increase `recovery_time` if that is acceptable",
             fields={"time_ns": analysis.faults_end, "duration_ns": recovery_ns, "limit_ns": limit},
         )
+
+
+def _end_killed_pauses(faults: Sequence[FaultInterval]) -> list[FaultInterval]:
+    """End each pause whose nodes were killed and restarted, which left nothing to resume."""
+    ended = []
+    for fault in faults:
+        kills = [
+            kill
+            for kill in faults
+            if fault.kind == "pause" and not fault.ended and kill.start >= fault.start
+            if NODE_STATUS_BY_FAULT.get(kill.f) == "down" and {*kill.nodes} & {*fault.nodes}
+        ]
+        ended.append(replace(fault, end=kills[0].end, ended=kills[0].ended) if kills else fault)
+    return ended
 
 
 def _describe_disruption(found: Disruption) -> str:

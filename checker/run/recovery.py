@@ -241,13 +241,13 @@ class RecoveryAnalysis:
             yield from examine(RequestGroup(f), attempts, comparable[f])
         node_groups = dict(self._group_by_node(by_f))
         has_baseline = len(self._before_faults(self._attempts)) >= self._min_node_baseline()
-        for group, attempts in node_groups.items():
-            for found in examine(group, attempts, attempts):
+        for group, sent in node_groups.items():
+            for found in examine(group, sent, sent):
                 yield found if has_baseline else replace(found, is_overdue=False)
-        scopes = {RequestGroup(f): attempts for f, attempts in by_f.items()}
-        scopes |= {group: attempts for group, attempts in node_groups.items() if group.f}
-        for scope, attempts in scopes.items():
-            for key, key_attempts in self._find_suspect_keys(attempts):
+        scopes: dict[RequestGroup, Sequence[_Attempt]] = {RequestGroup(f): by_f[f] for f in by_f}
+        scopes |= {group: sent for group, sent in node_groups.items() if group.f}
+        for scope, sent in scopes.items():
+            for key, key_attempts in self._find_suspect_keys(sent):
                 yield from examine(replace(scope, key=key), key_attempts, ())
 
     def _find_outages(

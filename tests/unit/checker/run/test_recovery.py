@@ -133,6 +133,15 @@ def test_node_is_not_blamed_with_too_little_time_or_traffic() -> None:
     assert check_availability(n2_times_out, again, restart).verdict == Verdict.UNKNOWN
 
 
+def test_pause_of_a_node_that_was_then_killed_does_not_disable_the_check() -> None:
+    pause = fault_op(2500, "pause", fault="pause", state="installed", targets=["n2"])
+    resume = fault_op(3500, "resume", fault="pause", state="skipped")
+    result = check_availability(
+        lambda at, node, f: "timeout" if at > KILL_MS else None, pause, resume
+    )
+    assert [finding.code for finding in result.findings] == ["service-stopped"]
+
+
 def test_removed_member_need_not_respond() -> None:
     removal = fault_op(500, "shrink", fault="member", state="installed", proof={"removed": 1})
     healed = fault_op(600, "grow", fault="member", state="healed")
