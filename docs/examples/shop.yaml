@@ -2,7 +2,7 @@ title: A shop satisfies its properties while its workers are killed and partitio
 system:
   services:
     db: postgres
-    queue: valkey
+    queue: {valkey: {settings: {appendonly: yes}}}
     tables:
       command: [python3, docs/examples/shop.py, tables]
       environment: &shop {DATABASE_URL: "{db}", REDIS_URL: "{queue}", BUG: "${BUG:-}"}

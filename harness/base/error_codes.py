@@ -34,6 +34,7 @@ class ErrorCode(StrEnum):
     JOB_FAILED = "job-failed"
     JOB_TIMEOUT = "job-timeout"
     SETUP_REQUEST_FAILED = "setup-request-failed"
+    SETUP_REJECTED = "setup-rejected"
     WAL_DAMAGED = "wal-damaged"
 
     # Clients

@@ -161,6 +161,8 @@ class DriverConfig(Struct, frozen=True):
         properties: The properties whose queries are evaluated during and after the run.
         reconfigure: Rebuilds the system for a node that is upgraded, given the additional options
             of the node's service.
+        upgrades: For each upgrade fault, one of its target nodes and the options that it changes.
+        fault_programs: The programs that faults run on the controller's machine.
         triggers: The triggers that faults wait for; see harness/faults/triggers.py.
         wrap_client: Wraps each client of the system; see `Workload.wrap_client`.
         hook: The hook that has been applied; see `with_hook`.
@@ -178,6 +180,8 @@ class DriverConfig(Struct, frozen=True):
     hosts: str | tuple[str, ...] = "local"
     properties: Sequence[QueryProperty] = ()
     reconfigure: Callable[[NodeId, Mapping[str, Any]], System] = reject_reconfiguration
+    upgrades: Sequence[tuple[NodeId, Mapping[str, Any]]] = ()
+    fault_programs: Sequence[str] = ()
     triggers: Sequence[str] = ()
     wrap_client: ClientWrapper | None = None
     hook: DriverConfigHook | None = None

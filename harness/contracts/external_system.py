@@ -480,7 +480,8 @@ class SupportsReadiness(Protocol):
             node: The node to probe.
 
         Raises:
-            Exception: Any exception means that the node is not ready yet.
+            Exception: Any exception means that the node is not ready yet, except that an
+                InfrastructureError with the code `setup-rejected` ends the run.
         """
         ...
 
@@ -600,7 +601,8 @@ class SupportsSetupTasks(Protocol):
             addresses: The addresses of all nodes.
 
         Raises:
-            InfrastructureError: If the task failed. It is retried until the start-up timeout.
+            InfrastructureError: If the task failed. It is retried until the start-up timeout,
+                unless the error's code is `setup-rejected`.
         """
         ...
 

@@ -14,6 +14,7 @@ from weaklink.harness.store.run_directory import find_first_plot
 if TYPE_CHECKING:
     from weaklink.harness.analysis.fault_intervals import FaultInterval
     from weaklink.harness.contracts.checker import CheckResult
+    from weaklink.harness.contracts.server_settings import DatabaseSettings
     from weaklink.harness.contracts.workload import SystemInfo
     from weaklink.harness.history.history import History
     from weaklink.harness.plan.schema import Plan
@@ -35,6 +36,7 @@ def write_report(
     run_notes: Sequence[RunNote] = (),
     error: ErrorInfo | None = None,
     replay: ReplayResult | None = None,
+    changed_settings: Sequence[DatabaseSettings] = (),
 ) -> list[RunNote]:
     """Write a run's HTML report and plots into `run_dir`.
 
@@ -55,6 +57,7 @@ def write_report(
         run_notes: Notes to show at the end of the page.
         error: The error that ended the run, if any.
         replay: Whether the failure reproduced, if the run was replayed.
+        changed_settings: How each built-in database differed from a stock server.
 
     Returns:
         A note for each file that could not be rendered. Such failures never raise, and never change
@@ -123,6 +126,7 @@ def write_report(
         outcomes=outcomes,
         anomalies=rendered_anomalies,
         plots=plot_files,
+        changed_settings=changed_settings,
         facts=(
             ("seed", str(plan.seed)),
             ("driver", system.driver),

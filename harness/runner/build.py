@@ -37,6 +37,7 @@ from weaklink.harness.runner.plan_builder import BuiltPlan, PlanBuilder
 from weaklink.harness.runner.seeded_bugs import without_bug
 from weaklink.harness.runner.system_config import log_rules
 from weaklink.nemesis.package import compose_packages
+from weaklink.nemesis.target import find_first_node
 
 
 class RunnableTest(Struct, frozen=True):
@@ -169,6 +170,14 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
             hosts=plan.hosts,
             properties=[prop for prop in built.properties if isinstance(prop, QueryProperty)],
             reconfigure=partial(build_upgraded_system, spec),
+            upgrades=[
+                (node, fault.options["to"])
+                for fault in plan.nemesis
+                if fault.name == "upgrade" and (node := find_first_node(fault.options, system))
+            ],
+            fault_programs=[
+                str(fault.options["command"][0]) for fault in plan.nemesis if fault.name == "exec"
+            ],
             triggers=[
                 trigger for fault in plan.nemesis for trigger in parse_triggers(fault.options)
             ],

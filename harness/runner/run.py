@@ -36,6 +36,7 @@ from weaklink.harness.contracts.driver import DriverConfigHook, DriverResult, Dr
 from weaklink.harness.contracts.driver_kind import DriverCapabilities
 from weaklink.harness.contracts.external_system import ExternalSystem
 from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.contracts.server_settings import ReportsSettings
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 from weaklink.harness.generator.interpreter import Interpreter
 from weaklink.harness.history.history import History, encode_jsonl_line
@@ -449,6 +450,7 @@ def _build_run_result(
 
     plan, history = run.plan, run.history
     outcomes = compare_all_with_expected(check_results, plan)
+    system = run.test.driver_config.system
     return RunResult(
         plan=plan.name,
         title=plan.title,
@@ -469,6 +471,9 @@ def _build_run_result(
         state_coverage=find_coverage_points(history),
         assertion_coverage=node_reports.assertion_coverage(history),
         evidence=collect_evidence(plan, history, outcomes),
+        changed_settings=(
+            tuple(system.changed_settings()) if isinstance(system, ReportsSettings) else ()
+        ),
     )
 
 
@@ -663,6 +668,7 @@ def _render_report(
             command=outcome.reproduce,
             run_notes=outcome.notes,
             replay=outcome.replay,
+            changed_settings=outcome.changed_settings,
         )
     except Exception as error:
         message = f"the report could not be rendered: {type(error).__name__}: {error}"

@@ -23,6 +23,7 @@ from weaklink.harness.contracts.checker import (
 )
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.findings import Finding, FindingCode
+from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.history.antithesis_assertions import AssertionCoverage
 from weaklink.harness.plan.disabled_checks import find_disabled_checks
 from weaklink.harness.store.error_findings import find_crash_cause
@@ -114,6 +115,7 @@ class RunResult(Struct, frozen=True):
         assertion_coverage: The coverage of each of the nodes' assertions.
         evidence: What the verdicts rest on, and which checks were disabled.
         replay: Whether a simulated failure reproduced, or None if the run was not replayed.
+        changed_settings: How each built-in database differed from a stock server.
     """
 
     plan: str
@@ -137,6 +139,7 @@ class RunResult(Struct, frozen=True):
     assertion_coverage: Mapping[str, AssertionCoverage] = {}
     evidence: RunEvidence = field(default_factory=RunEvidence)
     replay: ReplayResult | None = None
+    changed_settings: tuple[DatabaseSettings, ...] = ()
 
 
 def get_expected_verdict(name: str, expect: Mapping[str, str]) -> Verdict:

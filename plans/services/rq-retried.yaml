@@ -4,7 +4,7 @@ description: >
   the earliest, so `within` is long.
 system:
   services:
-    queue: valkey
+    queue: {valkey: {settings: {appendonly: yes}}}
     worker:
       command: [rq, worker, --worker-ttl, "20", --maintenance-interval, "5",
         --job-monitoring-interval, "1"]

@@ -42,6 +42,8 @@ class BootstrapTasks:
         finished, _ = await asyncio.wait([task], timeout=_WAIT_TIMEOUT_S)
         if finished and (error := task.exception()):
             del self._tasks[name]
+            if isinstance(error, InfrastructureError) and error.code == ErrorCode.SETUP_REJECTED:
+                raise error.with_context(name)
             raise InfrastructureError(
                 f"{name}: {format_client_error(error)}",
                 code=ErrorCode.SETUP_REQUEST_FAILED,

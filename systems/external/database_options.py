@@ -25,7 +25,7 @@ from weaklink.harness.base.options import (
 
 PositiveInt = Annotated[int, Meta(ge=1)]
 NonNegativeInt = Annotated[int, Meta(ge=0)]
-ServerSetting = bool | int | float | str
+SettingValue = bool | int | float | str
 NATS_DEFAULT_SYNC_INTERVAL = "2m"
 
 
@@ -47,7 +47,19 @@ SyncInterval = Annotated[
 ]
 
 
-class EtcdOptions(Options):
+class DatabaseOptions(Options):
+    """The options that all databases have.
+
+    Attributes:
+        settings: Server settings, under the server's own names.
+        timeout: The time limit of an operation.
+    """
+
+    settings: Mapping[str, SettingValue] = {}
+    timeout: PositiveDuration = 3 * SECOND
+
+
+class EtcdOptions(DatabaseOptions):
     """Options of `etcd`.
 
     Attributes:
@@ -72,7 +84,14 @@ class EtcdOptions(Options):
     binary: OsString = "etcd"
 
 
-class ZooKeeperServerOptions(Options):
+class EtcdServiceOptions(EtcdOptions):
+    """Options of `etcd` as a service, with etcd's own defaults."""
+
+    heartbeat: PositiveDuration = 100 * MS
+    election_timeout: PositiveDuration = SECOND
+
+
+class ZooKeeperServerOptions(DatabaseOptions):
     """Options of `zookeeper-server`.
 
     Attributes:
@@ -90,7 +109,13 @@ class ZooKeeperServerOptions(Options):
     snapshot_every: Annotated[int, Meta(ge=2)] = 100_000
 
 
-class RedisOptions(Options):
+class ZooKeeperServiceOptions(ZooKeeperServerOptions):
+    """Options of `zookeeper-server` as a service, with the defaults of zoo_sample.cfg."""
+
+    tick: PositiveDuration = 2 * SECOND
+
+
+class RedisOptions(DatabaseOptions):
     """Options of `redis` and `valkey`.
 
     Attributes:
@@ -98,7 +123,7 @@ class RedisOptions(Options):
         timeout: The time limit of an operation.
         down_after: How long the primary may be silent before a sentinel considers it down.
         failover_timeout: Sentinel's `failover-timeout`.
-        fsync: When the append-only file is synced (`appendfsync`).
+        fsync: Enables the append-only file, and says when it is synced (`appendfsync`).
         min_replicas: The number of replicas that writes need (`min-replicas-to-write`).
         lag: The lag in seconds up to which a replica counts (`min-replicas-max-lag`).
     """
@@ -107,12 +132,19 @@ class RedisOptions(Options):
     timeout: PositiveDuration = SECOND
     down_after: PositiveDuration = SECOND
     failover_timeout: PositiveDuration = 5 * SECOND
-    fsync: Literal["always", "everysec", "no"] = "everysec"
+    fsync: Literal["always", "everysec", "no"] | None = None
     min_replicas: NonNegativeInt = 0
     lag: NonNegativeInt = 10
 
 
-class NatsOptions(Options):
+class RedisServiceOptions(RedisOptions):
+    """Options of `redis` and `valkey` as a service, with Sentinel's own defaults."""
+
+    down_after: PositiveDuration = 30 * SECOND
+    failover_timeout: PositiveDuration = 180 * SECOND
+
+
+class NatsOptions(DatabaseOptions):
     """Options of `nats`.
 
     Attributes:
@@ -125,7 +157,7 @@ class NatsOptions(Options):
     timeout: PositiveDuration = 3 * SECOND
 
 
-class RabbitMQOptions(Options):
+class RabbitMQOptions(DatabaseOptions):
     """Options of `rabbitmq`.
 
     Attributes:
@@ -141,18 +173,20 @@ class RabbitMQOptions(Options):
     tick: PositiveInt = 5
 
 
-class SqlOptions(Options):
+class RabbitMQServiceOptions(RabbitMQOptions):
+    """Options of `rabbitmq` as a service, with RabbitMQ's own defaults."""
+
+    tick: PositiveInt = 60
+
+
+class SqlOptions(DatabaseOptions):
     """The options that all SQL databases have.
 
     Attributes:
-        settings: Server settings, under the server's own names.
         setup: SQL statements that run once, before any client connects.
-        timeout: The time limit of an operation.
     """
 
-    settings: Mapping[str, ServerSetting] = {}
     setup: OneOrMany[str] = ()
-    timeout: PositiveDuration = 3 * SECOND
 
 
 class PostgresOptions(SqlOptions):

@@ -46,7 +46,7 @@ import contextlib
 import sysconfig
 import time
 from base64 import b64decode, b64encode
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -62,7 +62,6 @@ from weaklink.harness.contracts.external_system import (
     ClientSettings,
     ExternalCapabilities,
     ExternalClient,
-    ExternalSystem,
     HostRequirement,
     LaunchSpec,
     NodeAddress,
@@ -74,10 +73,19 @@ from weaklink.harness.contracts.external_system import (
     sort_elements,
 )
 from weaklink.harness.contracts.nemesis import REPLACE_NODE, Role
+from weaklink.harness.contracts.server_settings import (
+    ServerSetting,
+    SettingReason,
+)
 from weaklink.harness.history.formats import etcd_report as report
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
 from weaklink.systems.external.clients.http_transport import NodeHttpConnection
+from weaklink.systems.external.database import (
+    BuiltInDatabase,
+    format_section,
+    make_settings,
+)
 from weaklink.systems.external.database_options import EtcdOptions
 
 # The PyPI package that has etcd 3.5, and the tool to save and restore snapshots.
@@ -100,7 +108,7 @@ DEFINITE_ERRORS = {  # Server errors that mean that a request had no effect, and
 }
 
 
-class EtcdSystem(ExternalSystem):
+class EtcdSystem(BuiltInDatabase[EtcdOptions]):
     """An etcd cluster."""
 
     name = "etcd"
@@ -133,12 +141,10 @@ class EtcdSystem(ExternalSystem):
         self, nodes: int | Sequence[NodeId] = 3, options: EtcdOptions = EtcdOptions()
     ) -> None:
         """Configure an etcd cluster. `nodes` is the number of members, or their names."""
-        super().__init__(nodes)
-        self.options = options
+        super().__init__(nodes, options)
         self.serializable_reads = options.read_mode in ("serializable", "plain")
         self.client_settings = replace(
             self.client_settings,
-            timeout=options.timeout,
             operation_timeouts={"lock": options.lock_timeout, REPLACE_NODE: REPLACE_NODE_TIMEOUT},
         )
         if options.binary == PYPI_PACKAGE:
@@ -160,20 +166,37 @@ class EtcdSystem(ExternalSystem):
         Restarts use the same command, because a member that has data ignores the initial cluster
         flags.
         """
-        return LaunchSpec(
-            (
-                *(self.binary, "--name", node.name, "--data-dir", f"{directory}/data"),
-                *("--listen-peer-urls", f"http://{node.endpoint('peer')}"),
-                *("--listen-client-urls", f"http://{node.endpoint('client')}"),
-                *("--advertise-client-urls", f"http://{node.endpoint('client')}"),
-                *(*_initial_cluster_flags(node, addresses), "--initial-cluster-state"),
-                "existing" if node.name in self.replaced_nodes else "new",
-                *("--heartbeat-interval", str(self.options.heartbeat // MS)),
-                *("--election-timeout", str(self.options.election_timeout // MS)),
-                *("--snapshot-count", str(self.options.snapshot_every)),
-                *("--pre-vote", "--log-level", "warn"),
-            )
+        flags = format_section(self.resolve_settings(node, addresses, directory))
+        return LaunchSpec((self.binary, *(f"--{name}={value}" for name, value in flags.items())))
+
+    def adapter_settings(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str
+    ) -> Iterator[ServerSetting]:
+        """Yield the flags of a member."""
+        cluster_flags = _initial_cluster_flags(node, addresses)
+        yield from make_settings(
+            SettingReason.ADDRESS,
+            {
+                "name": node.name,
+                "listen-peer-urls": f"http://{node.endpoint('peer')}",
+                "listen-client-urls": self.url(node),
+                "advertise-client-urls": self.url(node),
+                **cluster_flags,
+                "initial-cluster-state": "existing" if node.name in self.replaced_nodes else "new",
+            },
         )
+        yield ServerSetting("data-dir", f"{directory}/data", SettingReason.DIRECTORY)
+        options = self.options
+        yield from self.option_setting(
+            "heartbeat", "heartbeat-interval", options.heartbeat // MS, stock=100
+        )
+        yield from self.option_setting(
+            "election_timeout", "election-timeout", options.election_timeout // MS, stock=1000
+        )
+        yield from self.option_setting(
+            "snapshot_every", "snapshot-count", options.snapshot_every, stock=100_000
+        )
+        yield from make_settings(SettingReason.TEST, {"pre-vote": True, "log-level": "warn"})
 
     def backup(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
@@ -195,7 +218,8 @@ class EtcdSystem(ExternalSystem):
         self, node: NodeAddress, addresses: NodeAddresses, directory: str, file: str
     ) -> Sequence[str]:
         """Return a command that restores a node from the snapshot `file`, in a new cluster."""
-        restore_args = file, "--name", node.name, *_initial_cluster_flags(node, addresses)
+        flags = {"name": node.name, **_initial_cluster_flags(node, addresses)}
+        restore_args = file, *(f"--{name}={value}" for name, value in flags.items())
         return "sh", "-c", RESTORE_SCRIPT, f"{directory}/data", *restore_args
 
     async def ready(self, node: NodeAddress) -> bool:
@@ -631,11 +655,11 @@ def _parse_watch_response(result: Mapping[str, Any], elapsed: int) -> report.Wat
     return report.WatchResponse(tuple(events), not (events or error), revision, elapsed, error)
 
 
-def _initial_cluster_flags(node: NodeAddress, addresses: NodeAddresses) -> Sequence[str]:
+def _initial_cluster_flags(node: NodeAddress, addresses: NodeAddresses) -> dict[str, str]:
     """Return the flags that tell a founding member its peer URL and the initial cluster."""
     cluster = ",".join(f"{peer.name}=http://{peer.endpoint('peer')}" for peer in addresses.values())
     peer_url = f"http://{node.endpoint('peer')}"
-    return "--initial-advertise-peer-urls", peer_url, "--initial-cluster", cluster
+    return {"initial-advertise-peer-urls": peer_url, "initial-cluster": cluster}
 
 
 async def _post_once(node: NodeAddress, path: str, request: Mapping[str, Any]) -> dict[str, Any]:

@@ -31,9 +31,11 @@ from weaklink.harness.contracts.external_system import (
     NodeSettings,
     ObservationCallback,
 )
+from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.drivers.live.hosts.capability_probe import GALERA_LIBRARY
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.external import sql
+from weaklink.systems.external.database import format_section, make_settings
 from weaklink.systems.external.database_options import GaleraOptions
 
 MARIADB_DIALECT = sql.SqlDialect(
@@ -47,13 +49,25 @@ ROLLBACK_ERRORS = {  # Errors that mean a rollback or no transaction, and their 
     1213: "busy",  # A deadlock, or a certification failure.
     # NOT NULL, unique, foreign key and check constraints, and SIGNAL in a trigger.
     **dict.fromkeys((1048, 1062, 1451, 1452, 1644, 3819, 4025), "constraint-violated"),
-}
+    # Syntax errors, unknown or duplicate names, missing privileges, and bad definitions or data.
+    **dict.fromkeys(
+        (1005, 1007, 1008, 1044, 1049, 1050, 1051, 1052, 1054, 1060, 1061, 1064, 1067, 1068, 1071,
+         1072, 1075, 1091, 1136, 1142, 1146, 1170, 1193, 1227, 1231, 1235, 1264, 1286, 1292, 1304,
+         1305, 1364, 1366, 1406, 4161),
+        sql.INVALID_STATEMENT,
+    ),
+}  # fmt: skip
 CLUSTER_UUID = "6f1d5c1e-0000-11f0-8000-0000776c6b21"  # Arbitrary, but the same on all nodes.
 # Short timeouts, so that an unreachable node is evicted quickly.
-FAST_FAILURE_DETECTION = (
-    "evs.keepalive_period=PT0.3S; evs.inactive_check_period=PT0.3S; evs.suspect_timeout=PT1S; "
-    "evs.inactive_timeout=PT3S; evs.install_timeout=PT3S"
-)
+FAST_FAILURE_DETECTION = {
+    "evs.keepalive_period": "PT0.3S",
+    "evs.inactive_check_period": "PT0.3S",
+    "evs.suspect_timeout": "PT1S",
+    "evs.inactive_timeout": "PT3S",
+    "evs.install_timeout": "PT3S",
+}
+# The sections of Galera's own options, and of the clauses of CREATE DATABASE.
+PROVIDER, DATABASE = "wsrep_provider_options", "create database"
 START_SCRIPT = """
 mkdir -p tmp
 if test -e first; then
@@ -70,7 +84,7 @@ exec mariadbd --defaults-file=my.cnf ${at:+--wsrep-start-position=$at}
 JSON_TYPE_CODE = 245  # MYSQL_TYPE_JSON in the client protocol.
 
 
-class GaleraSystem(sql.SqlDatabase):
+class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
     """A MariaDB Galera cluster."""
 
     name = "galera"
@@ -98,7 +112,6 @@ class GaleraSystem(sql.SqlDatabase):
     ) -> None:
         """Configure a Galera cluster. `nodes` is the number of servers, or their names."""
         super().__init__(nodes, options)
-        self._isolation = options.isolation
         self._initialized: set[NodeId] = set()
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
@@ -107,53 +120,93 @@ class GaleraSystem(sql.SqlDatabase):
         The files of a node's first start also create the database user and the initial cluster
         state.
         """
+        settings = self.resolve_settings(node, addresses, directory)
+        server = format_section(settings, true="on", false="off")
+        provider = "; ".join(f"{k}={v}" for k, v in format_section(settings, PROVIDER).items())
+        lines = [f"{name}={value}" for name, value in {**server, PROVIDER: f'"{provider}"'}.items()]
+        files = {"my.cnf": "\n".join(["[mysqld]", *lines, ""])}
+        if node.name not in self._initialized:
+            self._initialized.add(node.name)
+            clauses = " ".join(f"{k} {v}" for k, v in format_section(settings, DATABASE).items())
+            files |= self._first_start_files(node.name, clauses)
+        return LaunchSpec(("sh", "-c", START_SCRIPT), files)
+
+    def adapter_settings(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str
+    ) -> Iterator[ServerSetting]:
+        """Yield the settings of my.cnf and of the Galera provider, and the tables."""
         members = ",".join(member.endpoint("group") for member in addresses.values())
-        settings = {
+        paths = {
             "datadir": f"{directory}/data",
             "tmpdir": f"{directory}/tmp",
             "socket": "../my.sock",  # Relative to datadir, because a full path may be too long.
             "pid_file": f"{directory}/my.pid",
+        }
+        yield from make_settings(SettingReason.DIRECTORY, paths)
+        identity = {
             "bind_address": node.address,
-            "port": str(node.ports["client"]),
-            "skip_name_resolve": "on",
-            "innodb_log_file_size": "16M",
-            "innodb_buffer_pool_size": "64M",
-            "innodb_autoinc_lock_mode": "2",
-            "binlog_format": "row",
-            "transaction_isolation": self._isolation.replace(" ", "-"),
-            "wsrep_on": "on",
-            "wsrep_provider": str(GALERA_LIBRARY),
+            "port": node.ports["client"],
             "wsrep_cluster_name": "weaklink",
             "wsrep_cluster_address": f"gcomm://{members}",
             "wsrep_node_name": node.name,
             "wsrep_node_address": node.endpoint("group"),
-            "wsrep_sst_method": "rsync",
             "wsrep_sst_receive_address": node.endpoint("sst"),
-            "wsrep_provider_options": f'"gmcast.listen_addr=tcp://{node.endpoint("group")}; '
-            f'ist.recv_addr={node.endpoint("ist")}; gcache.size=32M; {FAST_FAILURE_DETECTION}"',
-            **self._settings,
         }
-        files = {"my.cnf": "\n".join(["[mysqld]", *(f"{k}={v}" for k, v in settings.items()), ""])}
-        if node.name not in self._initialized:
-            self._initialized.add(node.name)
-            files |= self._first_start_files(node.name)
-        return LaunchSpec(("sh", "-c", START_SCRIPT), files)
+        yield from make_settings(SettingReason.ADDRESS, identity)
+        endpoints = {
+            "gmcast.listen_addr": f"tcp://{node.endpoint('group')}",
+            "ist.recv_addr": node.endpoint("ist"),
+        }
+        yield from make_settings(SettingReason.ADDRESS, endpoints, PROVIDER)
+        required = {
+            "skip_name_resolve": "on",  # The nodes' addresses have no names.
+            "innodb_autoinc_lock_mode": 2,  # Galera needs this and the following ones.
+            "binlog_format": "row",
+            "wsrep_on": "on",
+            "wsrep_provider": str(GALERA_LIBRARY),
+        }
+        yield from make_settings(SettingReason.REQUIRED, required)
+        level = self.options.isolation.replace(" ", "-")
+        yield from self.option_setting(
+            "isolation", "transaction_isolation", level, stock="repeatable-read"
+        )
+        yield from make_settings(
+            SettingReason.TEST, {"innodb_log_file_size": "16M", "innodb_buffer_pool_size": "64M"}
+        )
+        yield from make_settings(
+            SettingReason.TEST, {"gcache.size": "32M", **FAST_FAILURE_DETECTION}, PROVIDER
+        )
+        # The vendor's packages select this in a file that the nodes do not read.
+        yield ServerSetting("character set", "utf8mb4", SettingReason.REQUIRED, DATABASE)
+        yield ServerSetting("collate", "utf8mb4_bin", SettingReason.WORKLOAD, DATABASE)
+        yield from self.table_settings()
+
+    def plan_settings(self, node: NodeId) -> Iterator[ServerSetting]:
+        """Yield the plan's `settings`, with each part of `wsrep_provider_options` as one."""
+        for setting in super().plan_settings(node):
+            if setting.name != PROVIDER:
+                yield setting
+                continue
+            for part in str(setting.value).strip('"').split(";"):
+                name, _, value = map(str.strip, part.partition("="))
+                if name:
+                    yield ServerSetting(name, value, SettingReason.PLAN, PROVIDER)
 
     def url(self, node: NodeAddress) -> str:
         """Return the database URL by which clients connect to `node`, with credentials."""
         return f"mysql://weaklink:{self._password}@{node.endpoint('client')}/weaklink"
 
-    def _first_start_files(self, name: NodeId) -> dict[str, str]:
+    def _first_start_files(self, name: NodeId, clauses: str) -> dict[str, str]:
         """Return the contents, by path, of the files for the first start of the node `name`.
 
-        They create the database and its user. They also imitate the state after a cluster-wide
-        power loss, so that the cluster forms without a bootstrap node.
+        They create the database, with `clauses`, and its user. They also imitate the state after a
+        cluster-wide power loss, so that the cluster forms without a bootstrap node.
         """
         ids = {node: f"{i:08x}-0000-11f0-8000-{i:012x}" for i, node in enumerate(self.nodes, 1)}
         members = "".join(f"member: {member} 0\n" for member in ids.values())
         return {
             "first": "use mysql;\nflush privileges;\n"
-            "create database weaklink collate utf8mb4_bin;\n"
+            f"create database weaklink {clauses};\n"
             f"create user weaklink@'%' identified by '{self._password}';\n"
             "grant all on weaklink.* to weaklink@'%';\n",
             "data/grastate.dat": "# GALERA saved state\nversion: 2.1\n"
@@ -171,8 +224,8 @@ class GaleraSystem(sql.SqlDatabase):
             state = dict(await session.execute("show status like 'wsrep%%'"))
             if state["wsrep_ready"] != "ON" or state["wsrep_cluster_size"] != str(len(self.nodes)):
                 return False
-            if node.name == self.nodes[0]:
-                await self.run_setup(session)
+            if node.name == self.nodes[0] and not await self.poll_setup(node, session):
+                return False
             return await self.has_tables(session)
 
     async def open_client(

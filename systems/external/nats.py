@@ -10,7 +10,8 @@ before it acknowledges. docs/reference/databases.md lists the outcome of each er
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+import re
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec import json
@@ -24,7 +25,6 @@ from weaklink.harness.contracts.external_system import (
     ClientSettings,
     ExternalCapabilities,
     ExternalClient,
-    ExternalSystem,
     HostRequirement,
     LaunchSpec,
     NodeAddress,
@@ -34,8 +34,17 @@ from weaklink.harness.contracts.external_system import (
     format_client_error,
     sort_elements,
 )
+from weaklink.harness.contracts.server_settings import (
+    ServerSetting,
+    SettingReason,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.systems.external.database import (
+    OBJECTS,
+    BuiltInDatabase,
+    nest_settings,
+)
 from weaklink.systems.external.database_options import NATS_DEFAULT_SYNC_INTERVAL, NatsOptions
 
 STREAM_NAME = "weaklink"
@@ -43,7 +52,7 @@ STREAM_NAME = "weaklink"
 STREAM_RETRY_DELAYS_S = (0.5, 0.5, 0.5)
 
 
-class NatsSystem(ExternalSystem):
+class NatsSystem(BuiltInDatabase[NatsOptions]):
     """A cluster of NATS servers with JetStream."""
 
     name = "nats"
@@ -63,9 +72,7 @@ class NatsSystem(ExternalSystem):
         self, nodes: int | Sequence[NodeId] = 3, options: NatsOptions = NatsOptions()
     ) -> None:
         """Configure a NATS cluster. `nodes` is the number of servers, or their names."""
-        super().__init__(nodes)
-        self.client_settings = replace(self.client_settings, timeout=options.timeout)
-        self._sync_interval = options.sync_interval
+        super().__init__(nodes, options)
 
     def url(self, node: NodeAddress) -> str:
         """Return the nats:// URL by which clients connect to `node`."""
@@ -73,32 +80,59 @@ class NatsSystem(ExternalSystem):
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """Return the command and configuration file that start a clustered NATS server."""
-        routes = ", ".join(f"nats://{peer.endpoint('cluster')}" for peer in addresses.values())
-        listen = f"listen: {node.endpoint('cluster')}, routes: [{routes}]"
-        # Servers before 2.10 reject this setting, and always use 2m.
-        sync = (
-            ""
-            if self._sync_interval == NATS_DEFAULT_SYNC_INTERVAL
-            else f", sync_interval: {self._sync_interval}"
+        settings = self.resolve_settings(node, addresses, directory)
+        config = nest_settings((s.name.split("."), s.value) for s in settings if not s.section)
+        return LaunchSpec(("nats-server", "-c", "nats.conf"), {"nats.conf": _format_config(config)})
+
+    def adapter_settings(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str
+    ) -> Iterator[ServerSetting]:
+        """Yield the settings of a server. Dots separate the names of nested blocks."""
+        yield ServerSetting("server_name", node.name, SettingReason.ADDRESS)
+        yield ServerSetting("listen", node.endpoint("client"), SettingReason.ADDRESS)
+        if len(addresses) > 1:
+            routes = [f"nats://{peer.endpoint('cluster')}" for peer in addresses.values()]
+            yield ServerSetting("cluster.name", STREAM_NAME, SettingReason.ADDRESS)
+            yield ServerSetting("cluster.listen", node.endpoint("cluster"), SettingReason.ADDRESS)
+            yield ServerSetting("cluster.routes", routes, SettingReason.ADDRESS)
+        if self._has_jetstream():
+            reason = SettingReason.WORKLOAD if self.serves_workload else SettingReason.PLAN
+            yield ServerSetting("jetstream", True, reason)
+            yield ServerSetting("jetstream.store_dir", f"{directory}/data", SettingReason.DIRECTORY)
+        # Servers before 2.10 reject this setting, even with its default value.
+        yield from self.option_setting(
+            "sync_interval",
+            "jetstream.sync_interval",
+            self.options.sync_interval,
+            stock=NATS_DEFAULT_SYNC_INTERVAL,
         )
-        lines = [
-            f"server_name: {node.name}",
-            f"listen: {node.endpoint('client')}",
-            f'jetstream {{ store_dir: "{directory}/data"{sync} }}',
-            f"cluster {{ name: {STREAM_NAME}, {listen} }}" if len(addresses) > 1 else "",
-        ]
-        return LaunchSpec(("nats-server", "-c", "nats.conf"), {"nats.conf": "\n".join(lines)})
+        yield ServerSetting("stream", STREAM_NAME, SettingReason.WORKLOAD, OBJECTS)
+
+    def _has_jetstream(self) -> bool:
+        """Return whether the workload or the plan needs JetStream, which is off by default."""
+        settings = self.options.settings
+        return (
+            self.serves_workload
+            or self.options.sync_interval != NATS_DEFAULT_SYNC_INTERVAL
+            or settings.get("jetstream") in (True, "true", "enabled", "enable")
+            or any(name.startswith("jetstream.") for name in settings)
+        )
 
     async def ready(self, node: NodeAddress) -> bool:
         """Return whether all replicas of the JetStream stream are up to date.
 
-        The stream is created if it does not exist.
+        The stream is created if it does not exist. A server whose stream no workload needs is
+        ready once it responds.
         """
         from nats.js.errors import NotFoundError
 
         connection = await _connect(node)
         manager = connection.jsm(timeout=1)
         try:
+            if not self.serves_workload:
+                if self._has_jetstream():
+                    await manager.account_info()
+                return True
             stream = await manager.stream_info(STREAM_NAME)
         except NotFoundError:
             stream = await manager.add_stream(
@@ -161,6 +195,24 @@ class NatsClient:
 
     async def close(self) -> None:
         await self._connection.close()
+
+
+def _format_config(config: Mapping[str, Any]) -> str:
+    r"""Format nested settings in the syntax of NATS, in which sizes must not be quoted.
+
+    >>> _format_config({"a": {"size": "1GB", "interval": "1m"}})
+    'a: {\nsize: 1GB\ninterval: "1m"\n}\n'
+    """
+    lines = []
+    for name, value in config.items():
+        if isinstance(value, dict):
+            text = f"{{\n{_format_config(value)}}}"
+        elif isinstance(value, str) and re.fullmatch(r"(?i)\d+[kmgt]i?b", value):
+            text = value
+        else:
+            text = json.encode(value).decode()
+        lines.append(f"{name}: {text}\n")
+    return "".join(lines)
 
 
 async def _read_elements(stream: Any, prefix: str) -> list[Any]:

@@ -35,8 +35,10 @@ from weaklink.harness.contracts.external_system import (
     SimulationSupport,
 )
 from weaklink.harness.contracts.nemesis import Role
+from weaklink.harness.contracts.server_settings import ServerSetting, SettingReason
 from weaklink.harness.history.node_state import NodeId
 from weaklink.systems.external import sql
+from weaklink.systems.external.database import format_section, make_settings
 from weaklink.systems.external.database_options import PostgresOptions
 
 POSTGRES_DIALECT = sql.SqlDialect(
@@ -47,6 +49,10 @@ POSTGRES_DIALECT = sql.SqlDialect(
 ROLLBACK_SQLSTATES = {  # SQLSTATEs that mean a rollback or no transaction, and their tags.
     "23": "constraint-violated",  # The class of integrity constraint violations.
     "P0001": "constraint-violated",  # RAISE EXCEPTION in a trigger or a function.
+    # Unsupported features, bad data, unknown schemas, and syntax errors or unknown names.
+    **dict.fromkeys(("0A", "22", "3F", "42"), sql.INVALID_STATEMENT),
+    "25001": sql.INVALID_STATEMENT,  # The statement cannot run in a transaction.
+    "2BP01": sql.INVALID_STATEMENT,  # Other objects depend on the one to drop.
     "40001": "busy",  # Serialization failure.
     "40P01": "busy",  # Deadlock.
     "25006": "not-leader",  # Read-only transaction: the node is a standby.
@@ -61,6 +67,10 @@ PARAMETER_PARSERS: Mapping[str, Callable[[str], Any]] = {
     "date": date.fromisoformat,
     **dict.fromkeys(("timestamp", "timestamptz"), datetime.fromisoformat),
 }
+INITDB = "initdb"  # The section of initdb's options.
+# initdb would take these from the machine's environment.
+INITDB_SETTINGS = make_settings(SettingReason.REQUIRED, {"encoding": "UTF8", "locale": "C"}, INITDB)
+TIME_ZONES = {"timezone": "UTC", "log_timezone": "UTC"}
 HBA_CONF = """host all all 0.0.0.0/0 password
 host replication all 0.0.0.0/0 password
 """
@@ -72,7 +82,7 @@ if ! test -d data/pg; then
     until pg_basebackup -D data/new -X stream -c fast -R; do rm -rf data/new; sleep 0.2; done
   else
     rm -rf data/new
-    initdb -D data/new -U postgres --pwfile=password -A password -E UTF8 --locale=C || exit
+    initdb -D data/new -U postgres --pwfile=password -A password "$@" || exit
   fi
   mv data/new data/pg
 fi
@@ -80,7 +90,7 @@ exec postgres -D data/pg -c config_file="$PWD/pg.conf"
 """
 
 
-class PostgresSystem(sql.SqlDatabase):
+class PostgresSystem(sql.SqlDatabase[PostgresOptions]):
     """A PostgreSQL primary with streaming standbys, without failover."""
 
     name = "postgres"
@@ -124,26 +134,50 @@ class PostgresSystem(sql.SqlDatabase):
         On its first start, a standby copies the primary's data.
         """
         primary = addresses[self.nodes[0]]
-        settings = {
-            "listen_addresses": node.address,
-            "port": str(node.ports["client"]),
-            "unix_socket_directories": "",
-            "hba_file": f"{directory}/hba.conf",
-            "wal_retrieve_retry_interval": "500ms",
-            "deadlock_timeout": "100ms",
-            **self._settings,
-        }
-        lines = [
-            f"{name} = '{value.replace(chr(39), chr(39) * 2)}'" for name, value in settings.items()
+        settings = self.resolve_settings(node, addresses, directory)
+        lines = ["include 'data/pg/postgresql.conf'"]  # A stock server's file, written by initdb.
+        lines += [
+            f"{name} = '{value.replace(chr(39), chr(39) * 2)}'"
+            for name, value in format_section(settings, true="on", false="off").items()
         ]
+        initdb = [f"--{name}={value}" for name, value in format_section(settings, INITDB).items()]
         environment = {"PGUSER": "postgres", "PGPASSWORD": self._password, "PGAPPNAME": node.name}
         if node.name != primary.name:
             environment |= {"PGHOST": primary.address, "PGPORT": str(primary.ports["client"])}
         return LaunchSpec(
-            ("sh", "-c", START_SCRIPT),
+            ("sh", "-c", START_SCRIPT, "sh", *initdb),
             {"pg.conf": "\n".join([*lines, ""]), "hba.conf": HBA_CONF, "password": self._password},
             environment,
         )
+
+    def adapter_settings(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str
+    ) -> Iterator[ServerSetting]:
+        """Yield the settings of postgresql.conf, the options of initdb, and the tables."""
+        yield ServerSetting("listen_addresses", node.address, SettingReason.ADDRESS)
+        yield ServerSetting("port", node.ports["client"], SettingReason.ADDRESS)
+        yield ServerSetting("hba_file", f"{directory}/hba.conf", SettingReason.CREDENTIALS)
+        yield from make_settings(
+            SettingReason.REQUIRED, {"unix_socket_directories": "", **TIME_ZONES}
+        )
+        yield from INITDB_SETTINGS
+        yield from make_settings(
+            SettingReason.TEST,
+            {"wal_retrieve_retry_interval": "500ms", "deadlock_timeout": "100ms"},
+        )
+        yield from self.isolation_settings()
+        yield from self.table_settings()
+
+    def isolation_settings(self) -> Iterator[ServerSetting]:
+        """Yield the server's default isolation level, unless the workload's clients select it."""
+        if not self.serves_workload:
+            yield from self.option_setting(
+                "isolation",
+                "default_transaction_isolation",
+                self.options.isolation,
+                stock="read committed",
+                section=self.plan_section,
+            )
 
     def url(self, node: NodeAddress) -> str:
         """Return the superuser's URL for the `postgres` database."""
@@ -159,7 +193,8 @@ class PostgresSystem(sql.SqlDatabase):
                 query = "select count(*) from pg_stat_replication where state = 'streaming'"
                 if (await session.execute(query))[0][0] < len(self.nodes) - 1:
                     return False
-                await self.run_setup(session)
+                if not await self.poll_setup(node, session):
+                    return False
             return await self.has_tables(session)
 
     async def role(self, node: NodeAddress) -> Role | None:

@@ -154,6 +154,12 @@ class ProgramSystem(ExternalSystem):
         )
         self.node_settings = NodeSettings(
             requirements=(HostRequirement(self._command[0]),),
+            backup_requirements=tuple(
+                HostRequirement(program)
+                for command in (options.backup, options.restore)
+                for program in _resolve_file_paths(command[:1])
+                if "{" not in program
+            ),
             ports=ports,
             bootstrap_node=options.bootstrap_node or (self.nodes[0] if options.join else ""),
             ready_log_pattern=render_text(self._healthcheck.log, {}),

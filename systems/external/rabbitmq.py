@@ -24,7 +24,7 @@ import contextlib
 import logging
 import struct
 import warnings
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from msgspec import UNSET, json
@@ -36,23 +36,32 @@ from weaklink.harness.contracts.external_system import (
     ClientSettings,
     ExternalCapabilities,
     ExternalClient,
-    ExternalSystem,
     HostRequirement,
     LaunchSpec,
     NodeAddress,
     NodeAddresses,
     NodeSettings,
     ObservationCallback,
-    database_password,
     format_client_error,
+)
+from weaklink.harness.contracts.server_settings import (
+    ServerSetting,
+    SettingReason,
 )
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.systems.external.database import (
+    OBJECTS,
+    BuiltInDatabase,
+    format_section,
+    make_settings,
+)
 from weaklink.systems.external.database_options import RabbitMQOptions
 
 SERVER_PATH = "/usr/lib/rabbitmq/bin/rabbitmq-server"  # The wrapper on PATH needs a dedicated user.
 USER = "weaklink"
 SILENCED_LOGGERS = ("aio_pika", "aiormq")  # Their errors are already in the history.
+ERLANG, ENVIRONMENT = "erlang", "environment"  # Sections of the settings.
 CLOSE_TIMEOUT_S = 0.5  # Short, because the broker may be unreachable.
 
 # Peers stay registered with epmd for as long as the connections are open.
@@ -67,7 +76,7 @@ exec "$0"
 """
 
 
-class RabbitMQSystem(ExternalSystem):
+class RabbitMQSystem(BuiltInDatabase[RabbitMQOptions]):
     """A cluster of RabbitMQ brokers whose queues all have the same type."""
 
     name = "rabbitmq"
@@ -92,12 +101,9 @@ class RabbitMQSystem(ExternalSystem):
     ) -> None:
         """Configure a RabbitMQ cluster. `nodes` is the number of brokers, or their names.
 
-        This also generates the cluster's credentials, and silences the client libraries' loggers.
+        This also silences the client libraries' loggers.
         """
-        super().__init__(nodes)
-        self.options = options
-        self.client_settings = replace(self.client_settings, timeout=options.timeout)
-        self._password = self._cookie = database_password()
+        super().__init__(nodes, options)
         self._started_nodes: set[NodeId] = set()  # The brokers that responded during startup.
         for library in SILENCED_LOGGERS:
             logging.getLogger(library).setLevel(logging.CRITICAL + 1)
@@ -106,64 +112,92 @@ class RabbitMQSystem(ExternalSystem):
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """Return the command and files that start RabbitMQ and its Erlang port mapper."""
-        has_distinct_hosts = len({peer.address for peer in addresses.values()}) > 1
-        # With distinct hosts, epmd must use the same port on all of them.
-        epmd_port = (addresses[self.nodes[0]] if has_distinct_hosts else node).ports["epmd"]
-        local_peers = (
-            []
-            if has_distinct_hosts
-            else [peer for peer in addresses.values() if peer.name != node.name]
-        )
-        interface = node.address.replace(".", ",")
-        erlang_flags = (
-            "-start_epmd false "  # A second epmd would share the first one's port.
-            f"-kernel inet_dist_use_interface {{{interface}}} "
-            f"-kernel net_ticktime {self.options.tick} "
-            "+S 2:2 +sbwt none"  # Disable busy waiting in the schedulers.
-        )
+        settings = self.resolve_settings(node, addresses, directory)
+        peers = [peer for peer in addresses.values() if peer.name != node.name]
+        local_peers = [] if _has_distinct_hosts(addresses) else peers
+        lines = [f"{name} = {value}\n" for name, value in format_section(settings).items()]
+        flags = [f"{name} {value}" for name, value in format_section(settings, ERLANG).items()]
         return LaunchSpec(
             ("bash", "-c", START_SCRIPT, SERVER_PATH, *map(_encode_epmd_registration, local_peers)),
             {
-                "rabbitmq.conf": self._render_config(node, addresses, directory),
+                "rabbitmq.conf": "".join(lines),
                 "definitions.json": self._render_definitions(),
                 "plugins": "[].",
-                "cookie": self._cookie,
+                "cookie": self._password,
             },
-            {
-                "HOME": f"{directory}/data",
-                "ERL_EPMD_PORT": str(epmd_port),
-                "ERL_EPMD_ADDRESS": node.address,
-                "RABBITMQ_NODENAME": f"{node.name}@{node.address}",
-                "RABBITMQ_USE_LONGNAME": "true",
-                "RABBITMQ_DIST_PORT": str(node.ports["peer"]),
-                "RABBITMQ_MNESIA_BASE": f"{directory}/data",
-                "RABBITMQ_LOG_BASE": f"{directory}/data",
-                "RABBITMQ_CONFIG_FILE": f"{directory}/rabbitmq.conf",
-                "RABBITMQ_ENABLED_PLUGINS_FILE": f"{directory}/plugins",
-                "RABBITMQ_CONF_ENV_FILE": "/dev/null",
-                "ERL_FLAGS": erlang_flags,
-            },
+            {**format_section(settings, ENVIRONMENT), "ERL_FLAGS": " ".join(flags)},
         )
 
-    def _render_config(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> str:
-        """Return the contents of rabbitmq.conf for `node`."""
-        lines = [
-            f"listeners.tcp.1 = {node.endpoint('client')}",
-            "heartbeat = 5",  # Requeue a lost client's unacknowledged messages quickly.
-            "log.console = true",
-            "log.console.use_colors = off",
-            "log.file = false",
-            f"load_definitions = {directory}/definitions.json",
-            f"cluster_partition_handling = {self.options.partitions}",
-            "cluster_formation.peer_discovery_backend = classic_config",
-            "vm_memory_high_watermark.absolute = 512MB",
-            "disk_free_limit.absolute = 50MB",
-        ]
-        lines += [
-            f"cluster_formation.classic_config.nodes.{number} = {name}@{addresses[name].address}"
+    def adapter_settings(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str
+    ) -> Iterator[ServerSetting]:
+        """Yield the settings of rabbitmq.conf, of the Erlang runtime and of the environment."""
+        members = {
+            f"cluster_formation.classic_config.nodes.{number}": f"{name}@{addresses[name].address}"
             for number, name in enumerate(self.nodes, 1)
-        ]
-        return "\n".join([*lines, ""])
+        }
+        yield from make_settings(
+            SettingReason.ADDRESS,
+            {
+                "listeners.tcp.1": node.endpoint("client"),
+                "cluster_formation.peer_discovery_backend": "classic_config",
+                **members,
+            },
+        )
+        definitions = f"{directory}/definitions.json"
+        yield ServerSetting("load_definitions", definitions, SettingReason.CREDENTIALS)
+        yield from make_settings(
+            SettingReason.REQUIRED,
+            {"log.console": True, "log.console.use_colors": "off", "log.file": False},
+        )
+        yield from self.option_setting(
+            "partitions", "cluster_partition_handling", self.options.partitions, stock="ignore"
+        )
+        # The heartbeat requeues a lost client's unacknowledged messages quickly.
+        yield from make_settings(
+            SettingReason.TEST, {"heartbeat": 5, "vm_memory_high_watermark.absolute": "512MB"}
+        )
+        if self.options.queue == "mirrored":
+            yield ServerSetting("policy", "mirrors", SettingReason.PLAN, OBJECTS)
+        if len(self.nodes) > 1:
+            markers = ", ".join(f"at-{name}" for name in self.nodes)
+            yield ServerSetting("marker queues", markers, SettingReason.REQUIRED, OBJECTS)
+        yield from self._runtime_settings(node, addresses, directory)
+
+    def _runtime_settings(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str
+    ) -> Iterator[ServerSetting]:
+        """Yield the flags of the Erlang runtime, and the environment variables."""
+        # A second epmd would share the first one's port.
+        yield ServerSetting("-start_epmd", False, SettingReason.REQUIRED, ERLANG)
+        interface = f"{{{node.address.replace('.', ',')}}}"
+        yield ServerSetting(
+            "-kernel inet_dist_use_interface", interface, SettingReason.ADDRESS, ERLANG
+        )
+        yield from self.option_setting(
+            "tick", "-kernel net_ticktime", self.options.tick, stock=60, section=ERLANG
+        )
+        # Two schedulers, without busy waiting.
+        yield from make_settings(SettingReason.TEST, {"+S": "2:2", "+sbwt": "none"}, ERLANG)
+        # With distinct hosts, epmd must use the same port on all of them.
+        epmd_node = addresses[self.nodes[0]] if _has_distinct_hosts(addresses) else node
+        identity = {
+            "ERL_EPMD_PORT": epmd_node.ports["epmd"],
+            "ERL_EPMD_ADDRESS": node.address,
+            "RABBITMQ_NODENAME": f"{node.name}@{node.address}",
+            "RABBITMQ_USE_LONGNAME": True,
+            "RABBITMQ_DIST_PORT": node.ports["peer"],
+        }
+        yield from make_settings(SettingReason.ADDRESS, identity, ENVIRONMENT)
+        paths = {
+            "HOME": f"{directory}/data",
+            "RABBITMQ_MNESIA_BASE": f"{directory}/data",
+            "RABBITMQ_LOG_BASE": f"{directory}/data",
+            "RABBITMQ_CONFIG_FILE": f"{directory}/rabbitmq.conf",
+            "RABBITMQ_ENABLED_PLUGINS_FILE": f"{directory}/plugins",
+            "RABBITMQ_CONF_ENV_FILE": "/dev/null",
+        }
+        yield from make_settings(SettingReason.DIRECTORY, paths, ENVIRONMENT)
 
     def url(self, node: NodeAddress) -> str:
         """Return the AMQP URL by which clients connect to `node`, with credentials."""
@@ -190,13 +224,15 @@ class RabbitMQSystem(ExternalSystem):
     async def ready(self, node: NodeAddress) -> bool:
         """Return whether the broker `node` has formed a cluster with all other brokers.
 
-        Each broker declares a marker queue, which the others must be able to see.
+        If there are several, each declares a marker queue, which the others must be able to see.
         """
         if node.name in self._started_nodes and len(self._started_nodes) < len(self.nodes):
             return False
         connection = await self.connect(node)
         try:
             channel = await connection.channel()
+            if len(self.nodes) == 1:
+                return True
             await channel.declare_queue(f"at-{node.name}", durable=True)
             self._started_nodes.add(node.name)
             for name in self._started_nodes:
@@ -325,6 +361,10 @@ def classify_error(op: Op, error: BaseException) -> Op:
         return fail(op, ["refused", format_client_error(error)])
     code = "refused" if isinstance(error, DeliveryError) else "connection-lost"
     return info(op, [code, format_client_error(error)])
+
+
+def _has_distinct_hosts(addresses: NodeAddresses) -> bool:
+    return len({peer.address for peer in addresses.values()}) > 1
 
 
 def _encode_epmd_registration(node: NodeAddress) -> str:

@@ -21,7 +21,7 @@ It is new for each run, and stored only in configuration files that only the own
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec import json
@@ -34,7 +34,6 @@ from weaklink.harness.contracts.external_system import (
     ClientSettings,
     ExternalCapabilities,
     ExternalClient,
-    ExternalSystem,
     HostRequirement,
     LaunchSpec,
     NodeAddress,
@@ -42,18 +41,28 @@ from weaklink.harness.contracts.external_system import (
     NodeSettings,
     ObservationCallback,
     SimulationSupport,
-    database_password,
     decode_stored_value,
     format_client_error,
     sort_elements,
 )
 from weaklink.harness.contracts.nemesis import Role
+from weaklink.harness.contracts.server_settings import (
+    ServerSetting,
+    SettingReason,
+)
 from weaklink.harness.contracts.system import manager_names
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.systems.external.database import (
+    BuiltInDatabase,
+    format_section,
+    make_settings,
+)
 from weaklink.systems.external.database_options import RedisOptions
 
 MASTER_NAME = "weaklink"  # The sentinels' name for the primary and its replicas.
+# The sections of a sentinel's directives, and of what only the command SENTINEL DEBUG can set.
+SENTINEL, SENTINEL_DEBUG = "sentinel", "sentinel debug"
 GET_PRIMARY_COMMAND = ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME)
 CAS_SCRIPT = """local now = redis.call('GET', KEYS[1])
 if (now or '') ~= ARGV[1] then return {0, now or ''} end
@@ -70,7 +79,7 @@ DEFINITE_ERRORS = {
 }
 
 
-class RedisSystem(ExternalSystem):
+class RedisSystem(BuiltInDatabase[RedisOptions]):
     """A Redis primary with replicas, and sentinels that fail over by majority."""
 
     name = "redis"
@@ -98,7 +107,7 @@ class RedisSystem(ExternalSystem):
         Raises:
             OptionError: If there are replicas, but `options` asks for no sentinels.
         """
-        super().__init__(nodes)
+        super().__init__(nodes, options)
         has_replicas = len(self.nodes) > 1
         sentinels = options.sentinels
         if sentinels is None:
@@ -108,25 +117,15 @@ class RedisSystem(ExternalSystem):
             raise OptionError(("sentinels",), message, OptionCode.OUT_OF_RANGE)
         self.managers = manager_names(self.nodes, sentinels)
         excluded = {}
-        if options.fsync != "always":
-            setting = f"`appendfsync {options.fsync}`"
-            excluded["kill"] = f"with {setting}, a write may be acknowledged before it is on disk"
+        if options.settings.get("appendfsync", options.fsync) != "always":
+            excluded["kill"] = (
+                "without `appendfsync always`, a write may be acknowledged before it is on disk"
+            )
         if sentinels:
             excluded["restart"] = "a primary may already have been replaced when it restarts"
         simulation = SimulationSupport.NONE if sentinels else SimulationSupport.NATIVE_SERVER
         self.capabilities = ExternalCapabilities(excluded_faults=excluded, simulation=simulation)
-        self.client_settings = replace(self.client_settings, timeout=options.timeout)
-        self._sentinel_timeouts_ms = options.down_after // MS, options.failover_timeout // MS
-        self._settings = [
-            "appendonly yes",
-            f"appendfsync {options.fsync}",
-            'save ""',
-            "repl-diskless-sync-delay 0",
-            f"min-replicas-to-write {options.min_replicas}",
-            f"min-replicas-max-lag {options.lag}",
-        ]
         self._addresses: NodeAddresses = {}
-        self._password = database_password()
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """Return the command and configuration file that start a Redis server or sentinel.
@@ -135,11 +134,11 @@ class RedisSystem(ExternalSystem):
         """
         self._addresses = addresses
         is_sentinel = node.name in self.managers
-        lines = self._sentinel_config(node) if is_sentinel else self._server_config(node)
-        common = [
-            *(f"bind {node.address}", f"port {node.ports['client']}", "protected-mode no"),
-            f"dir {directory}/data",
-            f"requirepass {self._password}",
+        settings = self.resolve_settings(node, addresses, directory)
+        server = format_section(settings, true="yes", false="no")
+        lines = [f"{name} {value or json.encode(value).decode()}" for name, value in server.items()]
+        lines += [
+            f"sentinel {name} {value}" for name, value in format_section(settings, SENTINEL).items()
         ]
         # Without the umask, the rewritten file would be world-readable.
         script = "umask 077; test -s data/own.conf || cp first.conf data/own.conf; exec"
@@ -151,45 +150,71 @@ class RedisSystem(ExternalSystem):
                 f'{script} "$0" data/own.conf{flag}',
                 self.node_settings.requirements[0].name,
             ),
-            {"first.conf": "\n".join([*common, *lines, ""])},
+            {"first.conf": "\n".join([*lines, ""])},
         )
 
     def url(self, node: NodeAddress) -> str:
         """Return the redis:// URL by which clients connect to `node`, with the password."""
         return f"redis://:{self._password}@{node.endpoint('client')}/0"
 
-    def _server_config(self, node: NodeAddress) -> list[str]:
-        """Return the configuration lines that make `node` the Redis primary or a replica."""
-        primary = self._addresses[self.nodes[0]]
-        replica_of = [f"replicaof {primary.address} {primary.ports['client']}"]
-        announced = [
-            f"replica-announce-ip {node.address}",
-            f"replica-announce-port {node.ports['client']}",
-        ]
-        auth = f"masterauth {self._password}"
-        return [
-            *self._settings,
-            auth,
-            *announced,
-            *([] if node.name == primary.name else replica_of),
-        ]
-
-    def _sentinel_config(self, node: NodeAddress) -> list[str]:
-        """Return the configuration lines that make `node` a sentinel of the Redis primary."""
-        primary, (down_after_ms, failover_timeout_ms) = (
-            self._addresses[self.nodes[0]],
-            self._sentinel_timeouts_ms,
+    def adapter_settings(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str
+    ) -> Iterator[ServerSetting]:
+        """Yield the settings that make `node` the primary, a replica or a sentinel."""
+        yield ServerSetting("bind", node.address, SettingReason.ADDRESS)
+        yield ServerSetting("port", node.ports["client"], SettingReason.ADDRESS)
+        yield ServerSetting("dir", f"{directory}/data", SettingReason.DIRECTORY)
+        yield ServerSetting("requirepass", self._password, SettingReason.CREDENTIALS)
+        primary = addresses[self.nodes[0]]
+        primary_address = f"{primary.address} {primary.ports['client']}"
+        if node.name in self.managers:
+            yield from self._sentinel_settings(node, primary_address)
+            return
+        if len(self.nodes) > 1:
+            yield ServerSetting("masterauth", self._password, SettingReason.CREDENTIALS)
+            yield ServerSetting("replica-announce-ip", node.address, SettingReason.ADDRESS)
+            yield ServerSetting(
+                "replica-announce-port", node.ports["client"], SettingReason.ADDRESS
+            )
+        if node.name != primary.name:
+            yield ServerSetting("replicaof", primary_address, SettingReason.ADDRESS)
+        yield from make_settings(
+            SettingReason.TEST, {"appendonly": "yes", "save": "", "repl-diskless-sync-delay": 0}
         )
+        options = self.options
+        if options.fsync:
+            yield from make_settings(
+                SettingReason.PLAN, {"appendonly": "yes", "appendfsync": options.fsync}
+            )
+        yield from self.option_setting(
+            "min_replicas", "min-replicas-to-write", options.min_replicas, stock=0
+        )
+        yield from self.option_setting("lag", "min-replicas-max-lag", options.lag, stock=10)
+
+    def _sentinel_settings(self, node: NodeAddress, primary: str) -> Iterator[ServerSetting]:
+        """Yield the settings that make `node` a sentinel of the server at `primary`."""
         quorum = len(self.managers) // 2 + 1
-        return [
-            f"sentinel monitor {MASTER_NAME} {primary.address} {primary.ports['client']} {quorum}",
-            f"sentinel auth-pass {MASTER_NAME} {self._password}",
-            f"sentinel sentinel-pass {self._password}",
-            f"sentinel down-after-milliseconds {MASTER_NAME} {down_after_ms}",
-            f"sentinel failover-timeout {MASTER_NAME} {failover_timeout_ms}",
-            f"sentinel parallel-syncs {MASTER_NAME} {len(self.nodes)}",
-            f"sentinel announce-ip {node.address}",
-        ]
+        addresses = {f"monitor {MASTER_NAME}": f"{primary} {quorum}", "announce-ip": node.address}
+        yield from make_settings(SettingReason.ADDRESS, addresses, SENTINEL)
+        passwords = dict.fromkeys((f"auth-pass {MASTER_NAME}", "sentinel-pass"), self._password)
+        yield from make_settings(SettingReason.CREDENTIALS, passwords, SENTINEL)
+        for option, name, stock in (
+            ("down_after", "down-after-milliseconds", 30_000),
+            ("failover_timeout", "failover-timeout", 180_000),
+        ):
+            value = getattr(self.options, option) // MS
+            yield from self.option_setting(
+                option, f"{name} {MASTER_NAME}", value, stock=stock, section=SENTINEL
+            )
+        yield ServerSetting(
+            f"parallel-syncs {MASTER_NAME}", len(self.nodes), SettingReason.TEST, SENTINEL
+        )
+        # By default, sentinels look for replicas only every 10 s.
+        yield ServerSetting("info-period", 500, SettingReason.TEST, SENTINEL_DEBUG)
+
+    def plan_settings(self, node: NodeId) -> Iterable[ServerSetting]:
+        """Return the plan's `settings` for a server, and none for a sentinel."""
+        return () if node in self.managers else super().plan_settings(node)
 
     async def ready(self, node: NodeAddress) -> bool:
         """Return whether `node` is ready for the test to start.
@@ -197,8 +222,10 @@ class RedisSystem(ExternalSystem):
         A primary always is. A replica must be in sync, and a sentinel must know all replicas and
         other sentinels.
         """
-        if node.name in self.managers:  # By default, sentinels look for replicas only every 10 s.
-            await self._query_node(node, "SENTINEL", "DEBUG", "info-period", "500")
+        if node.name in self.managers:
+            settings = self.resolve_settings(node, self._addresses, "")
+            for setting in format_section(settings, SENTINEL_DEBUG).items():
+                await self._query_node(node, "SENTINEL", "DEBUG", *setting)
             fields = await self._query_node(node, "SENTINEL", "MASTER", MASTER_NAME)
             state = dict(zip(fields[::2], fields[1::2], strict=True))
             expected_counts = len(self.managers) - 1, len(self.nodes) - 1

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, get_args, get_type_hints
 
 from msgspec import Meta, field
 
@@ -13,14 +13,14 @@ from weaklink.harness.contracts.requests import ServiceRequest
 from weaklink.harness.contracts.system import MAX_NODES
 from weaklink.harness.plan.schema import LogRules
 from weaklink.systems.external.database_options import (
-    EtcdOptions,
+    EtcdServiceOptions,
     GaleraOptions,
     NatsOptions,
     PatroniOptions,
     PostgresOptions,
-    RabbitMQOptions,
-    RedisOptions,
-    ZooKeeperServerOptions,
+    RabbitMQServiceOptions,
+    RedisServiceOptions,
+    ZooKeeperServiceOptions,
 )
 from weaklink.systems.external.program_options import ProgramOptions
 
@@ -79,14 +79,15 @@ class DatabaseService(Options):
     depends_on: Dependencies = None
     logs: LogRules | None = None
 
-    def database(self) -> tuple[str, Options | None]:
-        """Return the database's name, and its options or None for the defaults."""
+    def database(self) -> tuple[str, Options]:
+        """Return the database's name and its options."""
         ((attribute, key),) = (
             pair
             for pair in zip(self.__struct_fields__, self.__struct_encode_fields__, strict=True)
             if pair[0] not in DatabaseService.__struct_fields__
         )
-        return key, getattr(self, attribute)
+        options_class, _ = get_args(get_type_hints(type(self))[attribute])
+        return key, getattr(self, attribute) or options_class()
 
 
 class EtcdService(DatabaseService):
@@ -96,7 +97,7 @@ class EtcdService(DatabaseService):
         etcd: The options of the database.
     """
 
-    etcd: EtcdOptions | None
+    etcd: EtcdServiceOptions | None
 
 
 class GaleraService(DatabaseService):
@@ -146,7 +147,7 @@ class RabbitMQService(DatabaseService):
         rabbitmq: The options of the database.
     """
 
-    rabbitmq: RabbitMQOptions | None
+    rabbitmq: RabbitMQServiceOptions | None
 
 
 class RedisService(DatabaseService):
@@ -156,7 +157,7 @@ class RedisService(DatabaseService):
         redis: The options of the database.
     """
 
-    redis: RedisOptions | None
+    redis: RedisServiceOptions | None
 
 
 class ValkeyService(DatabaseService):
@@ -166,7 +167,7 @@ class ValkeyService(DatabaseService):
         valkey: The options of the database.
     """
 
-    valkey: RedisOptions | None
+    valkey: RedisServiceOptions | None
 
 
 class ZooKeeperService(DatabaseService):
@@ -176,7 +177,7 @@ class ZooKeeperService(DatabaseService):
         zookeeper_server: The options of the database.
     """
 
-    zookeeper_server: ZooKeeperServerOptions | None = field(name="zookeeper-server")
+    zookeeper_server: ZooKeeperServiceOptions | None = field(name="zookeeper-server")
 
 
 DatabaseName = Literal[

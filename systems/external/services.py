@@ -19,8 +19,7 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from weaklink.harness.base.error_codes import ErrorCode
-from weaklink.harness.base.errors import InfrastructureError, suggest_spelling
+from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.options import (
     OptionCode,
     OptionError,
@@ -50,14 +49,17 @@ from weaklink.harness.contracts.external_system import (
 from weaklink.harness.contracts.nemesis import COUNT_TARGETS, ROLE_TARGETS, TRIGGER_NODE, Role
 from weaklink.harness.contracts.op_templates import OperationOptions, parse_custom_operations
 from weaklink.harness.contracts.requests import QueryResult, RequestKind, ServiceRequest
+from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.system import all_node_ids, check_node, node_names
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.history.op import OK, invoke
+from weaklink.harness.history.op import FAIL, OK, invoke
 from weaklink.harness.plan.renames import RENAMED_TARGETS
+from weaklink.harness.plan.schema import DEFAULT_SERVICE
 from weaklink.systems import EXTERNAL_SYSTEMS
 from weaklink.systems.external.clients.outcome import ClassifyingClient
 from weaklink.systems.external.clients.request_rendering import READ_OPERATIONS, pair_with_paths
 from weaklink.systems.external.clients.response import NOT_FOUND_CODE
+from weaklink.systems.external.database import BuiltInDatabase
 from weaklink.systems.external.program import ProgramSystem
 from weaklink.systems.external.service_options import (
     AnyDatabaseService,
@@ -72,7 +74,7 @@ from weaklink.systems.external.service_request import (
     check_request,
     send_query,
 )
-from weaklink.systems.external.sql import SqlDatabase
+from weaklink.systems.external.sql import PERMANENT_ERRORS, make_setup_error
 
 # Names that are already used as placeholders or fault targets.
 RESERVED_NAMES = frozenset(
@@ -89,6 +91,8 @@ _SCHEME_PROTOCOLS = {
     "http": RequestKind.HTTP,
     "redis": RequestKind.REDIS,
 }
+_TRANSIENT_HTTP_ERRORS = frozenset(f"status-{status}" for status in (408, 412, 423, 424, 425, 429))
+_PERMANENT_REDIS_ERRORS = ("ERR", "WRONG", "NOAUTH", "NOPERM", "NOSCRIPT", "NOGROUP", "BUSYGROUP")
 ServiceOptions = ProgramService | DatabaseService | OneshotRequest
 RequestT = TypeVar("RequestT", bound=ServiceRequest)
 
@@ -167,10 +171,20 @@ class ServicesSystem(ExternalSystem):
                         template.request, [*template.expressions, *template.composed_fields]
                     )
         raise_errors(errors)
-        for adapter in self._adapters.values() if self._requests else ():
-            if isinstance(adapter, SqlDatabase):
-                adapter.table_statements = ()  # The application owns the schema.
-        self._assign_clients(service or self._default_client_service())
+        client_service = service or self._default_client_service()
+        for name, adapter in self._adapters.items():
+            if isinstance(adapter, BuiltInDatabase):  # Otherwise the application owns the schema.
+                adapter.serves_workload = name == client_service and not self._requests
+        self._assign_clients(client_service)
+
+    def changed_settings(self) -> Sequence[DatabaseSettings]:
+        """Return the settings of each service that is a built-in database."""
+        return [
+            replace(settings, service="" if name == DEFAULT_SERVICE else name)
+            for name, adapter in self._adapters.items()
+            if isinstance(adapter, BuiltInDatabase)
+            for settings in adapter.changed_settings()
+        ]
 
     def _default_client_service(self) -> str:
         """Return the name of the service that clients connect to if the workload names none."""
@@ -337,11 +351,10 @@ class ServicesSystem(ExternalSystem):
         finally:
             await classifying_client.close()
         if completion.type != OK and completion.code != NOT_FOUND_CODE:
-            raise InfrastructureError(
-                str(completion.error),
-                code=ErrorCode.SETUP_REQUEST_FAILED,
-                output=str(completion.error),
-            )
+            error = completion.error
+            parts = [str(part) for part in error] if isinstance(error, list) else [str(error)]
+            is_permanent = completion.type == FAIL and _is_permanent(request.kind, *parts[:2])
+            raise make_setup_error(": ".join(parts), is_permanent=is_permanent)
 
     async def ready(self, node: NodeAddress) -> bool:
         """Delegate the readiness check to the node's service."""
@@ -425,6 +438,19 @@ class ServicesSystem(ExternalSystem):
         return RequestTarget(
             node, node_url(adapter, node) if node.ports else "", directory, environment
         )
+
+
+def _is_permanent(kind: RequestKind, code: str, detail: str = "") -> bool:
+    """Return whether a request that failed with this error tag and message would fail again.
+
+    >>> _is_permanent(RequestKind.HTTP, "status-422"), _is_permanent(RequestKind.HTTP, "status-429")
+    (True, False)
+    """
+    if kind is RequestKind.HTTP:
+        return code.startswith("status-4") and code not in _TRANSIENT_HTTP_ERRORS
+    if kind is RequestKind.REDIS:
+        return code == "refused" and detail.startswith(_PERMANENT_REDIS_ERRORS)
+    return kind is RequestKind.SQL and code in PERMANENT_ERRORS
 
 
 def _unknown_service_error(path: OptionPath, name: str, known: Collection[str]) -> OptionError:
@@ -524,8 +550,9 @@ def _build_services(
         elif isinstance(service, DatabaseService):
             database, options = service.database()
             with collect_errors(errors, "services", name, database):
-                factory = import_object(EXTERNAL_SYSTEMS[database])
-                adapters[name] = factory(nodes[name], *([] if options is None else [options]))
+                adapter = import_object(EXTERNAL_SYSTEMS[database])(nodes[name], options)
+                adapter.is_under_test = False
+                adapters[name] = adapter
     raise_errors(errors)
     return adapters
 

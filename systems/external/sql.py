@@ -17,28 +17,50 @@ indeterminate. docs/reference/databases.md lists the errors.
 from __future__ import annotations
 
 import asyncio
+import re
 from abc import abstractmethod
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 from msgspec import Struct, json
 from msgspec.structs import replace
 
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import InfrastructureError, truncate_middle
 from weaklink.harness.contracts.external_system import (
-    ExternalSystem,
     NodeAddress,
-    database_password,
     format_client_error,
     sort_elements,
 )
+from weaklink.harness.contracts.server_settings import (
+    ServerSetting,
+    SettingReason,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, ok
+from weaklink.systems.external.bootstrap import BootstrapTasks
+from weaklink.systems.external.database import (
+    OBJECTS,
+    BuiltInDatabase,
+    make_settings,
+)
 from weaklink.systems.external.database_options import SqlOptions
 
 # The read-only operations and micro-operations.
 READ_MICRO_OPS = frozenset({"read", "elements", "r"})
 CONNECT_TIMEOUT_S = 1
+# The error tag of a statement that is wrong in itself, such as one with a syntax error.
+INVALID_STATEMENT = "invalid-statement"
+# The error tags of statements that would fail again if they were retried.
+PERMANENT_ERRORS = (INVALID_STATEMENT, "constraint-violated")
+EXTENSION_HINT = (
+    "The PostgreSQL server from PyPI has few extensions. Install the server of your distribution "
+    "(`apt-get install postgresql`) and the extension's package, if it has one, and put "
+    "/usr/lib/postgresql/VERSION/bin first on the PATH"
+)
+
+SqlOptionsT = TypeVar("SqlOptionsT", bound=SqlOptions)
 
 
 class SqlDialect(Struct, frozen=True):
@@ -54,13 +76,13 @@ class SqlDialect(Struct, frozen=True):
     overwrite_clause: str
     append_clause: str
 
-    def create_table_statements(self) -> tuple[str, ...]:
-        """Return the statements that create the tables `kv` and `element`."""
-        return (
-            "create table if not exists kv "
-            f"(k varchar(99) primary key, v {self.text_type} not null)",
-            "create table if not exists element (k varchar(99), e varchar(99), primary key (k, e))",
-        )
+    def table_statements(self) -> dict[str, str]:
+        """Return the statement that creates each of the tables `kv` and `element`."""
+        columns = {
+            "kv": f"k varchar(99) primary key, v {self.text_type} not null",
+            "element": "k varchar(99), e varchar(99), primary key (k, e)",
+        }
+        return {name: f"create table if not exists {name} ({columns[name]})" for name in columns}
 
     def is_read_only(self, op: Op) -> bool:
         """Return whether all micro-operations of `op` are reads."""
@@ -188,46 +210,80 @@ class SqlSession(Protocol):
         ...
 
 
-class SqlDatabase(ExternalSystem):
+def make_setup_error(message: str, *, is_permanent: bool) -> InfrastructureError:
+    """Return the error for a failed setup request, with a hint if an extension is missing."""
+    code = ErrorCode.SETUP_REJECTED if is_permanent else ErrorCode.SETUP_REQUEST_FAILED
+    error = InfrastructureError(message, code=code, output=message)
+    is_extension = re.search(r"extension \S+ is not available|extension control file", message)
+    return error.with_context(hint=EXTENSION_HINT) if is_extension else error
+
+
+async def execute_setup(session: SqlSession, statement: str) -> None:
+    """Execute one of a plan's `setup` statements.
+
+    Raises:
+        InfrastructureError: If it fails. The code is `setup-rejected` if a retry cannot succeed.
+    """
+    try:
+        await session.execute(statement.replace("%", "%%"))
+    except SqlStatementError as error:
+        raise make_setup_error(
+            f"`{truncate_middle(statement, 200)}` failed: {error}",
+            is_permanent=error.code in PERMANENT_ERRORS,
+        ) from error
+
+
+class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
     """Base class of the SQL databases. The users' password is generated for each run.
 
     Attributes:
         dialect: The SQL dialect.
-        table_statements: The statements that create the tables of the built-in operations. Empty if
-            the plan defines its own operations.
     """
 
     supports = frozenset({"read", "write", "cas", "add", "elements", "txn"})
     dialect: SqlDialect
 
-    def __init__(self, nodes: int | Sequence[NodeId], options: SqlOptions) -> None:
-        """Apply the timeout, settings and setup statements in `options`, and generate a password.
-
-        `nodes` is the number of servers, or their names.
-        """
-        super().__init__(nodes)
-        self.client_settings = replace(self.client_settings, timeout=options.timeout)
-        self._settings = format_settings(options.settings)
-        self._password = database_password()
-        self.table_statements = self.dialect.create_table_statements()
+    def __init__(self, nodes: int | Sequence[NodeId], options: SqlOptionsT) -> None:
+        """Store the options. `nodes` is the number of servers, or their names."""
+        super().__init__(nodes, options)
         self._setup = list(options.setup)
+        self._bootstrap_tasks = BootstrapTasks()
 
-    async def run_setup(self, session: SqlSession) -> None:
-        """Create the tables, and run the `setup` statements that have not succeeded yet.
+    def table_settings(self) -> list[ServerSetting]:
+        """Return the tables of the built-in operations, each with the statement that creates it."""
+        return make_settings(SettingReason.WORKLOAD, self.dialect.table_statements(), OBJECTS)
+
+    async def poll_setup(self, node: NodeAddress, session: SqlSession) -> bool:
+        """Create the tables, and return whether the plan's `setup` statements have run on `node`.
+
+        Those run in the background, because they may take longer than a readiness check.
 
         Raises:
-            SqlStatementError: If a statement fails.
+            InfrastructureError: If a `setup` statement fails.
         """
-        for statement in self.table_statements:
-            await session.execute(statement)
+        for table in self.table_settings() if self.serves_workload else ():
+            await session.execute(table.value)
+
+        async def connect_and_run() -> None:
+            with closing(await self.connect(node)) as own_session:
+                await self.run_setup(own_session)
+
+        return not self._setup or await self._bootstrap_tasks.poll_task("setup", connect_and_run)
+
+    async def run_setup(self, session: SqlSession) -> None:
+        """Run the `setup` statements that have not succeeded yet.
+
+        Raises:
+            InfrastructureError: If a statement fails.
+        """
         while self._setup:
-            await session.execute(self._setup[0].replace("%", "%%"))
+            await execute_setup(session, self._setup[0])
             del self._setup[0]
 
     async def has_tables(self, session: SqlSession) -> bool:
         """Return True if the session's node has the tables, or else raise SqlStatementError."""
         await session.execute(
-            "select 1 from element limit 1" if self.table_statements else "select 1"
+            "select 1 from element limit 1" if self.serves_workload else "select 1"
         )
         return True
 
@@ -347,21 +403,6 @@ class SqlClient:
         session, self._session = self._session, None
         if session is not None:
             session.close()
-
-
-def format_settings(settings: Mapping[str, Any]) -> dict[str, str]:
-    """Format server settings as strings for a configuration file.
-
-    Booleans become on and off again, because YAML parses those as booleans.
-
-    >>> format_settings({"synchronous_commit": False, "port": 1})
-    {'synchronous_commit': 'off', 'port': '1'}
-    """
-    on_off = {True: "on", False: "off"}
-    return {
-        name: on_off[value] if isinstance(value, bool) else str(value)
-        for name, value in settings.items()
-    }
 
 
 def _encode_json(value: Any) -> str:

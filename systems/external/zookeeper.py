@@ -19,7 +19,7 @@ never retried. docs/reference/databases.md lists the outcome of each kazoo error
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Generator, Mapping, Sequence
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from msgspec import UNSET, json
@@ -31,7 +31,6 @@ from weaklink.harness.contracts.external_system import (
     ClientSettings,
     ExternalCapabilities,
     ExternalClient,
-    ExternalSystem,
     HostRequirement,
     LaunchSpec,
     NodeAddress,
@@ -41,8 +40,17 @@ from weaklink.harness.contracts.external_system import (
     decode_stored_value,
 )
 from weaklink.harness.contracts.nemesis import Role
+from weaklink.harness.contracts.server_settings import (
+    ServerSetting,
+    SettingReason,
+)
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op, fail, info, invoke, multi_error, ok
+from weaklink.systems.external.database import (
+    BuiltInDatabase,
+    format_section,
+    make_settings,
+)
 from weaklink.systems.external.database_options import ZooKeeperServerOptions
 
 if TYPE_CHECKING:
@@ -69,11 +77,12 @@ CONNECTION_LOST_ERRORS = (
 MULTI_ROLLBACK_ERRORS = ("RolledBackError", "RuntimeInconsistency")
 SYSTEM_ZNODE = "zookeeper"  # ZooKeeper's internal znode under the root.
 JARS = ("/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar")
+JAVA = "java"  # The section of the Java runtime's flags.
 
 KazooOpCoroutine = Generator[Any, Any, Op]
 
 
-class ApacheZooKeeperSystem(ExternalSystem):
+class ApacheZooKeeperSystem(BuiltInDatabase[ZooKeeperServerOptions]):
     """An Apache ZooKeeper ensemble."""
 
     name = "zookeeper-server"
@@ -111,33 +120,55 @@ class ApacheZooKeeperSystem(ExternalSystem):
         options: ZooKeeperServerOptions = ZooKeeperServerOptions(),
     ) -> None:
         """Configure a ZooKeeper ensemble. `nodes` is the number of servers, or their names."""
-        super().__init__(nodes)
-        self.options = options
+        super().__init__(nodes, options)
         self.sync_before_read = options.read_mode == "sync"
-        self.client_settings = replace(self.client_settings, timeout=options.timeout)
 
     def launch(self, node: NodeAddress, addresses: NodeAddresses, directory: str) -> LaunchSpec:
         """Return the command and files (`zoo.cfg`, `myid`) that start a ZooKeeper server."""
-        lines = [
-            f"tickTime={self.options.tick // MS}",
-            f"snapCount={self.options.snapshot_every}",
-            *("initLimit=10", "syncLimit=4", f"dataDir={directory}/data"),
-            *("admin.enableServer=false", "4lw.commands.whitelist=*", "maxClientCnxns=0"),
-            *(f"clientPort={node.ports['client']}", f"clientPortAddress={node.address}"),
-            *(
-                f"server.{_server_id(p.name)}={p.endpoint('peer')}:{p.ports['election']}"
-                for p in addresses.values()
-            ),
-        ]
+        settings = self.resolve_settings(node, addresses, directory)
+        lines = [f"{name}={value}" for name, value in format_section(settings).items()]
         return LaunchSpec(
             (
-                *("java", "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"),
-                *("-Dorg.slf4j.simpleLogger.logFile=System.out", "-cp", ":".join(JARS)),
+                "java",
+                *(f"{flag}{value}" for flag, value in format_section(settings, JAVA).items()),
+                *("-cp", ":".join(JARS)),
                 "org.apache.zookeeper.server.quorum.QuorumPeerMain",
                 f"{directory}/zoo.cfg",
             ),
             {"zoo.cfg": "\n".join([*lines, ""]), "data/myid": f"{_server_id(node.name)}\n"},
         )
+
+    def adapter_settings(
+        self, node: NodeAddress, addresses: NodeAddresses, directory: str
+    ) -> Iterator[ServerSetting]:
+        """Yield the settings of zoo.cfg and the flags of the Java runtime."""
+        servers = {
+            f"server.{_server_id(peer.name)}": f"{peer.endpoint('peer')}:{peer.ports['election']}"
+            for peer in addresses.values()
+        }
+        yield from make_settings(
+            SettingReason.ADDRESS,
+            {"clientPort": node.ports["client"], "clientPortAddress": node.address, **servers},
+        )
+        yield ServerSetting("dataDir", f"{directory}/data", SettingReason.DIRECTORY)
+        # An ensemble has no defaults for the first three; the values are those of zoo_sample.cfg.
+        # The admin servers of all nodes would use port 8080.
+        yield from make_settings(
+            SettingReason.REQUIRED,
+            {"tickTime": 2000, "initLimit": 10, "syncLimit": 5, "admin.enableServer": False},
+        )
+        yield from self.option_setting("tick", "tickTime", self.options.tick // MS, stock=2000)
+        yield from self.option_setting(
+            "snapshot_every", "snapCount", self.options.snapshot_every, stock=100_000
+        )
+        yield from make_settings(
+            SettingReason.TEST, {"syncLimit": 4, "4lw.commands.whitelist": "*", "maxClientCnxns": 0}
+        )
+        # The heap size is that of zkServer.sh.
+        java = {"-Xmx": "1000m", "-Dorg.slf4j.simpleLogger.logFile=": "System.out"}
+        yield from make_settings(SettingReason.REQUIRED, java, JAVA)
+        small = {"-Xmx": "128m", "-XX:+UseSerialGC": "", "-XX:TieredStopAtLevel=": 1}
+        yield from make_settings(SettingReason.TEST, small, JAVA)
 
     async def ready(self, node: NodeAddress) -> bool:
         """Check that the server is a leader or a follower."""
@@ -153,7 +184,7 @@ class ApacheZooKeeperSystem(ExternalSystem):
             for line in (await _send_four_letter_word(node, "srvr")).splitlines()
             if len(part := line.split(": ", 1)) == 2
         )
-        mode = fields.get("Mode", "")
+        mode = fields.get("Mode", "").replace("standalone", "leader")
         return Role(mode, int(fields["Zxid"], 16) >> 32) if mode in self.roles else None
 
     async def dump(self, node: NodeAddress) -> Any:

@@ -14,6 +14,7 @@ from weaklink.harness.cli import summary
 from weaklink.harness.cli.commands.run import serialize_run, write_index
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.driver_kind import DriverKind
+from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.html.anomaly_index import ANOMALIES_DIR, OUTPUT_SUFFIXES
 from weaklink.harness.runner import plan_loader
@@ -52,6 +53,9 @@ def regenerate_report(name: str) -> int:
         run_notes=saved_notes,
         error=error,
         replay=msgspec.convert(saved_results.get("replay"), ReplayResult | None),
+        changed_settings=msgspec.convert(
+            saved_results.get("changed_settings", ()), tuple[DatabaseSettings, ...]
+        ),
         # The saved command is untrusted input, so build a new one.
         command=format_replay_command(run_dir),
     )

@@ -63,6 +63,19 @@ class ClusterOperator:
         """Return the adapter that launches a node: the plan's, unless a fault reconfigured it."""
         return self._reconfigured.get(node, self._system)
 
+    def check_upgrade_commands(self, nodes: Mapping[NodeId, ClusterMember]) -> None:
+        """Raise InfrastructureError if an upgraded node's command cannot be built.
+
+        This finds a missing script, for example.
+        """
+        for node, overrides in self._config.upgrades:
+            system = self._config.reconfigure(node, overrides)
+            assert isinstance(system, ExternalSystem)
+            try:
+                system.launch(*self._get_layout(nodes[node]))
+            except InfrastructureError as error:
+                raise error.with_context("the fault `upgrade` cannot run") from None
+
     def build_reconfigured_system(
         self, member: ClusterMember, overrides: Mapping[str, Any]
     ) -> ExternalSystem:

@@ -63,7 +63,12 @@ from weaklink.harness.drivers.live.hosts.host import distinct_hosts
 from weaklink.harness.drivers.live.hosts.local import LocalHosts
 from weaklink.harness.drivers.live.options import LiveOptions
 from weaklink.harness.drivers.live.port_reservation import describe_port_conflict
-from weaklink.harness.drivers.live.prerequisites import check_client_libraries, check_programs
+from weaklink.harness.drivers.live.prerequisites import (
+    check_client_libraries,
+    check_fault_programs,
+    check_programs,
+    check_upgrades,
+)
 from weaklink.harness.drivers.live.supervisor import AutoRestarter
 from weaklink.harness.history.node_state import NodeId, NodeState
 
@@ -130,12 +135,15 @@ class ExternalCluster(LiveCluster):
         await check_programs(
             self.hosts, services, with_tools=Backup in config.nemesis.required_actions
         )
+        await check_upgrades(self.hosts, config)
+        await check_fault_programs(self.hosts.controller_host, config.fault_programs)
         await self._disks.select_backend(distinct_hosts(self.hosts))
         self.fabric = await select_fabric(
             config, self.hosts, self._options, self.secret, self.failed
         )
         await self.fabric.open()
         await network.open(self.fabric)
+        self._launcher.operator.check_upgrade_commands(self._nodes)
         startup = StartupSequence(system, network, self._supervisor, self._launcher, self._probe)
         await startup.run(self._nodes, self.hosts.controller_host)
         network.share_ports()

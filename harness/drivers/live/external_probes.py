@@ -201,11 +201,17 @@ async def poll_role(
 
 
 async def _failure_reason(check: Awaitable[bool]) -> str:
-    """Await a health check, and return why it failed or timed out, or "" if it passed."""
+    """Await a health check, and return why it failed or timed out, or "" if it passed.
+
+    Raises:
+        InfrastructureError: If the check ran a setup step that can never succeed.
+    """
     try:
         async with asyncio.timeout(PROBE_TIMEOUT_S):
             return "" if await check else "the health check failed"
     except InfrastructureError as error:
+        if error.code == ErrorCode.SETUP_REJECTED:
+            raise
         return str(error)
     except Exception as error:
         return describe_exception(error).message

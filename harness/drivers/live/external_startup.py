@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Collection, Mapping
+from typing import Any
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
@@ -20,6 +21,8 @@ from weaklink.harness.drivers.live.supervisor import NodeSupervisor
 from weaklink.harness.history.node_state import NodeId
 
 SETUP_RETRY_DELAY_S = 0.3
+# More than one, because a task may need the result of another task of its stage.
+MAX_REJECTIONS = 4
 
 
 class StartupSequence:
@@ -48,16 +51,23 @@ class StartupSequence:
         Raises:
             InfrastructureError: If a node, job or task fails or times out.
         """
-        for stage in self._system.startup_stages():
+        system = self._system
+        setup_tasks = system.setup_tasks if isinstance(system, SupportsSetupTasks) else ()
+        for stage in system.startup_stages():
             members = [nodes[name] for name in stage if name in nodes]
-            steps = [
-                self._run_setup_task(self._system, name)
-                if isinstance(self._system, SupportsSetupTasks) and name in self._system.setup_tasks
-                else self._run_job(ClusterMember(name, job_host))
-                for name in stage
-                if name not in nodes
-            ]
-            await asyncio.gather(self._start_nodes(members), *steps)
+            steps = [name for name in stage if name not in nodes]
+            processes = asyncio.gather(
+                self._start_nodes(members),
+                *(
+                    self._run_job(ClusterMember(name, job_host))
+                    for name in steps
+                    if name not in setup_tasks
+                ),
+            )
+            await asyncio.gather(
+                processes,
+                *(self._run_setup_task(name, processes) for name in steps if name in setup_tasks),
+            )
 
     async def _start_nodes(self, members: Collection[ClusterMember]) -> None:
         """Start these nodes concurrently, and wait until all of them are ready."""
@@ -102,18 +112,26 @@ class StartupSequence:
                 fatal_error=fatal_error,
             )
 
-    async def _run_setup_task(self, system: SupportsSetupTasks, name: str) -> None:
-        """Retry the system's setup task called `name` until it succeeds.
+    async def _run_setup_task(self, name: str, processes: asyncio.Future[Any]) -> None:
+        """Retry a setup task until it succeeds, times out or is rejected.
 
-        Raise InfrastructureError if it still fails after the startup timeout.
+        `processes` completes when the nodes and jobs of the task's stage are ready. Until then, a
+        rejection may only mean that they have not created what the task needs.
         """
-        timeout_s = self._system.node_settings.startup_timeout_s
+        system = self._system
+        assert isinstance(system, SupportsSetupTasks)
+        timeout_s = system.node_settings.startup_timeout_s
         deadline = time.monotonic() + timeout_s
+        rejections = 0
         while True:
+            is_stage_ready = processes.done()
             try:
                 await system.run_setup_task(name, self._network.routes[CLIENTS])
                 return
             except InfrastructureError as error:
+                rejections += is_stage_ready and error.code == ErrorCode.SETUP_REJECTED
+                if rejections == MAX_REJECTIONS:
+                    raise error.with_context(f"{name} was rejected") from None
                 if time.monotonic() > deadline:
                     message = f"{name} did not succeed within {timeout_s:g} s"
                     raise error.with_context(message) from None

@@ -1,4 +1,4 @@
-"""Check that the libraries and programs of an external system are installed."""
+"""Check that the libraries and programs of an external system and its faults are installed."""
 
 from __future__ import annotations
 
@@ -8,9 +8,11 @@ from importlib.util import find_spec
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import apt_install_command, pip_install_command
+from weaklink.harness.contracts.driver import DriverConfig
 from weaklink.harness.contracts.external_system import ExternalSystem
+from weaklink.harness.contracts.system import all_node_ids
 from weaklink.harness.drivers.live.hosts import capability_probe
-from weaklink.harness.drivers.live.hosts.host import HostGroup
+from weaklink.harness.drivers.live.hosts.host import Host, HostGroup
 from weaklink.harness.history.node_state import NodeId
 
 
@@ -24,6 +26,33 @@ def check_client_libraries(services: Iterable[ExternalSystem]) -> None:
                 f"{message}: {pip_install_command(library.package)}",
                 code=ErrorCode.DEPENDENCY_MISSING,
                 program=library.module,
+            )
+
+
+async def check_upgrades(hosts: HostGroup, config: DriverConfig) -> None:
+    """Raise InfrastructureError if a program that an upgrade switches to is not installed."""
+    for node, options in config.upgrades:
+        system = config.reconfigure(node, options)
+        assert isinstance(system, ExternalSystem)
+        service = system.service_of(node)
+        try:
+            await check_programs(hosts, dict.fromkeys(all_node_ids(service), service))
+        except InfrastructureError as error:
+            raise error.with_context("the fault `upgrade` cannot run") from None
+
+
+async def check_fault_programs(host: Host, programs: Iterable[str]) -> None:
+    """Raise InfrastructureError if `host` lacks a program that a fault runs.
+
+    A name with a placeholder is not checked.
+    """
+    for program in programs:
+        if "{" not in program and not await host.call(capability_probe.is_installed, program):
+            raise InfrastructureError(
+                f"the fault `exec` needs the program {program}: install it, or correct `command`",
+                code=ErrorCode.DEPENDENCY_MISSING,
+                host=host.name,
+                program=program,
             )
 
 

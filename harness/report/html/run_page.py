@@ -17,6 +17,7 @@ from weaklink.harness.analysis.outages import find_fault_impacts
 from weaklink.harness.base.durations import MS, format_duration
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.nemesis import find_fault_kind
+from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.contracts.workload import SystemInfo
 from weaklink.harness.history.formatting import (
     format_time,
@@ -316,6 +317,7 @@ def write_run_page(
     command: str,
     notes: Sequence[str],
     warning: str = "",
+    changed_settings: Sequence[DatabaseSettings] = (),
 ) -> None:
     """Write report.html into the run directory.
 
@@ -358,6 +360,7 @@ def write_run_page(
         ],
         log_excerpts=[excerpt for outcome in outcomes.values() for excerpt in outcome.log_excerpts],
         checkers=rows,
+        changed_settings=changed_settings,
         evidence=describe_evidence(collect_evidence(plan, history, outcomes)),
         faults=[_build_fault_row(event, outages) for event in faults[:MAX_FAULTS]],
         recovery_times=describe_recovery_times(outcomes),

@@ -201,17 +201,11 @@ class SqlClientFactory:
 
         Raises:
             InfrastructureError: If a statement fails. The next call resumes with that statement.
+            SqlStatementError: If the connection fails.
         """
         while self._setup:
-            try:
-                with closing(await self._open_session(node)) as session:
-                    await session.execute(self._setup[0].replace("%", "%%"))
-            except sql.SqlStatementError as error:
-                raise InfrastructureError(
-                    f"{error}: {self._setup[0]}",
-                    code=ErrorCode.SETUP_REQUEST_FAILED,
-                    output=str(error),
-                ) from error
+            with closing(await self._open_session(node)) as session:
+                await sql.execute_setup(session, self._setup[0])
             self._setup = self._setup[1:]
 
     async def open(self, node: NodeAddress) -> ExternalClient:

@@ -58,10 +58,10 @@ def test_invalid_option_is_reported_at_its_key(
 @pytest.mark.parametrize(
     ("name", "options", "expected"),
     [
-        ("etcd", {"heartbeat": "70ms"}, "--heartbeat-interval 70 --election-timeout 300"),
+        ("etcd", {"heartbeat": "70ms"}, "--heartbeat-interval=70 --election-timeout=300"),
         ("zookeeper-server", {"tick": 0.25}, "tickTime=250\n"),
         ("redis", {"fsync": "always"}, "appendfsync always\n"),
-        ("nats", {"sync_interval": "always"}, "sync_interval: always"),
+        ("nats", {"sync_interval": "always"}, 'sync_interval: "always"'),
         ("rabbitmq", {"tick": 7}, "} -kernel net_ticktime 7 "),
         ("postgres", {"settings": {"synchronous_commit": False}}, "synchronous_commit = 'off'"),
         ("patroni", {"dynamic": {"synchronous_mode": True}}, '"synchronous_mode":true'),
