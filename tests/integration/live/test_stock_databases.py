@@ -95,7 +95,7 @@ DERIVED = {"config_file", "data_directory", "ident_file", "server_encoding"}
 def test_results_list_every_difference_from_a_stock_server(database: str, tmp_path: Path) -> None:
     path = tmp_path / "service.json"
     dump = {"command": [sys.executable, "dump.py", "{db}", str(path)], "oneshot": True}
-    dump["files"] = {"dump.py": DUMP_SETTINGS.replace("{", "{{").replace("}", "}}")}
+    dump["files"] = {"dump.py": DUMP_SETTINGS}
     ping = {"redis": ["PING"]} if database == "redis" else {"sql": "select 1"}
     result = run(
         tmp_path,

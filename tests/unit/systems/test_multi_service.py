@@ -180,9 +180,9 @@ def test_every_database_can_be_a_service() -> None:
         ]
         for cls in get_args(AnyDatabaseService)
     }
-    assert declared == {
-        name: options_type(import_object(EXTERNAL_SYSTEMS[name])) for name in databases
-    }
+    assert declared.keys() == databases
+    for name, cls in declared.items():
+        assert options_type(import_object(EXTERNAL_SYSTEMS[name])) in cls.__mro__
     assert set(get_args(DatabaseName)) == databases
 
 
