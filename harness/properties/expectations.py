@@ -29,7 +29,12 @@ from weaklink.harness.properties.assessment import (
     wrong_result,
 )
 from weaklink.harness.properties.evaluations import Evaluation, QueryAnswer, QueryLookup
-from weaklink.harness.properties.operations import OperationLog, OperationStates, select_field
+from weaklink.harness.properties.operations import (
+    Fields,
+    OperationLog,
+    OperationStates,
+    select_field,
+)
 from weaklink.harness.properties.values import (
     are_equal,
     equality_key,
@@ -309,9 +314,10 @@ def _assess_contains_each(
 def _parse_field(states: OperationStates, field: str, example: Any) -> OperationStates:
     """Return the operations with the text in `field` read as the type of `example`."""
     groups = (states.acknowledged, states.open, states.rejected, states.succeeded)
-    return OperationStates(
-        *([{field: parse_like(op.get(field), example)} for op in group] for group in groups)
-    )
+    parsed: list[list[Fields]] = [
+        [{field: parse_like(op.get(field), example)} for op in group] for group in groups
+    ]
+    return OperationStates(*parsed)
 
 
 def _assess_lookups(prop: QueryProperty, lookups: tuple[QueryLookup, ...]) -> Assessment:
