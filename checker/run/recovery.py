@@ -51,7 +51,7 @@ OUTAGE_ERROR_PREFIXES = (
 # Messages with which Redis and SQL servers reject a request because of their own state.
 _SERVER_STATE_MESSAGE = re.compile(
     r"\b(READONLY|LOADING|OOM|MISCONF|NOAUTH|NOPERM|NOREPLICAS|MASTERDOWN|CLUSTERDOWN)\b"
-    r"|read.?only|permission denied|too many (connections|clients)"
+    r"|read.?only|permission denied"
 )
 # The client skipped the request, for example because it did not hold the lock.
 NOT_SENT_ERROR = "not-asked"
