@@ -136,7 +136,10 @@ class EtcdOpGenerator:
             self._last_seen |= {kv.key: kv for kv in (output.range and output.range.kvs) or ()}
 
     def watch_remaining(self, ctx: gen.Context) -> Op:
-        """Return an operation that watches all keys, from where the last such watch stopped."""
+        """Return a watch operation on all keys, for the revisions not yet watched.
+
+        The watch starts at the first revision that earlier watches on all keys did not reach.
+        """
         request = etcd_report.WatchRequest(
             "", self._first_unwatched, True, self._progress_notify, with_prev_kv=True
         )

@@ -330,7 +330,11 @@ class ZnodeTreeEstimate:
 
     @property
     def extra_paths(self) -> list[str]:
-        """The sequential znodes and children of leaves that existed when last observed."""
+        """The paths of the znodes believed to exist outside the workload's fixed tree.
+
+        The fixed tree has the root, the top-level znodes, and their predefined children. The extra
+        paths are sequential znodes, and znodes below those children.
+        """
         fixed = {"/", *self.parents, *self.leaves}
         return [path for path in self.versions if path not in fixed]
 

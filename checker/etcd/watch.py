@@ -49,11 +49,14 @@ class EtcdWatchChecker:
     def __init__(
         self, report: EtcdReport, known_revisions: Container[int], tick: Callable[[], None]
     ) -> None:
-        """Prepare to check the watches in `report`.
+        """Prepare to check the etcd watches in `report`.
 
-        `known_revisions` are those that answered transactions created; events of other revisions
-        are collected as evidence of what unanswered requests did. `tick` is called once per
-        response, and raises if the check has exceeded its budget.
+        Args:
+            report: The recorded requests and watches of an etcd test.
+            known_revisions: The revisions created by transactions that got a response. Watch events
+                of other revisions are collected, because they show what unanswered requests did.
+            tick: A callback that runs once per watch response. It raises an exception if the check
+                has exceeded its budget.
         """
         self._report, self._known_revisions, self._tick = report, known_revisions, tick
         self.observations: dict[int, dict[WatchObservation, tuple[int, int]]] = defaultdict(dict)
@@ -84,10 +87,11 @@ class EtcdWatchChecker:
         )
 
     def _check_watch(self, watch_id: int) -> EtcdDiscrepancy | None:
-        """Check the order, uniqueness and key range of one watch's events.
+        """Check that one watch's events are in order, unique, and within the watched keys.
 
-        Returns the first discrepancy, or None. A watch that passes adds its events to
-        `self.observations`, as evidence of what unanswered requests changed.
+        Returns the first discrepancy, or None. If there is none, events that no answered request
+        explains are saved in `self.observations`. Those events show what the unanswered requests
+        changed.
         """
         request, responses = self._report.read_watch(watch_id)
         last = progress = 0  # Revisions of the last event and the last notification.

@@ -66,6 +66,7 @@ class LostWritesChecker:
     name = "lost-writes"
 
     def __init__(self, *, allow_duplicates: bool = False) -> None:
+        """Create the checker. With `allow_duplicates`, a read may return an element twice."""
         self._allow_duplicates = allow_duplicates
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
@@ -205,7 +206,11 @@ def _explain_duplicate(headline: str, element: _AnomalousElement) -> Violation:
 
 
 def _format_elements(elements: Sequence[_AnomalousElement]) -> str:
-    """Format the first few elements, with the time of the earliest acknowledgment."""
+    """Format set elements for a violation message, as a short comma-separated list.
+
+    The elements are sorted by the time at which their `add` was acknowledged. The text ends with
+    the earliest such time, if there is one.
+    """
     ordered = sorted(elements, key=lambda element: element.acked_at)
     acked_at, has_many_sets = ordered[0].acked_at, len({element.key for element in ordered}) > 1
     text = formatting.join_truncated(

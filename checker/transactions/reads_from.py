@@ -121,7 +121,11 @@ class ReadsFrom(Struct, frozen=True, dict=True):
 
     @cached_property
     def first_read(self) -> Column:
-        """The offset of each transaction's first row in `reads`, followed by the number of rows."""
+        """An array that locates each transaction's reads in the table `self.reads`.
+
+        The reads of transaction `t` are the rows from `first_read[t]` up to, but not including,
+        `first_read[t + 1]`.
+        """
         return np.searchsorted(self.reads[0], np.arange(len(self.committed) + 1))
 
     @cached_property
@@ -237,10 +241,15 @@ class _ReadsFromBuilder:
         )  # fmt: skip
 
     def _reads_from_rows(self, reads: Column, values: Column) -> tuple[Column, Column, Column]:
-        """Find the transaction that wrote each value in `values`, which `reads` returned.
+        """Match reads with the transactions that wrote the values that they returned.
 
-        Returns the columns `(reader, key, writer)` for the reads of an initial value or of another
-        transaction's write. Also records anomalous reads, and marks the writers as committed.
+        `reads` holds the index of each read, and `values` the ID of the value that it returned.
+        Anomalous reads are recorded. A transaction whose write was read by another is marked as
+        committed.
+
+        Returns:
+            Three parallel arrays: the reading transaction, the key, and the writing transaction.
+                They cover only reads of an initial value or of another transaction's write.
         """
         txn = self.txns.txn
         writes = self.find_writes(reads, values, report=values != 0)
@@ -264,14 +273,16 @@ class _ReadsFromBuilder:
     def find_writes(
         self, reads: Column, values: Column, index: Any = -1, report: Any = True
     ) -> Column:
-        """Return the index of the write behind each value read, or -1 if it failed or is missing.
+        """Return, for each read, the index of the write that produced the value read.
+
+        The index is -1 if no transaction wrote the value, or if only an aborted transaction did.
 
         Args:
             reads: The micro-operation index of each read.
-            values: The ID of the value or list element that each one returned.
-            index: Each element's position in its list, or -1; used only to record anomalies.
-            report: A mask of the rows for which a result of -1 is recorded as an aborted read (G1a)
-                or a phantom.
+            values: The ID of the value or list element that each read returned.
+            index: Each element's position in its list, or -1. It is used only to record anomalies.
+            report: A mask of the rows for which a missing write is recorded as an anomaly: either
+                an aborted read (G1a), or a read of a value that was never written.
 
         Raises:
             MalformedHistoryError: If a value has several possible writers.
@@ -327,10 +338,11 @@ class _ReadsFromBuilder:
         return values[::-1]
 
     def _external_register_reads(self, reads: Column) -> tuple[Column, Column]:
-        """Select the register reads that did not return their own transaction's latest write.
+        """Drop the register reads that returned their own transaction's latest write.
 
-        Returns those reads and their values. A read that missed such a write is also recorded as an
-        `internal` anomaly.
+        Returns the remaining reads and their values, as parallel arrays. If one of those reads
+        follows its own transaction's write to the same key, the read should have seen that write.
+        It is recorded as an `internal` anomaly.
         """
         own, value = self.prev_write[reads], self.txns.value
         is_other = (own < 0) | (value[own] != value[reads])
@@ -338,11 +350,15 @@ class _ReadsFromBuilder:
         return reads[is_other], value[reads[is_other]]
 
     def _external_list_reads(self, reads: Column) -> tuple[Column, Column]:
-        """Check the list reads for anomalies, and find the version that each one saw.
+        """Check list reads for anomalies, and find the last foreign element of each.
 
-        Returns `(reads, elements)`: for each read, the last element that another transaction
-        appended, or 0 if there is none. Reads that interleave their own and others' appends are
-        dropped.
+        A foreign element is one that another transaction appended. The last one identifies the
+        version of the list that was read.
+
+        Returns:
+            Two parallel arrays: the indices of the reads, and each read's last foreign element, or
+                0 if it has none. A read is left out if its transaction's own appends are mixed in
+                among the foreign elements.
         """
         txns, size = self.txns, self.txns.size.copy()
         for read in reads[(self.prev_write[reads] >= 0) | (self.next_write[reads] >= 0)].tolist():
@@ -366,10 +382,13 @@ class _ReadsFromBuilder:
         return reads, last
 
     def _count_external_elements(self, read: int) -> int:
-        """Return the number of elements in a list read that other transactions appended.
+        """Count the elements of a list read that were appended by other transactions.
 
-        Returns -1 if they are interleaved with the reader's own appends. Also records an anomaly if
-        the reader's own appends are missing, repeated or seen too early.
+        `read` is the index of the read. The list should end with the reading transaction's own
+        appends. An anomaly is recorded if those are missing, repeated, or seen before they were
+        made.
+
+        Returns -1 if the transaction's own elements are mixed in among the others.
         """
         txns, own = self.txns, self._earlier_writes(read)
         seen = txns.elements[txns.value[read] :][: txns.size[read]].tolist()
@@ -392,13 +411,15 @@ class _ReadsFromBuilder:
         return len(others)
 
     def _compare_lists(self, lists: Mapping[int, Sequence[int]]) -> dict[int, bool]:
-        """Record an anomaly for each list read of one key that is not a prefix of the longest.
+        """Check that all lists read from one key are prefixes of the longest such list.
 
-        `lists` maps each read to its elements, shortest list first.
+        An anomaly is recorded for each read that is not a prefix. `lists` maps the index of each
+        read to the elements that it returned, shortest list first.
 
         Returns:
-            The reads whose elements must all be checked (the longest, and the anomalous ones), each
-                mapped to whether it reliably shows the order of the key's appends.
+            A dict whose keys are the reads that need an element-by-element check: the longest read
+                and the anomalous ones. A value is True if that read can be trusted to show the
+                order of the key's appends.
         """
         longest = next(
             (read for read in reversed([*lists]) if _first_duplicate_index(lists[read]) < 0), None
@@ -416,10 +437,14 @@ class _ReadsFromBuilder:
         return dict.fromkeys(divergent, False) | ({} if longest is None else {longest: is_ordered})
 
     def _check_full_lists(self, is_ordered: Mapping[int, bool], size: Column) -> None:
-        """Check every element of some list reads for anomalies, and derive the order of appends.
+        """Check each element of the given list reads, and record any anomalies.
 
-        `is_ordered` maps each read to check to whether it reliably shows that order, which is
-        stored in `self.version_order`. `size` has the number of elements to check, by read.
+        This also derives the order of each key's appends, and stores it in `self.version_order`.
+
+        Args:
+            is_ordered: Its keys are the indices of the reads to check. A value is True if that read
+                can be trusted to show the order of the appends.
+            size: The number of leading elements to check, indexed by read.
         """
         txn = self.txns.txn
         reads, values, index = self.expand_elements(np.array(sorted(is_ordered), np.int64), size)
@@ -441,9 +466,11 @@ class _ReadsFromBuilder:
         self.version_order = self.txns.key[reads[rows]], txn[writes[rows]]
 
     def expand_elements(self, reads: Column, size: Column) -> tuple[Column, Column, Column]:
-        """Flatten list reads into one row per element, as the columns `(read, element, index)`.
+        """Flatten reads that returned lists into a table with one row per list element.
 
-        Only the first `size[read]` elements of each read are included.
+        `reads` holds the indices of the reads. Only the first `size[read]` elements of each list
+        are included. The result is three parallel arrays: the read, the element, and the element's
+        position in its list.
         """
         reads = np.repeat(reads, size[reads])
         index = positions_in_group(reads)
@@ -467,9 +494,15 @@ class VectorizedIntMap:
 
 
 def previous_marked_row(order: Column, group: Column, is_marked: Column) -> Column:
-    """Return, for each row, the last marked row of its group that precedes it in `order`, or -1.
+    """Return, for each row, the index of the previous marked row in the same group.
 
-    The rows of each group must be contiguous in `order`.
+    The result is -1 for a row that has no such predecessor.
+
+    Args:
+        order: The row indices, in the order that defines "previous". The rows of each group must be
+            contiguous in this order.
+        group: The group ID of each row.
+        is_marked: Whether each row is marked.
     """
     last = np.maximum.accumulate(np.where(is_marked[order], np.arange(len(order)), -1))[:-1]
     is_found = (last >= 0) & (group[order[last]] == group[order[1:]])

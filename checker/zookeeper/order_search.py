@@ -155,11 +155,13 @@ def _search_order(
 def _iter_successors(
     chains: SessionChains, fronts: tuple[int, ...], state: StoreSnapshot
 ) -> Iterator[OrderConfig]:
-    """Yield the `(fronts, state)` that result from placing one more request in the order.
+    """Yield each search state that results from adding one request to the order.
 
-    `fronts` has the number of requests already placed or skipped in each session, and `state` is
-    the contents of the store. Requests with a definite outcome are tried first, then the earliest
-    invoked.
+    The search builds a total order of the requests of all sessions, which are listed in `chains`. A
+    search state is `(fronts, state)`. `fronts` counts the requests already placed or skipped in
+    each session, and `state` is the contents of the store.
+
+    Requests with a definite outcome are tried first. Ties go to the request that was invoked first.
     """
     if any(
         _is_value_unreachable(chains, step, fronts, state) for step in chains.next_required(fronts)
@@ -199,20 +201,20 @@ def _is_value_unreachable(
 def _find_first_violation(
     requests: Sequence[ZooKeeperCall], stuck: list[ZooKeeperCall], budget: CheckBudget
 ) -> list[ZooKeeperCall]:
-    """Find the request at whose return the history first has no legal order.
+    """Find the request to blame for a history that has no legal order.
 
-    If a history has a legal order, so does each of its prefixes, because everything that has
-    returned by a given time precedes every update that is invoked later. A binary search therefore
-    finds the shortest prefix without one.
+    The culprit is the request whose return ends the shortest prefix that has no legal order. A
+    binary search finds that prefix. This works because every prefix of a legal history is legal:
+    everything that has returned by a given time precedes every update that is invoked later.
 
     Args:
         requests: All requests of the history.
         stuck: The requests that the search of the whole history could not place.
-        budget: If it runs out, `stuck[0]` is blamed.
+        budget: The limit on the search. If it runs out, the culprit is `stuck[0]`.
 
     Returns:
-        That request, its predecessor in its session, and the requests at which the search got
-            stuck.
+        The culprit, then the previous request of its session if there is one, and then the requests
+            that the search could not place.
     """
     return_times = sorted({req.return_time for req in requests if not req.is_indeterminate})
     stuck_at: dict[int, list[ZooKeeperCall]] = {}

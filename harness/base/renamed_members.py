@@ -41,10 +41,11 @@ RENAMED_NEMESIS_MEMBERS = {
 
 
 def reject_renamed_members(instance: object, renamed: Mapping[str, str]) -> None:
-    """Raise UserError if a user's class defines a method or attribute only under its old name.
+    """Raise UserError if a user's class still uses an old name of a renamed member.
 
-    `renamed` maps old names to new ones. Instance attributes with an old name are allowed, as are
-    their slots and None defaults.
+    `renamed` maps old method and attribute names to new ones. An old name is allowed if `instance`
+    also has the new name. It is also allowed as the name of an instance attribute, of a slot, or of
+    a class attribute that is None.
     """
     members = {
         name: member

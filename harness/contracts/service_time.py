@@ -208,10 +208,13 @@ def _suggest_kinds(unknown: str, kinds: Mapping[str, MessageKind]) -> str:
 
 
 def list_message_kinds(system: System) -> dict[str, MessageKind]:
-    """Return the messages to which a plan can assign a processing time, by their name in plans.
+    """Return the message types to which a test plan can assign a processing time.
 
-    The name is the message type's tag in lowercase, unless that collides with another type's tag. A
-    type that carries several operations also has a `tag/operation` entry for each.
+    The keys are the names that a plan uses. A name is normally the type's serialization tag in
+    lowercase. The tag keeps its case if the lowercase form is already a tag.
+
+    A message type that can carry different operations also gets one `name/operation` entry for each
+    operation.
     """
     carried = system.capabilities.carried_operations
     types = {_message_tag(type_): type_ for type_ in union_members(system.message)}

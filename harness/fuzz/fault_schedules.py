@@ -43,9 +43,10 @@ def get_excluded_faults(plan: Plan) -> Mapping[str, str]:
 
 
 def is_cluster_specific(fault: ComponentSpec) -> bool:
-    """Return whether a fault is safe only with the system options of the plan that declares it.
+    """Return whether a fault must not be reused with another plan's system options.
 
-    This applies to clock faults, disk faults and faults that wipe a node's data.
+    A system may tolerate such a fault only when configured as in the plan that declares the fault.
+    This applies to clock faults, disk faults, and faults that wipe a node's data.
     """
     return fault_kind(fault.name) in CLUSTER_SPECIFIC_KINDS or bool(fault.options.get("wipe"))
 
@@ -152,8 +153,11 @@ class FaultSampler:
     def sample_triggered_kill(self) -> ComponentSpec:
         """Sample a fault that kills a node when an event occurs, such as a disk write.
 
-        It either kills a node after an event at any node, or kills whichever node has a rare event,
-        and restarts it quickly so that the event can recur.
+        There are two variants. In the first, an event at any node triggers the kill of a target
+        node. In the second, the event is rare, and the node at which it occurs is killed. That node
+        restarts quickly, so that the event can recur.
+
+        If kills are not allowed for this system, another random fault is returned.
         """
         rng, (low, high) = self._rng, self._duration_range_ms
         if "kill" not in self._kinds:

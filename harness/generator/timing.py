@@ -144,7 +144,11 @@ class BurstGenerator(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: Context) -> GeneratorStep:
-        """Emit the next rate-limited op, and shorten the wait after it during a burst."""
+        """Emit the next op of the wrapped rate-limited generator.
+
+        A burst is a fixed number of ops that are emitted at a higher rate. During a burst, the wait
+        before the following op is shortened.
+        """
         step = self.paced.op(ctx)
         if step is None:
             return None
@@ -173,10 +177,14 @@ def _speed_up(paced: PacedGenerator, now: Nanos) -> PacedGenerator:
 
 
 def bursts(size: int, paced: Generator) -> Generator:
-    """Speed up the next `size` ops of a `stagger` generator after each role change.
+    """Make a generator emit a burst of ops whenever a node changes its role.
 
-    The rate rises by the factor BURST_SPEEDUP, because anomalies around a role change are often
+    A role change is, for example, a node becoming leader. Anomalies around such a change are often
     visible for only a few milliseconds.
+
+    Args:
+        size: The number of ops in a burst. They are emitted BURST_SPEEDUP times faster than usual.
+        paced: A rate-limited generator, as returned by `stagger`.
     """
     assert isinstance(paced, PacedGenerator)
     return BurstGenerator(paced, size)
@@ -235,7 +243,10 @@ class SleepGenerator(IgnoresEvents, frozen=True):
     end: Nanos = -1
 
     def op(self, ctx: Context) -> GeneratorStep:
-        """Emit no op: stay pending until `duration` after the first poll, and then end."""
+        """Return Pending while the sleep lasts, and None once it is over.
+
+        The sleep starts at the first call of this method, and lasts for `duration` nanoseconds.
+        """
         if self.end < 0:
             return SleepGenerator(self.duration, ctx.time + self.duration).op(ctx)
         return None if ctx.time >= self.end else (Pending(self.end, True), self)
@@ -271,11 +282,19 @@ class WaitForEvent(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: Context) -> GeneratorStep:
-        """Emit no op, but start watching for the awaited node report."""
+        """Return PENDING instead of an op, and start waiting for a matching history event.
+
+        Events are ignored until this method has been called once. After that, `update` tests each
+        role or state change that a node reports against `predicate`.
+        """
         return PENDING, WaitForEvent(self.predicate, self.then, True)
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        """Return the generator `then(event)` if `event` is the awaited report, and else self."""
+        """Check a history event, and return the generator that should run from now on.
+
+        If `event` is a node's role or state report that satisfies `predicate`, the wait is over and
+        the result is `then(event)`. Otherwise the result is this generator, which keeps waiting.
+        """
         matches = self.is_armed and event.f in NODE_REPORT_FS and self.predicate(event)
         return to_generator(self.then(event)) if matches else self
 
@@ -310,9 +329,10 @@ class CycleTimes(CompositeGenerator, frozen=True):
         return result, CycleTimes(inner, self.durations, start)
 
     def _current_turn(self, elapsed: Nanos) -> tuple[int, Nanos]:
-        """Return which child generator's time slot contains `elapsed`, and when that slot ends.
+        """Return the index of the active child generator, and the time when its turn ends.
 
-        Both times count from the start of the first slot.
+        The child generators take turns in a repeating cycle, each for a fixed duration. `elapsed`
+        and the returned end time both count from the start of the first turn.
         """
         cycle = sum(self.durations)
         end = elapsed - elapsed % cycle

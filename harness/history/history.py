@@ -400,6 +400,7 @@ def _pair_nemesis_op(partner: list[int], pending: dict[Any, int], i: int, op: Op
 
 
 def _op_location(source: str, line_numbers: Sequence[int] | None, i: int) -> SourceLocation:
+    """Return the file and line of the op at index `i`, for an error message."""
     return SourceLocation(source, line_numbers[i] if line_numbers is not None else i + 1)
 
 
@@ -516,7 +517,11 @@ def json_decode_error(
 
 
 def _misspelled_field_hint(error: str, fields: Any) -> str:
-    """Return a message suffix that names a likely misspelling of a missing field, or ""."""
+    """Return a hint such as " (found `typ` instead)" for a missing-field error, or "".
+
+    `error` is the JSON decoder's message, and `fields` are the keys of the rejected object. The
+    hint names the unknown key that is most similar to the missing field.
+    """
     _, is_missing, name = error.partition("missing required field ")
     unknown_fields = (
         [field for field in fields if field not in Op.__struct_fields__] if is_missing else []

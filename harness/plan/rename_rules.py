@@ -156,10 +156,12 @@ class PlanRenamer:
     def apply(self, *override: SourceLocation) -> None:
         """Replace all deprecated keys and values in the plan's YAML tree, in place.
 
+        It is normally an error if a plan uses both the old and the new name of a key.
+
         Args:
-            override: The locations of the `--set` flags that were just applied. A value that they
-                set under an old key replaces the value under the new key. Otherwise, using both
-                keys is an error.
+            override: The source locations of the `--set` flags that were just applied. If such a
+                flag uses the old name, there is no error, and the flag's value replaces the plan's
+                value.
         """
         self._override = override
         # Most plans have no old keys, so skip those rules without matching their paths.
@@ -241,7 +243,11 @@ class PlanRenamer:
                 self._warn(name, f"`{rule.old}` is deprecated; use `{rule.new}`")
 
     def _apply_rule(self, rule: RenameRule, component: _RenameTarget) -> None:
-        """Apply one rename rule to a section of the plan, and to its entries in `overrides`."""
+        """Apply one deprecation rule to `component`, a section of the plan's YAML.
+
+        If the rule renames a setting, the setting is also renamed in the plan's top-level
+        `overrides` mapping.
+        """
         if isinstance(rule, RenamedComponent):
             return
         for parent, key, node in list(_select(component.node, rule.path)):
@@ -341,10 +347,11 @@ class PlanRenamer:
 
 
 def _is_shadowed(rule: RenamedKey, component: _RenameTarget) -> bool:
-    """Return whether the user's program has a setting named like the key that `rule` renames.
+    """Return whether a deprecated option name is also a setting of the user's program.
 
-    An entry of `overrides` with the old or new name then refers to that setting, and must not be
-    renamed.
+    `rule` renames an option, and `component` is the plan section that defines the program. Both the
+    old and the new name are checked. If either matches, an entry with that name in the plan's
+    `overrides` belongs to the program, and must not be renamed.
     """
     return not program_setting_names(component.node.to_builtins()).isdisjoint((rule.path, rule.new))
 
@@ -370,10 +377,11 @@ def _component_name(node: PlanNode | None, scope: RenameScope) -> str:
 def _service_components(
     service: PlanNode, prefix: str | None, is_program: bool
 ) -> Iterator[_RenameTarget]:
-    """Yield the parts of one service to which the rename rules for systems apply.
+    """Yield the YAML sections of one service that may contain deprecated options.
 
-    That is the whole service if it runs a program, and otherwise each of its entries, such as the
-    options under `postgres`.
+    If the service runs a user's program (`is_program`), the only section is the whole service.
+    Otherwise each entry of the service is a section, such as the options under `postgres`. `prefix`
+    is the text that precedes this service's option names in the plan's `overrides`.
     """
     if is_program:
         yield _RenameTarget(PROGRAM, service, prefix)

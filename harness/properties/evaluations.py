@@ -109,19 +109,26 @@ def decode_evaluation(prop: QueryProperty, op: Op) -> Evaluation | None:
 
 
 def _encode_answer(answer: QueryAnswer) -> dict[str, Any]:
+    """Convert a query's result or error to a dict that can be stored in the history."""
     if answer.error is not None:
         return {"error": answer.error}
     return {"answer": answer.value} | {flag: True for flag in _FLAGS if getattr(answer, flag)}
 
 
 def _decode_answer(record: Mapping[str, Any]) -> QueryAnswer:
+    """Rebuild a query's result or error from the dict that is stored in the history."""
     flags = {flag: bool(record.get(flag)) for flag in _FLAGS}
     error = str(record["error"]) if "error" in record else None
     return QueryAnswer(record.get("answer"), error=error, **flags)
 
 
 def _upgrade_record(prop: QueryProperty, record: dict[str, Any]) -> dict[str, Any]:
-    """Convert a record of an earlier release, in which lookups are pairs and keys are elements."""
+    """Convert a stored query result from an older history format to the current one.
+
+    Older releases stored the results of `for_each` queries as `(fields, answer)` pairs, which
+    become the `lookups` list. They could also store a collection as a dict, which becomes the list
+    of its keys. Other records are returned unchanged.
+    """
     answer = record.get("answer")
     if prop.for_each and answer:
         return record | {"lookups": [{"fields": f, "answer": value} for f, value in answer]}

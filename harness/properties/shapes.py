@@ -25,7 +25,11 @@ _MAX_SHOWN_CHARS = 60
 
 
 def list_elements(answer: QueryAnswer) -> list[Any] | None:
-    """Return the elements, one-column rows or lines of a result, or None if it is not a list."""
+    """Return a query's result as a list of elements, or None if it is not list-like.
+
+    An SQL row with one column becomes that column's value. A text result is split into its
+    non-blank lines. An empty result gives an empty list.
+    """
     value = answer.value
     if is_empty(value):
         return []
@@ -37,7 +41,10 @@ def list_elements(answer: QueryAnswer) -> list[Any] | None:
 
 
 def are_comparable(found: Sequence[Any], expected: Sequence[Any]) -> bool:
-    """Return whether any found value has the type of an expected one, or if either list is empty.
+    """Return whether a query's `found` values share a type with the `expected` ones.
+
+    A numeric string also counts as a number. None values are ignored. The result is True if either
+    list has no other values.
 
     >>> are_comparable(["7"], [1]), are_comparable(["ord-7"], [1]), are_comparable([{}], [1])
     (True, False, False)
@@ -49,6 +56,10 @@ def are_comparable(found: Sequence[Any], expected: Sequence[Any]) -> bool:
 
 
 def _list_types(value: Any) -> tuple[str, ...]:
+    """Return the names of the types as which `value` can be compared.
+
+    A numeric string counts as both "str" and "number". None has no type.
+    """
     if value is None:
         return ()
     if isinstance(value, str):
@@ -57,7 +68,11 @@ def _list_types(value: Any) -> tuple[str, ...]:
 
 
 def is_empty_wrapper(record: dict[str, Any], sent_values: Sequence[Any]) -> bool:
-    """Return whether the object that a lookup returned may mean "no match" instead of a record.
+    """Return whether a query's JSON result means "nothing found" instead of a record.
+
+    `sent_values` are the values that the query searched for. If `record` contains one of them, it
+    is a real record. Otherwise it counts as empty if one of its fields is an empty list, or if all
+    its fields are falsy.
 
     >>> is_empty_wrapper({"items": []}, [7]), is_empty_wrapper({"id": 7, "tags": []}, [7])
     (True, False)
@@ -78,16 +93,20 @@ def shape_error(
     advice: str = "",
     if_shape_known: Assessment | None = None,
 ) -> Assessment:
-    """Return the assessment of a result that cannot be compared with the expectation.
+    """Return an "undecided" assessment for a query result that has the wrong shape.
+
+    For example, the query returned a list, but the plan expects a number. The assessment's message
+    describes the mismatch, and advises how to fix the plan.
 
     Args:
         query: The query that returned the result.
         answer: The result.
         expected: A description of the expected result, such as "a number".
-        examples: Expected values, for which the result is searched.
+        examples: Expected values. If the result contains similar ones, the advice points to them.
         wants_list: Whether a list is expected.
-        advice: What to change. By default, a path is suggested.
-        if_shape_known: The assessment if another evaluation has the expected shape.
+        advice: What to change. By default, a `value_path` is suggested.
+        if_shape_known: The assessment to use instead if the same query returns the expected shape
+            at another time, which shows that the query itself is correct.
     """
     value = answer.value
     if answer.path_missing:
@@ -105,7 +124,11 @@ def shape_error(
 
 
 def suggest_conversion(query: ServiceRequest, *, wants_list: bool = False) -> str:
-    """Return the advice for a result that is right only if its strings are read as numbers."""
+    """Return advice for a user whose query returned numbers as strings, such as "7".
+
+    The advice suggests a `value_path` expression that converts the result. If `wants_list` is true,
+    the expression converts each element of a list.
+    """
     path = query.value_path or "@"
     fixed = f"map(&to_number(@), {path})" if wants_list else f"to_number({path})"
     return f"write the same type on both sides, or convert the result with `value_path: {fixed}`"
@@ -119,6 +142,11 @@ def show_value(value: Any) -> str:
 def _suggest_fix(
     query: ServiceRequest, answer: QueryAnswer, examples: Sequence[Any], *, wants_list: bool
 ) -> str:
+    """Return advice on how to change a query whose result has the wrong shape.
+
+    If part of `answer` resembles the expected values in `examples`, the advice is a `value_path`
+    that selects that part. `wants_list` says whether a list is expected.
+    """
     if query.kind is RequestKind.SQL and not query.value_path:
         return "select a single column" if wants_list else "select one row and column of that type"
     prefix = "" if answer.path_missing else query.value_path.removesuffix("[*]")
@@ -173,5 +201,6 @@ def _walk_paths(value: Any, path: str, depth: int = 0) -> Iterator[tuple[str, An
 
 
 def _append_key(path: str, name: str) -> str:
+    """Append the key `name` to the JMESPath expression `path`, quoting it if needed."""
     key = name if name.isidentifier() and name.isascii() else json.dumps(name)
     return f"{path}.{key}" if path else key

@@ -81,7 +81,11 @@ def build_checkers(built: CheckablePlan, *, reports_state: bool) -> dict[str, Ch
 
 
 def _list_declared_operations(plan: Plan, names: Sequence[str]) -> dict[str, DeclaredOperation]:
-    """Return what a plan says about the operations of its workload, which have these names."""
+    """Return the plan's facts about each operation type, such as whether it is a read.
+
+    The result is keyed by operation name. If the plan defines its own operations, the result
+    describes those. Otherwise it describes `names`, the operations of a built-in workload.
+    """
     if plan.workload.name != OPERATIONS:
         return {name: DeclaredOperation(is_read=name in READ_OPS) for name in names}
     reads = find_custom_read_ops(plan.workload.options["operations"])
@@ -92,7 +96,10 @@ def _list_declared_operations(plan: Plan, names: Sequence[str]) -> dict[str, Dec
 
 
 def _names_any_check(plan: Plan) -> bool:
-    """Return whether a plan has a property, a checker, a log pattern or an expected violation."""
+    """Return whether a plan explicitly asks for any check that could find a violation.
+
+    That can be a property, a checker, a forbidden log pattern, or an expected `invalid` verdict.
+    """
     logs = log_rules(plan)
     return bool(
         plan.properties

@@ -69,7 +69,11 @@ class OperationHealthCheck:
                 )
 
     def _track_fault(self, op: Op, now: Nanos) -> None:
-        """Note the start or end of a fault, and restart the count of failed operations."""
+        """Update the set of active faults from the nemesis event `op`.
+
+        This also resets the counts of client errors, because the fault may have caused those
+        errors.
+        """
         kind = find_fault_kind(op.f)
         name = kind.name if kind else op.f
         self._had_faults = True

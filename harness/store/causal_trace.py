@@ -156,9 +156,12 @@ def select_invariant_steps(
 def select_operation_steps(
     steps: Sequence[RecordedStep], calls: Sequence[Call], observations: Sequence[Op]
 ) -> dict[int, str]:
-    """Select the steps that led to the results of `calls` and to `observations`.
+    """Select the state machine steps that best explain a violation, for a trace.
 
-    The first call must be the violating operation.
+    Args:
+        steps: All steps of the run.
+        calls: The client operations to explain. The first must be the violating operation.
+        observations: Other history events to explain, such as watch notifications.
 
     Returns:
         A map from step index to the reason for showing it (or ""), most important first.
@@ -301,7 +304,11 @@ def _find_request_steps(
 def _find_key_changes(
     steps: Sequence[RecordedStep], call: Call, node: NodeId
 ) -> Iterator[tuple[int, str]]:
-    """Yield `(step index, "")` for each change of the call's key at `node`, latest first."""
+    """Yield the steps in which `node` changed its state for the key of `call`.
+
+    Each item is `(index in steps, reason)`, latest first. The reason is a note for the trace, and
+    is always empty here.
+    """
     subscript = f"[{call.invoke.key}]"
     for i in reversed(range(len(steps))):
         if steps[i].node == node and any(subscript in name for name in steps[i].changes):
@@ -329,12 +336,15 @@ def _writes_to_disk(step: RecordedStep, node: NodeId) -> bool:
 def _find_value_crossings(
     steps: Sequence[RecordedStep], tokens: set[str], nodes: set[NodeId]
 ) -> Iterator[tuple[int, str]]:
-    """Yield `(step index, reason)` where a node's field crossed a number in a violation.
+    """Yield the steps at which a node's state passed a number named in a violation.
 
-    `tokens` are the words and numbers of the violation's message. A field crosses a number by
-    reaching it or falling below it. Fields that do so more than three times are ignored, and a
-    single-digit number counts only if the message also names the field. Steps of `nodes` come
-    first, and then the others, each latest first.
+    For example, if the violation's message mentions index 42, this finds the step at which a field
+    reached 42 or fell below it. `tokens` are the words and numbers of that message. Each item is
+    `(index in steps, description of the change)`.
+
+    A field that passes a number more than three times is ignored. A single-digit number counts only
+    if the message also names the field. Steps that ran on `nodes` come first. Within each group,
+    the latest step comes first.
     """
     numbers = {int(token) for token in tokens if token.isdecimal() and len(token) < 20}
     crossings: dict[tuple[NodeId, str, int], list[int]] = {}
@@ -357,10 +367,11 @@ def _find_value_crossings(
 def _find_rare_steps(
     steps: Sequence[RecordedStep], nodes: set[NodeId], selected: Iterable[int]
 ) -> Iterator[tuple[int, str]]:
-    """Yield `(step index, "")` for recent steps that ran rarely executed functions.
+    """Yield the state machine steps that ran rarely executed code, for a trace.
 
-    Functions that an already `selected` step ran are ignored. The latest steps come first, with a
-    strong preference for steps of `nodes`.
+    Each item is `(index in steps, "")`, where the empty string is the step's note in the trace. A
+    rare function is ignored if one of the `selected` steps, which the trace already shows, ran it.
+    Recent steps come first, with a strong preference for steps that ran on `nodes`.
     """
     call_counts = _count_function_calls(steps)
     uncovered = {
@@ -388,7 +399,11 @@ def _count_function_calls(steps: Sequence[RecordedStep]) -> Counter[str]:
 
 
 def _is_detail(field: str) -> bool:
-    """Return whether a state field's path is a collection entry or is deeply nested."""
+    """Return whether a field of a node's state is a minor detail, judging by its path.
+
+    Details are entries of collections, such as `log[3]`, and fields with more than two dots in
+    their path.
+    """
     return "[" in field or field.count(".") > 2
 
 
@@ -443,7 +458,10 @@ def _describe_effects(step: RecordedStep, invocations: Mapping[int, Op]) -> list
 
 
 def _describe_log_entries(step: RecordedStep) -> list[str]:
-    """Return a "logs ..." line for each state report that a state machine step emitted."""
+    """Return a line of text for each `ReportState` effect of a state machine step.
+
+    A node emits that effect to log part of its state. Each line has the form "logs KIND DATA".
+    """
     notes = (effect for effect in step.effects if isinstance(effect, ReportState))
     return [f"logs {note.kind} {format_value(note.data)}" for note in notes]
 

@@ -218,10 +218,13 @@ class _FailureTracker:
         self.passed_since: Counter[str] = Counter()  # Passing runs after it.
 
     def add_session(self, session: RunTally) -> SessionStatus:
-        """Update the failure's status, such as new or resolved, from the next test session.
+        """Update this failure's status with the results of one more test session.
 
-        Returns the status, with the number of the session's runs that showed the failure. Sessions
-        must be added oldest first, beginning with one that contains the failure.
+        Sessions must be added oldest first, and the first one must contain the failure.
+
+        Returns:
+            The updated status, such as new or resolved, and the number of runs in `session` that
+                showed the failure.
         """
         retried = session.retried.get(self.signature, [])
         if stats := session.failures.get(self.signature):
@@ -243,9 +246,10 @@ class _FailureTracker:
         return SessionStatus(self.state, 0)
 
     def expected_occurrences(self) -> float:
-        """Estimate how often the failure would have recurred since it was last seen, if unfixed.
+        """Estimate how often this failure would have recurred if its bug still existed.
 
-        The estimate applies its earlier rate to the runs that have passed since.
+        The estimate is the earlier failure rate, multiplied by the number of successful runs since
+        the failure was last seen. A high estimate suggests that the bug is fixed.
         """
         return sum(
             _expected_failures(n, self.passed[config], self.passed_since[config])
@@ -377,10 +381,13 @@ def _explain_state(
 def _format_newly_failing_plans(
     sightings: Sequence[FailureStats], tallies: Sequence[RunTally]
 ) -> str:
-    """Return the comma-separated names of plans that used to pass but now show a failure.
+    """Return the comma-separated names of the plans in which a known failure is new.
 
-    A plan is listed if, at the current failure rate, its earlier runs would have shown the failure.
-    This suggests a second bug with the same signature.
+    A plan is listed only if chance is unlikely to explain its earlier passes, given how often it
+    fails now. This suggests a second bug with the same symptoms.
+
+    `sightings` has the failure's statistics from each test session that showed it. `tallies` has
+    the run counts of all sessions. Both are ordered oldest first.
     """
     *before, stats = sightings
     *earlier, last = tallies

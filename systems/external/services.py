@@ -198,9 +198,10 @@ class ServicesSystem(ExternalSystem):
         return [*with_clients, *programs, *self.services][0]
 
     def _assign_clients(self, name: str) -> None:
-        """Make the service `name` the one that clients connect to.
+        """Make the service `name` the one that the workload's clients connect to.
 
-        Its nodes become this system's `nodes`, and those of all other services its `managers`.
+        `self.nodes` is set to the nodes of that service. `self.managers`, the auxiliary nodes, is
+        set to the nodes of all other services.
         """
         service = self._adapters[name]
         self.name = name if len(self._adapters) > 1 else service.name
@@ -250,7 +251,15 @@ class ServicesSystem(ExternalSystem):
         return request
 
     def _route_request(self, request: ServiceRequest) -> str:
-        """Return the service that receives a request, or "" for a command that names none."""
+        """Return the name of the service that should receive `request`.
+
+        If the request names no service, the service is chosen by protocol, such as HTTP or SQL. A
+        request that runs a command goes to the service of the node that it names. If such a request
+        names neither a service nor a node, the result is "".
+
+        Raises:
+            OptionError: If the named service is unknown or unsuitable, or no single service fits.
+        """
         kind, requested = request.kind, request.service
         known = self._adapters if kind is RequestKind.RUN else self.services
         if requested and requested not in known:
@@ -385,11 +394,14 @@ class ServicesSystem(ExternalSystem):
         *,
         pinned: bool,
     ) -> ExternalClient:
-        """Create a client for the workload's operations.
+        """Create a client that executes the workload's operations.
 
-        Without user-defined operations, this is an ordinary client of the service that `node`
-        belongs to. Otherwise the client sends each operation to its service, and uses the replica
-        with the same index as `node` if that service is a program.
+        For a built-in workload, the result is the ordinary client of the service that `node`
+        belongs to.
+
+        If the plan defines its own operations, the client sends each operation to the service that
+        handles it. If that service is a program with several replicas, the position of `node` in
+        `self.nodes` selects the replica.
         """
         if not self._requests:
             service_addresses = {
@@ -424,10 +436,11 @@ class ServicesSystem(ExternalSystem):
     def resolve_target(
         self, request: ServiceRequest, addresses: NodeAddresses, node_index: int = 0
     ) -> RequestTarget:
-        """Return the destination of a request.
+        """Return the node that should receive `request`, and how to reach that node.
 
-        Unless the request names a node, this is the first node of a database, which accepts writes.
-        For a program, it is the node at `node_index`, modulo the number of nodes.
+        A request may name its node. Otherwise, a request to a database goes to the database's first
+        node, which accepts writes. A request to a user's program goes to replica number
+        `node_index`, modulo the number of replicas.
         """
         if not request.service:
             return RequestTarget(next(iter(addresses.values())))

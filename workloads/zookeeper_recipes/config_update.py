@@ -224,10 +224,14 @@ class ConfigUpdateClient(RecipeClient):
         return any(is_session_end(event) or event.f == WATCH for event in self.mailbox)
 
     def is_consistent_read(self, ready_result: Op, results: Sequence[Op]) -> bool:
-        """Return whether `results` hold a whole configuration that no update interrupted.
+        """Return whether a reader saw a whole configuration, with no update in between.
 
-        All znodes must have been read in the session of `ready_result`, which set a watch, and that
-        watch must not have fired. If watches are disabled, only require that all znodes were read.
+        A configuration is stored in several znodes, and `results` holds one read of each.
+        `ready_result` is the earlier request that set a watch on the `ready` znode, which every
+        update deletes first.
+
+        All reads must have succeeded. If watches are enabled, the reads must also be from the same
+        session as `ready_result`, and the watch must not have fired.
         """
         if len(results) < self.settings.parts or any(result.type != OK for result in results):
             return False
@@ -251,6 +255,7 @@ class ConfigUpdateGenerator:
     """Generates consecutively numbered updates of one configuration."""
 
     def __init__(self, key: int) -> None:
+        """Create a generator of updates to the configuration `key`, numbered from 1."""
         self._key, self._numbers = key, count(1)
 
     def __call__(self, ctx: gen.Context) -> Op:

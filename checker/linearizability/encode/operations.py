@@ -53,7 +53,10 @@ class Operation(Struct, frozen=True, gc=False):
 
 
 def make_optional(op: Operation) -> Operation:
-    """Return a copy of `op` that never returns, so it may be omitted. Its result is kept."""
+    """Return a copy of `op` that a linearization may either include or leave out.
+
+    The copy has the same result, but its return time is FOREVER, as for a pending operation.
+    """
     return Operation(op.f, op.value, op.result, op.call, FOREVER, op.op_id)
 
 
@@ -133,9 +136,11 @@ class OperationTable(Sequence[Operation]):
         )
 
     def prefix(self, end_rank: int) -> OperationTable:
-        """Return the operations called up to event number `end_rank`, as a new table.
+        """Return a new table for the history as it was just after event number `end_rank`.
 
-        Operations that return after that event become pending: their `ret` is FOREVER.
+        Events are the calls and returns of the operations, numbered in time order. Operations that
+        are called later are left out. Operations that return later become pending: their `ret` is
+        FOREVER.
         """
         size = bisect_right(self.columns[0], end_rank)
         call, ret, class_ids, op_id = (as_list(column[:size]) for column in self.columns)
@@ -276,15 +281,17 @@ ClientEvent = tuple[int, int, Any, Any, bool]  # (line, time, key, process, is_c
 
 
 def find_sequential_ties(client_events: Iterable[ClientEvent]) -> set[int]:
-    """Return the positions of events that must keep their file order despite equal timestamps.
+    """Return the positions of events whose file order must break a timestamp tie.
 
-    At equal times, calls are normally ordered before returns, because the true order is unknown.
-    But if a process makes a call at the time at which its previous operation returned, the return
-    came first. For each key and time, one such process is chosen, with all its events, so the
-    operations of other processes still overlap each of its operations. Choosing two would imply
-    that one finished before the other began.
+    When timestamps are equal, calls are normally ordered before returns, because the true order is
+    unknown. But one process runs its operations in sequence. If it makes a call at the same
+    timestamp as its previous return, the return came first.
 
-    `client_events` must be in file order, and must exclude indeterminate completions.
+    For each key and timestamp, only one such process is chosen, and all its events at that
+    timestamp are returned. Its operations then still overlap those of the other processes. Choosing
+    two processes would wrongly imply that one finished before the other began.
+
+    `client_events` must be in file order, and must exclude completions with an unknown outcome.
     """
     client_events = list(client_events)
     last_return: dict[Any, int] = {}

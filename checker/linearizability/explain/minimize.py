@@ -80,10 +80,14 @@ class CounterexampleFinder:
         self._cuts, self._last_op, self._budget = cuts, last_op, budget
 
     def pair_seeds(self) -> Iterator[SeedCandidate]:
-        """Yield starting points for a counterexample: the failing operation plus one other.
+        """Yield pairs of operations from which to start building a counterexample.
 
-        Each comes with the history suffix that contains both. Operations that precede the failing
-        one are tried first, then those that overlap it; within each group, the latest return first.
+        Each pair consists of the operation that revealed the violation and one other operation.
+        Each item is `(suffix, pair)`, where `suffix` is a final part of the history that contains
+        both.
+
+        Operations that returned before the violating one was called are tried first, and then those
+        that overlap it. Within each group, the latest return comes first.
         """
         cuts, last_op = self._cuts, self._last_op
         for offset in (cuts.count_unreturned(last_op.call), 0):
@@ -92,11 +96,13 @@ class CounterexampleFinder:
                     yield cuts.cut_at(min(op.call, last_op.call)), [last_op, op]
 
     def anchor_seeds(self) -> Iterator[SeedCandidate]:
-        """Yield starting points for a counterexample: the failing operation plus an anchor.
+        """Yield small sets of operations from which to start building a counterexample.
 
-        An anchor is an earlier operation that pins down the object's state, such as a read of a
-        whole string. Each comes with the history suffix that starts there. The last starting point
-        is the failing operation alone, with the whole history.
+        Each set has the operation that revealed the violation, and an *anchor*. An anchor is an
+        earlier operation that determines the object's state, such as a read of a whole string. Each
+        item is `(suffix, operations)`, where `suffix` is the history from the anchor onwards.
+
+        The last item has no anchor, and its suffix is the whole history.
         """
         for cut in self._cuts.anchor_cuts(self._last_op):
             yield cut, [cut.anchor, self._last_op] if cut.anchor else [self._last_op]
@@ -104,10 +110,11 @@ class CounterexampleFinder:
     def find_smallest(
         self, seeds: Iterable[SeedCandidate], max_added: int
     ) -> Counterexample | None:
-        """Extend each seed with up to `max_added` operations until it is non-linearizable.
+        """Build counterexamples from several starting points, and return the smallest.
 
-        A seed is a history suffix and a few required operations. Returns the smallest of the first
-        few counterexamples found this way, or None.
+        Each starting point in `seeds` is a suffix of the history and a few operations in it. Up to
+        `max_added` further operations are added, until the set is non-linearizable. The search
+        stops after the first few counterexamples. Returns None if it finds none.
         """
         examples: list[Counterexample] = []
         visited = 0
@@ -133,10 +140,10 @@ class CounterexampleFinder:
         return _smallest(examples)
 
     def search_backwards(self, distance: int) -> Counterexample | None:
-        """Look for a counterexample in ever longer suffixes of the history; None if none is found.
+        """Search ever longer suffixes of the history for a counterexample.
 
-        The first suffix starts `distance` calls before the failing operation, and the distance
-        doubles each time.
+        The first suffix starts `distance` calls before the operation that revealed the violation.
+        The distance doubles after each attempt. Returns None if no counterexample is found.
         """
         ops, seed_ops = self._cuts.ops, [self._last_op]
         last_index = next(i for i, op in enumerate(ops) if op.op_id == self._last_op.op_id)
@@ -169,11 +176,14 @@ class CounterexampleFinder:
         added: list[Operation],
         max_added: int,
     ) -> bool:
-        """Append operations to `added` until they and `seed_ops` are not linearizable.
+        """Add operations to a candidate counterexample until it is not linearizable.
 
-        Each step asks `search` for a linearization, and adds an operation that rules it out.
-        Returns whether a contradiction was reached before `added` grew beyond `max_added`
-        operations.
+        The candidate is `seed_ops + added`. Each step asks `search` for a linearization of the
+        candidate. It then appends to `added` an operation from the history that rules out that
+        linearization.
+
+        Returns True if the candidate became non-linearizable. Returns False if that would take more
+        than `max_added` operations, if no suitable operation exists, or if the budget runs out.
         """
         while (order := search.find_order(seed_ops + added)) is not None:
             refuting = (
@@ -187,9 +197,11 @@ class CounterexampleFinder:
     def _minimize(
         self, search: RelaxedSearch, seed_ops: list[Operation], added: list[Operation]
     ) -> Counterexample:
-        """Shrink the contradictory `seed_ops + added` to a counterexample.
+        """Shrink a non-linearizable set of operations to a small counterexample.
 
-        It keeps as few of `added` as possible, and starts as late in the history as possible.
+        The set is `seed_ops + added`. All of `seed_ops` are kept, and as few of `added` as
+        possible. The counterexample starts as late in the history as possible. `search` tests
+        whether a subset is still non-linearizable.
         """
         cuts, cut = self._cuts, search.cut
         added = minimize_subset(added, lambda subset: search.is_nonlinearizable(seed_ops + subset))
@@ -207,11 +219,13 @@ class CounterexampleFinder:
 def minimize_by_rechecking(
     cuts: HistoryCuts, last_op: Operation, budget: CheckBudget
 ) -> Counterexample:
-    """Shrink a violation to a counterexample by running the regular checker on subsets.
+    """Find a small counterexample by running the linearizability checker on subsets.
 
-    Besides `last_op`, which revealed the violation, the most recently called of `cuts.ops` are
-    kept, twice as many each time, until they contradict each other. That set is then minimized. If
-    this fails, all relevant operations are returned.
+    `cuts.ops` is one key's history up to a violation. `last_op` revealed the violation, and is part
+    of every subset. The subset takes the most recently called operations, and doubles in size until
+    it is non-linearizable. Then unnecessary operations are removed from it.
+
+    If no such subset is found, the counterexample has all relevant operations.
     """
     checker = BoundedChecker(budget, MAX_RECHECK_WORK)
 
@@ -234,10 +248,11 @@ def minimize_by_rechecking(
 
 
 def build_counterexample(cuts: HistoryCuts, kept: Sequence[Operation]) -> Counterexample:
-    """Build a candidate counterexample from `cuts.ops` in which only `kept` must take effect.
+    """Build a candidate counterexample in which only the `kept` ops must take effect.
 
-    It starts just before the first of `kept` if the object's possible states there are known, and
-    otherwise at the start of the history.
+    `cuts` holds one key's history. The candidate starts just before the earliest operation in
+    `kept`, provided that the object's possible states at that point are known. Otherwise the
+    candidate starts at the beginning of the history.
     """
     cut = cuts.cut_at(min(op.call for op in kept))
     if not cut.start_states or cut.start_rank == cuts.ops[0].call:

@@ -97,7 +97,12 @@ class ResponseMinimizer:
         return {*shown_ids, *kept_ids}
 
     def _is_sufficient(self, kept_ids: set[int]) -> bool:
-        """Return whether the responses of `kept_ids` alone prove the history non-linearizable."""
+        """Return whether the responses of some operations suffice to prove the violation.
+
+        `kept_ids` are the IDs of those operations. All other operations are treated as if their
+        outcome were unknown. The result is True if the history is still non-linearizable, and False
+        if it is linearizable or the work limit is reached.
+        """
         self._checker.remaining_work -= len(self._op_by_id)
         if self._checker.is_exhausted:
             return False
@@ -132,9 +137,10 @@ class ResponseMinimizer:
             return False  # A custom model need not handle UNKNOWN if all operations completed.
 
     def _ops_with_responses(self, model: Model, kept_ids: set[int]) -> Iterator[Operation]:
-        """Yield the operations, treating all outside `kept_ids` as indeterminate.
+        """Yield the key's operations as if only those in `kept_ids` had a response.
 
-        Indeterminate observers are dropped, because they constrain nothing.
+        All other operations get an unknown outcome. A read-only operation with an unknown outcome
+        is left out, because it constrains nothing.
         """
         indeterminate = [
             Operation(op.f, op.value, UNKNOWN, op.call, FOREVER, op_id)
@@ -155,10 +161,11 @@ class ResponseMinimizer:
         )
 
     def _failed_call_rank(self, op_id: int) -> int:
-        """Return the position of a failed operation's call among its key's numbered events.
+        """Return the event number at which the failed operation `op_id` was called.
 
-        Most failed operations have no event number, so that of the last earlier return is used, or
-        -1.
+        Event numbers give the order of the calls and returns on one key. Most failed operations
+        were left out of that numbering. For those, the result is the number of the last return
+        before the call, or -1 if there is none.
         """
         if op_id in self._op_by_id:  # An informative failure, which already has a rank.
             return self._op_by_id[op_id].call
@@ -242,12 +249,17 @@ def add_required_responses(
 def _find_non_echo_increment(
     history: History, model: Model, required_ids: Collection[int]
 ) -> set[int]:
-    """Find an increment whose result differs from its amount, to add to a counterexample.
+    """Find an example that shows that increments return the counter's new total.
 
-    It shows that increments return the new total and do not just repeat their argument. It is
-    needed only if every increment in `required_ids` returned its own amount, and not all of them
-    are in transactions. Returns a set of at most one operation ID, which may be that of a
-    transaction.
+    A counterexample is ambiguous if each of its increments returned exactly the amount that it
+    added. The system might then just be echoing the argument. This function searches the history
+    for an increment whose result differs from its amount. `required_ids` are the counterexample's
+    operations.
+
+    Returns:
+        A set with the ID of that increment, or of the transaction that contains it. The set is
+            empty if there is no such increment, if the counterexample is not ambiguous, or if all
+            the counterexample's increments are in transactions.
     """
     increment_ops = set(model.increment_ops).difference(model.ignored_result_ops)
 
@@ -278,9 +290,10 @@ def _find_non_echo_increment(
 def describe_hidden_results(
     history: History, model: Model, ops: Sequence[Operation], anomaly: Anomaly
 ) -> Iterator[str]:
-    """Yield a note for each result that the plot shows only as "ok" because it equals the argument.
+    """Yield notes such as "... returned 3" for results that a violation's plot omits.
 
-    This applies to counter values, versions and fencing tokens.
+    When an operation's result equals its argument, the plot shows only "ok". The reader still needs
+    the result if it is a counter value, a version or a fencing token.
     """
     shown = set(anomaly.counterexample) - set(anomaly.optional_ops)
     ops_by_model = {

@@ -170,13 +170,20 @@ class SweepEvents(NamedTuple):
 
 
 def place_failed_cas(ops: RegisterColumns, end: int, blocks: BlockTable) -> int:
-    """Check that a register could have held another value during each failed compare-and-set.
+    """Check that each failed compare-and-set on a register had a reason to fail.
 
-    Only events up to number `end` count, and `blocks` must come from a successful `check_zones`.
-    Returns PLACED if so, the event number at which it becomes impossible if not, or GAVE_UP.
+    A failure is legal if the register could have held a value other than the expected one at some
+    point during the operation. The cost of the search is unpredictable, so `sweep` runs in Python
+    with a growing budget until compiling it pays off.
 
-    The cost is unpredictable, so `sweep` runs in Python with a growing budget until compiling it
-    pays off.
+    Args:
+        ops: The register's operations.
+        end: The number of the last event to consider.
+        blocks: The writes and their compare-and-set chains, from a successful `check_zones`.
+
+    Returns:
+        PLACED if all failures are legal, or GAVE_UP if the search is too expensive. Otherwise, the
+            number of the event at which the history becomes non-linearizable.
     """
     rank_count, value_count = len(blocks.zone), len(blocks.state)
     budget = rank_count
@@ -268,10 +275,11 @@ def sweep(
 def _make_epoch(
     value: int, head: int, ops: RegisterColumns, blocks: BlockTable, events: SweepEvents
 ) -> ValueEpoch:
-    """Collect the bounds on when the register held the value with ID `value` into a ValueEpoch.
+    """Return bounds on the period in which the register held one value.
 
-    `head` is the written value that starts the compare-and-set chain that leads to `value`. The
-    bounds are looked up in the tables `ops`, `blocks` and `events`.
+    `value` is the value's ID. Each value derives from one write, through zero or more
+    compare-and-sets. `head` is the ID of the value that this write stored. The bounds are looked up
+    in the precomputed tables `ops`, `blocks` and `events`.
     """
     call = ops.call[blocks.writer[value]]  # meaningless, but unused, for the initial value
     return ValueEpoch(
@@ -290,7 +298,11 @@ def _make_epoch(
 
 
 def _make_block(head: int, blocks: BlockTable, events: SweepEvents) -> ValueBlock:
-    """Collect the time bounds of the write of `head` and its following compare-and-sets."""
+    """Return the time bounds of a write and the compare-and-sets that build on it.
+
+    Such a group of operations is called a block. `head` is the ID of the value that the write
+    stored. The bounds are looked up in the precomputed tables `blocks` and `events`.
+    """
     is_optional = (blocks.state[head] == OPTIONAL) & (events.first_cas[head] < 0)
     last_fail_call = events.last_fail_call[head]
     return ValueBlock(
@@ -304,10 +316,14 @@ def _make_block(head: int, blocks: BlockTable, events: SweepEvents) -> ValueBloc
 def _prepare_events(
     ops: RegisterColumns, end: int, blocks: BlockTable, events: SweepEvents
 ) -> list[tuple[int, int]]:
-    """Index a register's events in `events`, and return the event ranges that need a search.
+    """Fill the lookup tables in `events`, and return the history ranges to search.
 
-    Each `(first, last)` range contains a failed compare-and-set that could be illegal. It starts
-    and ends where the current write is certain, or at the start (-1) or `end` of the history.
+    The search looks for an order of a register's writes that explains every failed compare-and-set.
+    Each part is a range `(first, last)` of event numbers that contains a failure that could be
+    illegal.
+
+    A range starts and ends at points where the latest write is known for certain. It may also start
+    at the beginning of the history (-1), or stop at `end`, the last event to consider.
     """
     call, ret, kind, old, new = ops
     _init_events(blocks, events)
@@ -347,10 +363,10 @@ def _prepare_events(
 
 
 def _init_events(blocks: BlockTable, events: SweepEvents) -> None:
-    """Initialize the lookup tables for the search over failed compare-and-sets.
+    """Initialize `events`, the lookup tables for checking failed compare-and-sets.
 
-    `events.max_block_end` is computed from `blocks`, and most other columns are filled with -1
-    (none).
+    Most columns are filled with -1, which means "none". The column `max_block_end` is computed from
+    the time bounds of the register's writes, which are in `blocks`.
     """
     op, max_end = events.op, events.max_block_end
     for value in range(len(events.first_cas)):
@@ -366,9 +382,11 @@ def _init_events(blocks: BlockTable, events: SweepEvents) -> None:
 
 
 def _add_span(spans: list[tuple[int, int]], cut: int, last: int, last_fail_ret: int) -> None:
-    """Add the event range `(cut, last)` to `spans` if it contains a failed compare-and-set.
+    """Append the event range `(cut, last)` to `spans` if the range needs a search.
 
-    It does if `last_fail_ret`, the last return of one, is after `cut`. Adjacent ranges are merged.
+    A range needs a search if a failed compare-and-set returned within it. `last_fail_ret` is the
+    event number of the latest such return so far. If the previous range in `spans` ends at `cut`,
+    the two ranges are merged.
     """
     if last_fail_ret > cut:
         start = spans.pop()[0] if spans[-1][1] == cut else cut
@@ -376,10 +394,11 @@ def _add_span(spans: list[tuple[int, int]], cut: int, last: int, last_fail_ret: 
 
 
 def _add_optional_block(value: int, call: int, blocks: BlockTable) -> None:
-    """Record in `blocks` that an indeterminate write of `value` may take effect after `call`.
+    """Record a write that may or may not have taken effect, and that no operation saw.
 
-    No operation observed that value, so it forms a block (a write and its compare-and-set chain) of
-    its own.
+    The write stores the value with ID `value`, and was called at event number `call`. The table
+    `blocks` groups each write with the compare-and-sets that build on it. This write gets a group
+    of its own, with no deadline by which it must take effect.
     """
     blocks.block[value], blocks.position[value], blocks.prior_call[value] = value, 0, -1
     blocks.start[value] = FOREVER
@@ -415,11 +434,17 @@ def _can_conflict(
 def _must_move(
     frontier: SweepFrontier, consumed: list[ValueBlock], epoch: ValueEpoch, fail_call: int
 ) -> bool:
-    """Return whether an event forces any candidate write order in `frontier` to be extended.
+    """Return whether any candidate order of a register's writes must be extended now.
 
-    The event is either a failed compare-and-set that expected `epoch.value` and was called at event
-    `fail_call` or, if that is -1, a return by which `epoch.value` must have been written.
-    `consumed` stores the writes that each candidate has used.
+    The search calls this when an operation returns, and skips that return if the result is False.
+
+    Args:
+        frontier: The candidate orders.
+        consumed: Shared storage for the writes that each candidate has already used.
+        epoch: Describes the register value that the returning operation concerns.
+        fail_call: For a failed compare-and-set, the event number of its call. The register must
+            have held a different value at some point since then. For any other operation this is
+            -1, and the value must have been written by now.
     """
     for config in frontier:
         if fail_call >= 0:
@@ -438,11 +463,18 @@ def _must_move(
 def _add_start_moves(
     moves: Moves, config: SweepConfig, consumed: list[ValueBlock], epoch: ValueEpoch, now: int
 ) -> None:
-    """Append to `moves` each way for `config` to have written `epoch.value` by event `now`.
+    """Append to `moves` each way for a candidate write order to include a given value.
 
-    `config` is one candidate order of a register's writes, and `consumed` stores the writes that it
-    has used. It can stay as it is, advance along its compare-and-set chain, or switch to another
-    write.
+    There are three kinds of move. STAY adds no write, because the value can have been written
+    earlier. ADVANCE reaches the value through compare-and-sets on the current value. SWITCH_BLOCK
+    overwrites the current value.
+
+    Args:
+        moves: Receives `(resulting value, kind of move)` pairs.
+        config: One candidate order of a register's writes.
+        consumed: Shared storage for the writes that each candidate order has already used.
+        epoch: Describes the value that must have been written.
+        now: The event number by which the value must have been written.
     """
     can_start = epoch.call < now and epoch.prior_call < now
     if epoch.block.head == config.epoch.block.head:
@@ -467,11 +499,14 @@ def _add_chain_moves(
     blocks: BlockTable,
     events: SweepEvents,
 ) -> None:
-    """Append to `moves` each compare-and-set that can replace `current.value` by event `now`.
+    """Append to `moves` each compare-and-set that could replace the register's value.
 
-    This is the known successor if there is one, and otherwise any indeterminate compare-and-set
-    that expects the value. Of those whose new value no longer matters, only one is added, because
-    they are interchangeable.
+    The current value is `current.value`. Only operations called before event number `now` count. If
+    a compare-and-set is known to have replaced the value, it is the only candidate. Otherwise the
+    candidates are the compare-and-sets that expect the value and have an unknown outcome.
+
+    Candidates are interchangeable if no later operation depends on the value that they write, so
+    only one of those is added.
     """
     value, has_plain = (
         current.successor if current.successor >= 0 else events.first_cas[current.value],
@@ -525,10 +560,20 @@ def _update_ready_blocks(
     blocks: BlockTable,
     events: SweepEvents,
 ) -> int:
-    """Update the lists of writes that have been called and can take effect at event `now`.
+    """Update the lists `ready` and `plain` of writes that could take effect by `now`.
 
-    `plain` collects indeterminate writes whose value no longer matters, and `ready` the others.
-    Returns the number of operations called before `now`; pass it as `call_count` next time.
+    Args:
+        ready: The writes that have been called, can still take effect, and are not in `plain`.
+        plain: The writes with an unknown outcome on whose value no later operation depends. These
+            are interchangeable.
+        call_count: How many operations are already processed: 0, or the previous call's result.
+        now: The current event number.
+        ops: The register's operations, sorted by call.
+        blocks: The time bounds of the writes.
+        events: The search's lookup tables.
+
+    Returns:
+        The number of operations that were called before `now`.
     """
     while call_count < len(ops.call) and ops.call[call_count] < now:
         if ops.kind[call_count] == WRITE and blocks.start[ops.new[call_count]] > now:
@@ -553,10 +598,16 @@ def _is_consumed(block: ValueBlock, config: SweepConfig, consumed: list[ValueBlo
 def _apply_move(
     config: SweepConfig, target: ValueEpoch, move: int, consumed: list[ValueBlock], now: int
 ) -> SweepConfig:
-    """Return the candidate write order `config` after it makes `target` the current value.
+    """Apply one search move to a candidate order of writes, and return the new order.
 
-    `move` is STAY, ADVANCE (by a compare-and-set) or SWITCH_BLOCK (to another write). The writes
-    that it has used are appended to `consumed`, except those that are irrelevant after event `now`.
+    Args:
+        config: The candidate order before the move.
+        target: Describes the register's value after the move.
+        move: STAY keeps the current value, ADVANCE applies compare-and-sets, and SWITCH_BLOCK
+            applies another write.
+        consumed: Shared storage for the writes that each candidate has used. The new candidate's
+            writes are appended, except those that no longer matter.
+        now: The current event number.
     """
     used, low = config.plain_used, len(consumed)
     for k in range(config.low, config.high + (move == SWITCH_BLOCK)):

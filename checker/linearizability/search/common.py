@@ -57,17 +57,20 @@ class SearchProgress:
         self._peak_step: tuple[SearchSteps, int] | None = None
 
     def record_reached(self, scan: SearchSteps, k: int) -> None:
-        """Record that a search has linearized the first `k` operations to return.
+        """Record that the history is linearizable until its first `k` operations return.
 
-        `scan` maps that count to a position in the key's history.
+        Operations are counted in order of return. `scan` converts the count to an event number,
+        which is stored in `proved_rank` unless an earlier call got further.
         """
         if k > 0:
             self.proved_rank = max(self.proved_rank, scan.return_rank(k - 1))
 
     def record_explored(self, scan: SearchSteps, k: int, count: int) -> None:
-        """Record that a search tried `count` partial linearizations at the `k`-th return in `scan`.
+        """Record the cost of one search step, in order to find the most expensive step.
 
-        The most expensive return is remembered for `hotspot_ops`.
+        Step `k` handles the `k`-th operation in `scan` to return. `count` is the number of partial
+        linearizations that the search tried in that step. `hotspot_ops` reports the operations that
+        were in progress at the most expensive step.
         """
         if count > self._peak_count:
             self._peak_count = count
@@ -75,9 +78,10 @@ class SearchProgress:
 
     @property
     def hotspot_ops(self) -> list[int]:
-        """The IDs of the operations in progress where the search did the most work.
+        """The IDs of the concurrent operations at the search's most expensive step.
 
-        Indeterminate ones come first. At most MAX_HOTSPOT_OPS are listed.
+        That is the point in the history at which the search tried the most orders. Operations with
+        an unknown outcome come first. At most MAX_HOTSPOT_OPS are listed.
         """
         if self._peak_step is None:
             return []
@@ -158,10 +162,11 @@ class EventScan:
     """
 
     def __init__(self, model: Model, ops: Sequence[Operation], *, prune: bool = True) -> None:
-        """Index one key's operations for a search that advances from one return to the next.
+        """Index one key's operations for a linearizability search.
 
-        Reads with an unknown outcome are dropped. With `prune`, so are updates with an unknown
-        outcome whose effect no operation can observe.
+        The search visits the operations' returns in time order. Reads with an unknown outcome are
+        dropped, because they constrain nothing. If `prune` is true, an update with an unknown
+        outcome is also dropped if no operation can observe its effect.
         """
         op_classes, class_of = classify_ops(ops)
         self.table = StateTable(model, op_classes)
@@ -203,19 +208,23 @@ class EventScan:
         return [self.ops[i].op_id for i in self.open_ops(k)]
 
     def open_ops(self, k: int) -> list[int]:
-        """Return the indices in `self.ops` of the operations in progress at the `k`-th return.
+        """Return the operations that are in progress when the `k`-th operation returns.
 
-        Indeterminate operations come first, then the others in order of return.
+        The result holds indices into `self.ops`. Operations with an unknown outcome come first, and
+        then the others in order of return.
         """
         return [*self.indeterminate[: self._indeterminate_counts[k]], *self._open_by_step[k]]
 
     def _assign_bits(self) -> tuple[list[int], list[list[int]], list[int]]:
-        """Give each operation a bit, so that sets of concurrent operations fit in an integer.
+        """Assign a bit to each operation, so that sets of operations can be bit masks.
+
+        An operation's bit is reused after the operation returns.
 
         Returns:
-            The bit of each operation; for each return, the operations in progress that eventually
-                return, in return order; and for each return, the number of indeterminate operations
-                called so far.
+            Three lists. The first has the bit of each operation. The other two have one entry for
+                each return event. The second lists the operations in progress that eventually
+                return, in return order. The third counts the operations with an unknown outcome
+                that have been called so far.
         """
         ops = self.ops
         bits = [0] * len(ops)
@@ -243,7 +252,10 @@ class EventScan:
         return bits, open_by_step, indeterminate_counts
 
     def view(self, k: int) -> StepView:
-        """Return the operations in progress at the `k`-th return, grouped by effect (cached)."""
+        """Return the operations that are in progress when the `k`-th operation returns.
+
+        The operations are grouped by how they affect the object's state. The result is cached.
+        """
         cached = self._views.get(k)
         if cached is None:
             cached = self._views[k] = self._build_view(k)
@@ -295,19 +307,25 @@ def drop_unobservable(
     has_indeterminate: Any,
     sensitive_classes: Any,
 ) -> None:
-    """Clear `has_indeterminate` for the classes whose indeterminate operations can be dropped.
+    """Find the unknown-outcome operations that a linearizability search can ignore.
 
-    These are observers, and updates whose effect no operation could observe. An indeterminate
-    update can be dropped if only blind operations are legal in the state after it. Proof: in a
-    linearization, it is followed by a blind operation or by nothing. Without it, that operation is
-    still legal and leads to the same state. The converse is trivial. A failed compare-and-set that
-    does not report what it saw is legal in most states, so it keeps such updates: they may explain
-    why the value differed. Dropping one class can make another unobservable, hence the loop.
+    Operations are grouped into *classes* with the same function, argument and result. This function
+    clears `has_indeterminate[c]` if the unknown-outcome operations of class `c` can be ignored.
+    That holds for read-only operations, and for updates whose effect no operation could observe.
 
-    The function runs on a `StateTable` and lists, and also inside a kernel on arrays.
+    An update is unobservable if only *blind* operations are legal in the state after it. A blind
+    operation, such as a write, does not depend on the state. Proof: in a linearization, the update
+    is followed by a blind operation or by nothing. Without the update, that operation is still
+    legal and leads to the same state. The converse is trivial.
+
+    A failed compare-and-set that does not report what it saw is legal in most states. It therefore
+    keeps such updates, which may explain why the value differed. Dropping one class can make
+    another unobservable, hence the loop.
+
+    The function runs on a `StateTable` and lists, and also as compiled code on arrays.
 
     Args:
-        kinds: The kind of each class.
+        kinds: The kind of each class, such as OBSERVER (read-only) or BLIND.
         target_states: The fixed resulting state of each class, or ILLEGAL.
         table: The transitions, indexed by `[state, class]`.
         has_completed: Whether each class has an operation that returns.

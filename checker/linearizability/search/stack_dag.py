@@ -91,7 +91,12 @@ class StackSetDag:
 
 
 def stack_dag_search(scan: EventScan, progress: SearchProgress) -> ResumableSearch:
-    """Find the shortest non-linearizable prefix by tracking all possible stacks in a DAG."""
+    """Check whether a history of pushes and pops on a stack is linearizable.
+
+    The search tracks all possible contents of the stack, which share structure in a DAG. It is a
+    generator that periodically yields its size, so that the caller can suspend it. It returns the
+    event number at which the history first becomes non-linearizable, or None if it never does.
+    """
     dag, frontier = StackSetDag(), {0: EMPTY_STACK}
     work = 0
     for k in range(len(scan.returns)):

@@ -84,6 +84,7 @@ class ProcessSimDriver:
     supported_actions = ALL_ACTIONS
 
     def __init__(self, plan: Plan | None = None) -> None:
+        """Create a driver that runs real programs in the simulator."""
         self._plan = plan
 
     def drive(
@@ -188,7 +189,19 @@ class _ControllerSession:
         run_spec: tuple[Plan | DriverConfig, Path, DriverConfigHook | None],
         triggers: Sequence[str],
     ) -> None:
-        """Install this session's request handlers and triggers in the simulator."""
+        """Prepare the simulator to serve the controller, the process that drives the test.
+
+        The controller runs inside the simulation, and sends requests such as "start this node".
+        This installs a handler for each request.
+
+        Args:
+            simulator: The simulator in which the controller and the nodes run.
+            interpreter: Decides which operations and faults the controller executes.
+            on_status: Receives progress updates.
+            run_spec: The plan or driver configuration, a directory and an optional configuration
+                hook. The controller requests these when it starts.
+            triggers: The node events, such as log lines or file writes, that start faults.
+        """
         self._simulator, self._interpreter, self._on_status = simulator, interpreter, on_status
         self._run_spec = run_spec
         # The node and time of `--debug`. Cleared when the debugger has opened.
@@ -275,7 +288,11 @@ class _ControllerSession:
         )
 
     def _with_real_log_path(self, error: ErrorInfo) -> ErrorInfo:
-        """Make an error from the controller name its log by the path that the user can open."""
+        """Return `error` with its `log_path` converted to a path outside the simulation.
+
+        Simulated processes see their own view of the file system, so the user cannot open the
+        original path. An error without that field is returned unchanged.
+        """
         if "log_path" not in error.fields:
             return error
         return error.with_context(
@@ -301,7 +318,11 @@ class _ControllerSession:
             yield from (f"~/{file} of {directory.name}" for file in leftovers)
 
     def _on_process_exit(self, process: GuestProcess) -> None:
-        """Stop the simulation if the controller exited, or notify it if its child exited."""
+        """Handle the exit of a simulated process.
+
+        If the process is the controller, which drives the test, the simulation stops. If the
+        controller started the process, the controller is notified.
+        """
         if process.name == CONTROLLER_NAME and not process.parent_pid:
             self._simulator.should_stop = True
         elif process.sim_pid in self._started:
@@ -348,7 +369,9 @@ class _ControllerSession:
     def _finish(self, result: bytes, hook_effect: str) -> None:
         """Store the run's pickled result or error, and stop the simulation.
 
-        `hook_effect` is copied to the `effect` attribute of this process's `DriverConfigHook`.
+        The test's controller process calls this when it is done. That process works on a copy of
+        the run's `DriverConfigHook`. `hook_effect` is the copy's `effect` attribute, which is
+        stored in the original hook here.
         """
         self._result = pickle.loads(result)
         if hook := self._run_spec[2]:
@@ -397,11 +420,14 @@ class _ControllerSession:
         )
 
     def _set_process_state(self, host: str, sim_pid: int, state: str) -> str:
-        """Kill, pause or resume a node, for a `state` of "gone", "stopped" or any other value.
+        """Kill, pause or resume a simulated node.
+
+        A `state` of "gone" kills the process `sim_pid`. "stopped" pauses the node `host`. Any other
+        value resumes that node.
 
         Returns:
-            Where the process was when it was killed, such as "after sending". It is "" unless
-                `_arm_kill_point` delayed the kill.
+            Where the process was when it was killed, such as "after sending". This is "" unless the
+                kill had been postponed until a send or a file write (see `_arm_kill_point`).
         """
         if state == "gone":
             self._simulator.kill(self._started[sim_pid])
@@ -461,7 +487,11 @@ class _ControllerSession:
         return None
 
     def _apply_power_loss(self, node: str, torn: bool, tear_fraction: float) -> dict[str, int]:
-        """Discard a node's unsynced data (only part if `torn`), and return counts of the loss."""
+        """Simulate a power loss on a node by discarding its unsynced data.
+
+        If `torn` is true, part of the unsynced data survives, and `tear_fraction` determines how
+        much. Returns counters that describe what was lost.
+        """
         disk = self._simulator.hosts[node].disk
         assert disk is not None
         return disk.apply_power_loss(torn, tear_fraction)
@@ -476,10 +506,12 @@ class _ControllerSession:
     # Triggers
 
     def _watch_node(self, node: str) -> bool:
-        """Start checking a node's log output and file changes for events that trigger faults.
+        """Start watching a node's log and data files for events that trigger faults.
 
         Returns:
-            Whether the node can report these events. It cannot if it runs without the libc shim.
+            Whether the node can be watched. The events come from a preloaded library that
+                intercepts libc calls, so the result is False for a node that runs without that
+                library.
         """
         started = [process for process in self._started.values() if process.host.name == node]
         if not self._simulator.shim_path or any(
@@ -491,11 +523,16 @@ class _ControllerSession:
         return True
 
     def _on_file_changed(self, node: str, path: str, is_new: bool) -> Nanos:
-        """Check whether a node's write to a data file, or its log ("" path), triggers a fault.
+        """Check whether a node's latest file write should trigger a fault.
+
+        Args:
+            node: The node that wrote.
+            path: The data file that changed, or "" if the node wrote to its log.
+            is_new: Whether the data file was just created.
 
         Returns:
-            How long the node must pause so that the fault hits it at this point, or 0 if no trigger
-                fired.
+            How long the node must pause so that the fault hits it at this point. This is 0 if no
+                fault was triggered.
         """
         if node not in self._log_offsets:
             return 0
@@ -513,7 +550,11 @@ class _ControllerSession:
         return TRIGGER_PAUSE * has_triggered
 
     def _on_trigger(self, node: str, trigger: str, description: str) -> None:
-        """Tell the controller process that a fault trigger fired, and briefly pause `node`."""
+        """Tell the test's controller process that an event on `node` triggers a fault.
+
+        The node is paused briefly, so that the fault hits the node at this point. `trigger`
+        identifies the trigger that fired, and `description` describes the event.
+        """
         simulator = self._simulator
         self._paused_until[node] = simulator.now + TRIGGER_PAUSE
         simulator.call_at(

@@ -78,11 +78,16 @@ def _unshare_namespaces() -> bool:
 def _mount_overlays(
     store: str, kept: list[str], needed: list[str], covered: list[str], extra_options: str
 ) -> None:
-    """Redirect writes below the `covered` directories to overlays whose data is in `store`.
+    """Set up the mounts that protect the real file system from simulated programs.
 
-    Directories in `kept`, and those in `needed` that have no overlay, stay writable. All other
-    mounts become read-only, unless `needed` is empty. The two `kept` directories also get their
-    stable paths.
+    Args:
+        store: The directory that holds the data of the overlay file systems.
+        kept: The workspace and the run directory. Both stay writable, and are also mounted at the
+            fixed paths STABLE_ROOT and STABLE_RUN_DIR.
+        needed: Directories that must stay writable, even if no overlay covers them. Unless this
+            list is empty, all other mounts become read-only.
+        covered: The directories whose writes are redirected to an overlay.
+        extra_options: Text to append to the mount options of each overlay.
     """
     real_mounts = _open_all(writable_mounts() if needed else [])
     overlaid = []
@@ -124,10 +129,14 @@ def _mount_overlays(
 
 
 def _create_stable_root(*, is_private: bool) -> None:
-    """Create the mount point STABLE_ROOT, which concurrent simulations share.
+    """Create STABLE_ROOT, the fixed directory at which a run's files are mounted.
 
-    Unless it `is_private` to an overlay, it must belong to this user, because its owner can
-    replace it during the run.
+    Concurrent simulations share this mount point. It must normally belong to the current user,
+    because its owner could replace it during the run. Pass `is_private=True` to skip the ownership
+    check if the directory is inside this simulation's own overlay file system.
+
+    Raises:
+        OSError: If the directory is a link, is not empty, or belongs to another user.
     """
     os.makedirs(STABLE_ROOT, exist_ok=True)
     status = os.lstat(STABLE_ROOT)

@@ -56,6 +56,11 @@ class SeededScheduler:
         depth: int = 0,
         replayed: Mapping[str, int] | None = None,
     ) -> None:
+        """Create a scheduler that draws choices from `seed`, or repeats `replayed` ones.
+
+        `now` returns the simulated time. A nonzero `depth` enables deliberate delays, which search
+        for races that need up to that many ordering constraints.
+        """
         self.choices: dict[str, int] = {}
         self.delays_actors = (
             bool(depth)
@@ -78,17 +83,21 @@ class SeededScheduler:
         self._delay_messages: list[str] = []
 
     def start_rounds(self, origin: Nanos, duration: float = float("inf")) -> None:
-        """Set the time from which scheduling choices are grouped into fixed-length rounds.
+        """Start dividing simulated time into fixed-length rounds, beginning at `origin`.
 
-        Choices before `origin` belong to round 0. Threads and connections are delayed only for
-        `duration` nanoseconds after it, so that the system can recover afterwards.
+        The scheduler names its random choices by round, and searches for races in each round
+        separately. Choices before `origin` belong to round 0.
+
+        The scheduler stops delaying threads and connections `duration` nanoseconds after `origin`,
+        so that the system under test can recover.
         """
         self._origin, self._end = origin, origin + duration
 
     def choose(self, label: str, bound: int) -> int:
-        """Make and record the scheduling decision `label`, a random integer in [0, bound).
+        """Return and record a random integer in [0, bound) for a scheduling decision.
 
-        In a replay, return the recorded choice instead, which may be larger.
+        `label` names the kind of decision. When a run is replayed, the recorded choice is returned
+        instead, even if it is not below `bound`.
         """
         self._update_round()
         self._choice_counts[label] += 1
@@ -102,9 +111,10 @@ class SeededScheduler:
         return choice
 
     def choose_jitter(self, label: str, bound: int) -> int:
-        """Choose a minor timing variation in [0, bound), like `choose`.
+        """Return and record a random integer in [0, bound) for a minor timing variation.
 
-        It is 0 while the scheduler searches interleavings with deliberate delays (`depth` > 0).
+        `label` names the kind of variation. No jitter is added while the scheduler searches for
+        races with deliberate delays (`depth` > 0), so the result is then 0.
         """
         return self.choose(label, 0 if self._depth else bound)
 
@@ -149,7 +159,12 @@ class SeededScheduler:
         return delay
 
     def notes(self) -> list[RunNote]:
-        """Return notes for the report: the delays replayed, or how far races were searched."""
+        """Return notes about thread and message scheduling for the run's report.
+
+        For a replayed run, the notes describe the delays that were inserted. For a run that
+        searched for races, one note gives the probability that the search would expose a given
+        race.
+        """
         if self._replayed is not None or not self._depth:
             return [RunNote(NoteCode.SCHEDULE_DELAY, message) for message in self._delay_messages]
         actors, steps = self._round_maxima
@@ -162,11 +177,15 @@ class SeededScheduler:
         return [RunNote(NoteCode.SCHEDULE_SEARCH, message)]
 
     def _choose_change_point(self, level: int) -> int:
-        """Choose where a deliberate delay begins in the current round of the PCT search.
+        """Choose at random where to insert a delay in the current scheduling round.
+
+        The delays expose races, following the PCT algorithm (probabilistic concurrency testing). A
+        round has one delay for each `level`.
 
         Returns:
-            For `level` 0, the number of the thread or connection to delay. Otherwise the number of
-                the step at which a delay begins. Both count from 1, and 0 means no delay.
+            For `level` 0, the number of the thread or connection that is slowed down from the
+                start. For higher levels, the number of the step at which a delay begins. Both count
+                from 1. A result of 0 means no delay.
         """
         name = f"{self._round} {HOLD_LABEL} {level}"
         if self._replayed is not None:

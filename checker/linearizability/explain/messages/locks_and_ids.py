@@ -57,7 +57,10 @@ def format_headline(context: HeadlineContext) -> str | None:
 def explain_violation(
     history: History, violation: Contradiction, last_op: Operation
 ) -> ViolationExplanation:
-    """Explain an ID that was generated twice."""
+    """Explain a violation in which an ID generator returned the same ID twice.
+
+    `violation.ops` are the two operations that received the ID. `last_op` is unused.
+    """
     first, second = violation.ops
     sentence = phrases.format_after(history, second, first)
     return build_explanation(

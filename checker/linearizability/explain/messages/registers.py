@@ -97,10 +97,13 @@ def format_headline(context: HeadlineContext) -> str | None:
 
 
 def _count_reads_missing_write(context: HeadlineContext, write: Operation, old_value: Any) -> int:
-    """Return the number of reads after `write` if they show that it was lost, and otherwise 0.
+    """Return how many reads show that an acknowledged write was lost, or 0 if none do.
 
-    The write counts as lost if there are several reads, all returned `old_value`, and one was
-    served by the node that acknowledged the write.
+    The write counts as lost if all of the following hold:
+
+    - At least two reads were called after `write` returned.
+    - All those reads returned `old_value`.
+    - At least one was served by the node that acknowledged the write.
     """
     reads = [op for op in context.ops if op.f in READ_OPS and op.is_certain and op.call > write.ret]
     node_was_read = context.serving_node(write) in map(context.serving_node, reads)
@@ -113,11 +116,13 @@ def _count_reads_missing_write(context: HeadlineContext, write: Operation, old_v
 
 
 def blame_older_read(context: HeadlineContext, last_op: Operation) -> ViolationExplanation:
-    """Return the explanation in `context`, rewritten to blame an earlier stale read if one exists.
+    """Rewrite a violation's explanation to blame an earlier stale read, if any.
 
-    Two reads that disagree after both writes completed are each legal alone, so the violation
-    appears only with the second, `last_op`. If `last_op` saw the newer write, the first read is the
-    stale one. In any other case the explanation is unchanged.
+    Suppose that two writes have completed, and two later reads return different values. Each read
+    is legal alone, so the checker notices the violation only at the second read, `last_op`. But if
+    `last_op` saw the newer write, the first read is the stale one.
+
+    In any other case, `context.explanation` is returned unchanged.
     """
     model, ops, explanation = context.model, context.ops, context.explanation
     if not is_register(context) or not last_op.is_certain or last_op.f not in (*READ_OPS, "cas"):
@@ -147,9 +152,10 @@ def _explain_stale_read(
     newer_op: Operation,
     last_op: Operation,
 ) -> ViolationExplanation:
-    """Rewrite `explanation` to blame `read` for missing the value of the earlier `newer_op`.
+    """Return a copy of `explanation` that describes `read` as a stale read.
 
-    `last_op` is the operation that shows that the register still held that newer value.
+    `newer_op` wrote or saw a newer value, and returned before `read` was called. `last_op` shows
+    that the register still held the newer value afterwards.
     """
     still_text = (
         f"{formatting.format_value(_observed_value(last_op))} was still there "
@@ -267,9 +273,10 @@ class _RegisterConflictExplainer:
     def _build_explanation(
         self, code: FindingCode, sentence: str, edges: Sequence[DependencyEdge] = ()
     ) -> ViolationExplanation:
-        """Combine `sentence` with the conflicting operations into an explanation.
+        """Build the explanation of this violation from a message and the edges to plot.
 
-        The endpoints of `edges` are converted from register indices to operation IDs.
+        The explanation lists the conflicting operations. `edges` refer to operations by their index
+        in the register's history. The result refers to them by operation ID instead.
         """
         ops = self._register.ops
         by_id = {op.op_id: op for op in (*(ops[i] for i in self._involved), self._last_op)}
@@ -316,10 +323,11 @@ class _RegisterConflictExplainer:
         return next((i for i, new in enumerate(self._register.new) if new == value_id), None)
 
     def _unwritten_suffix(self, wanted: Any, already_stated: bool) -> str:
-        """Return a message suffix stating that no other operation wrote the value `wanted`.
+        """Return the end of a sentence about `wanted`, a value seen but never written.
 
-        If the message covers that (`already_stated`), the suffix usually only points out a
-        similar value, or is empty.
+        The text normally says that no operation wrote the value. Pass `already_stated=True` if the
+        sentence says so already. The text then usually just points out a similar value, or is
+        empty.
         """
         op_id, call = self._last_op.op_id, phrases.get_call(self._history, self._last_op.op_id)
         if call.is_failed and phrases.writes_value(call, wanted):
@@ -329,7 +337,14 @@ class _RegisterConflictExplainer:
         return f", {phrases.format_unknown_origin(self._history, op_id, wanted, 'written')}"
 
     def explain_cas_conflict(self) -> ViolationExplanation:
-        """Explain conflicting compare-and-sets, or a failed one that contradicts itself."""
+        """Explain a violation that consists of contradictory compare-and-set operations.
+
+        There are three cases:
+
+        - A compare-and-set failed, although it reported finding the value that it expected.
+        - Two succeeded with the same expected value, which was written only once.
+        - Several form a cycle, in which each expects a value that only another one writes.
+        """
         descriptions = [self._describe(i) for i in self._conflict.ops]
         if self._conflict.kind == register.IMPOSSIBLE_CAS_FAILURE:
             code = FindingCode.SELF_CONTRADICTION
@@ -353,7 +368,11 @@ class _RegisterConflictExplainer:
         return self._build_explanation(code, sentence, self._reads_from_edges(self._involved))
 
     def explain_block_cycle(self) -> ViolationExplanation:
-        """Explain two written values that real-time order requires each to precede the other."""
+        """Explain a violation in which each of two values must precede the other.
+
+        The real-time order of one pair of operations puts the first value before the second.
+        Another pair of operations requires the opposite order.
+        """
         first, second = self._conflict.first_edge, self._conflict.second_edge
         edges = self._reads_from_edges(self._involved)
         for (a, b), (c, back) in ((first, second), (second, first)):
@@ -363,11 +382,14 @@ class _RegisterConflictExplainer:
         )
 
     def _forced_edges(self, earlier: int, later: int) -> list[DependencyEdge]:
-        """Return the plot edges that follow from one operation returning before another's call.
+        """Return the plot edges that show the consequences of `earlier` preceding `later`.
 
-        `earlier` and `later` are operation indices. The result normally orders the writes of their
-        two values. If `later` is the read that revealed the violation, only the real-time edge is
-        shown.
+        Both are operation indices, and `earlier` returned before `later` was called. So the value
+        that `earlier` wrote or saw must have been written before the value of `later`. One edge
+        connects those two writes. A real-time edge connects the operations themselves, unless they
+        are those writes.
+
+        If `later` is the read that revealed the violation, only the real-time edge is returned.
         """
         before, after = self._find_value_writer(earlier), self._find_value_writer(later)
         edges = []
@@ -378,11 +400,14 @@ class _RegisterConflictExplainer:
         return edges
 
     def _overwrite_edges(self, a: int, c: int, back: int) -> list[DependencyEdge]:
-        """Return a plot edge stating that operation `back` came before `c`'s value was written.
+        """Return a plot edge showing that a value was in use before a write replaced it.
 
-        `back` and `a` use values of one compare-and-set chain, all of which precedes that write.
-        The list is empty if other edges already show this. All three arguments are operation
-        indices.
+        The arguments are operation indices. Operations `a` and `back` use values from one chain of
+        compare-and-sets. Operation `c` uses the value of a write that must follow that whole chain.
+
+        The edge leads to that write. It starts at `back` if `back` is the read that revealed the
+        violation, and otherwise at the writer of the value that `back` uses. The result is a list
+        with that one edge, or an empty list if the edge is not needed.
         """
         after = self._find_value_writer(c)
         if after is None or back < 0:
@@ -396,13 +421,17 @@ class _RegisterConflictExplainer:
         return [DependencyEdge(chained, after, "rw", label)]
 
     def _is_failing_reader(self, i: int) -> bool:
-        """Return whether operation `i` revealed the violation and is not a plain write."""
+        """Return whether operation `i` is the violating read or compare-and-set."""
         return (
             self._register.ops[i].op_id == self._last_op.op_id and self._register.kind[i] != WRITE
         )
 
     def explain_chain_inversion(self) -> ViolationExplanation:
-        """Explain two operations whose real-time order contradicts a chain of compare-and-sets."""
+        """Explain a violation in which a newer value was seen before an older one.
+
+        A chain of successful compare-and-sets fixes the order of the two values. But an operation
+        on the newer value returned before an operation on the older value was called.
+        """
         later, earlier = self._conflict.first_edge
         edges = [*self._reads_from_edges(self._involved), real_time_edge(later, earlier)]
         if self._register.kind[earlier] == READ:  # Otherwise the chain itself closes the cycle.
@@ -440,7 +469,11 @@ class _RegisterConflictExplainer:
         return self._build_explanation(FindingCode.SPURIOUS_CAS_FAILURE, sentence, edges)
 
     def _reads_from_edges(self, indices: Sequence[int]) -> list[DependencyEdge]:
-        """Return an edge from each given writer to the given operations that observed its value."""
+        """Return plot edges from writers to the operations that saw their values.
+
+        Only the operations at `indices` are considered. Each edge leads from a write to a read or a
+        successful compare-and-set that saw the written value.
+        """
         reg = self._register
         writer_by_value = {reg.new[i]: i for i in indices if reg.new[i] >= 0}
         edges = []
@@ -475,15 +508,22 @@ class _RegisterConflictExplainer:
         return f"{text} → {formatting.format_value(self._register.ops[i].result)}"
 
     def _find_value_writer(self, i: int) -> int | None:
-        """Return the index of the write whose value operation `i` wrote or observed, or None."""
+        """Return the index of the writer of the value that operation `i` wrote or saw.
+
+        If operation `i` writes a value, the result is `i` itself. Otherwise the result is the
+        writer of the value that `i` read or expected. It is None if there is no such writer, or if
+        `i` is -1, which stands for the initial value.
+        """
         if i < 0 or self._register.new[i] >= 0:
             return i if i >= 0 else None
         return self._find_writer(self._register.old[i])
 
     def _describe_real_time_pairs(self, *pairs: tuple[int, ...]) -> str:
-        """Describe a violation in terms of `(a, b)` pairs in which a returned before b's call.
+        """Return a sentence that explains the violation by real-time order.
 
-        If some b is the operation that revealed the violation, only its pair is described.
+        Each pair `(a, b)` holds two operation indices, where `a` returned before `b` was called.
+        Normally the sentence lists all pairs. If the `b` of one pair is the operation that revealed
+        the violation, the sentence describes only that pair.
         """
         for a, b in pairs:
             if a >= 0 and self._register.ops[b].op_id == self._last_op.op_id:

@@ -56,7 +56,11 @@ class ProxyConnection(asyncio.Protocol):
         self.closed = asyncio.Event()
 
     def connection_made(self, transport: Any) -> None:
-        """Make this connection the output of the link that it writes for, if any."""
+        """Store the new socket's `transport`, and start forwarding messages to it.
+
+        The messages come from the `write_link` that was passed to the constructor. If that is None,
+        this socket only receives.
+        """
         transport.set_write_buffer_limits(MAX_BUFFER_BYTES)
         self.transport = transport
         if self._write_link is not None:
@@ -78,7 +82,7 @@ class ProxyConnection(asyncio.Protocol):
             self._read_link.receive_frames(data[:end] if self._buffer else data, count)
 
     def pause_writing(self) -> None:
-        """Make the outgoing link drop messages, because this connection's write buffer is full."""
+        """Start dropping the messages for this socket, because its write buffer is full."""
         if self._write_link is not None and self._write_link.sink is self.transport:
             self._write_link.is_write_paused = True
 
@@ -88,7 +92,7 @@ class ProxyConnection(asyncio.Protocol):
             self._write_link.is_write_paused = False
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Detach this connection from its outgoing link, and set the `closed` event."""
+        """Stop forwarding messages to this closed socket, and set the `closed` event."""
         if self._write_link is not None and self._write_link.sink is self.transport:
             self._write_link.sink = None
             self._write_link.is_write_paused = False
