@@ -37,9 +37,10 @@ class ExecNemesis:
         self._is_running = False
 
     def fault_cycle(self, start_op: Op, duration: Nanos, stop_op: Op) -> Iterable[Any]:
-        """Return the schedule of one run of the command: start, wait for exit or timeout, stop.
+        """Return the nemesis schedule for running the user's command once.
 
-        `duration` is ignored.
+        The schedule emits `start_op`, waits until the command exits or times out, and then emits
+        `stop_op`. `duration` is ignored.
         """
         wait_for_exit = gen.when(
             lambda event: event.value == command_ended_state(start_op.value["package"])
@@ -47,7 +48,10 @@ class ExecNemesis:
         return start_op, gen.time_limit(self._timeout, wait_for_exit), stop_op
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
-        """Return the action that starts the user's command (`run`) or awaits its exit (`ran`)."""
+        """Return the action that starts the user's command, or that waits for it to exit.
+
+        The nemesis operation `run` starts the command, and the operation `ran` waits for it.
+        """
         package = fault_report.get_package_name(op)
         if op.f == "run":
             return (

@@ -129,10 +129,12 @@ class MembershipNemesis:
                 return
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Report the nodes that were removed and the remaining members, or the nodes added.
+        """Return the completion of a nemesis operation that removed or re-added nodes.
 
-        A node that could not be added is left for the next `grow`. Waiting here would block all
-        other faults, including any whose healing would let the addition succeed.
+        The completion lists those nodes. After a removal, it also lists the remaining members.
+
+        A node that could not be added is retried by the next `grow` operation. Waiting here would
+        block all other faults, including any whose healing would let the addition succeed.
         """
         pairs = zip(actions, results, strict=True)
         nodes = tuple(
@@ -190,9 +192,11 @@ class KillAndWipeNemesis:
     ) -> None:
         """Create a nemesis that kills nodes and restarts them with empty disks.
 
-        With `reconfigure`, each node is removed from the cluster before its wipe, in up to
-        `max_attempts` tries, and added back afterwards. `kill_nemesis` replaces the default nemesis
-        that kills and starts the nodes.
+        Args:
+            reconfigure: Whether to remove each node from the cluster before wiping its disk, and to
+                add the node back afterwards.
+            kill_nemesis: The nemesis that kills and starts the nodes, or None for the default.
+            max_attempts: How many times to try to remove a node.
         """
         self._reconfigure = reconfigure
         self._max_attempts = max_attempts
@@ -205,7 +209,11 @@ class KillAndWipeNemesis:
         self._removed: tuple[NodeId, ...] = ()
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
-        """Kill the targets, or wipe and restart the killed nodes one at a time."""
+        """Return the actions for a nemesis operation that starts or heals this fault.
+
+        A `kill` operation kills the targeted nodes. The healing operation wipes the disk of each
+        killed node and restarts the node, one node at a time.
+        """
         planned = self._kill_nemesis.plan_actions(op, view, rng)
         if op.f == "kill":
             return planned
@@ -240,7 +248,11 @@ class KillAndWipeNemesis:
             self._removed = tuple(n for n in self._removed if n != node)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Report the killed nodes, or on healing how many were removed, wiped and added."""
+        """Return the completion of a nemesis operation that killed or restarted nodes.
+
+        After a kill, the completion lists the killed nodes. After a restart, it also counts the
+        nodes that were removed from the cluster, wiped, and added back.
+        """
         pairs = [
             (action, result)
             for action, result in zip(actions, results, strict=True)

@@ -324,7 +324,10 @@ class ToyNode:
         return [Persist(write), Send(source, ToyWriteAck(write.seq))]
 
     def _handle_write_ack(self, backup: NodeId, seq: int) -> list[Effect]:
-        """Record a backup's acknowledgment of write `seq`; reply to the client after the last."""
+        """Record that `backup` has acknowledged the write with the sequence number `seq`.
+
+        The client gets its reply once all live backups have acknowledged the write.
+        """
         write = self.unacked.get(backup, {}).pop(seq, None)
         return self._reply_if_acked(write) if write else []
 
@@ -387,9 +390,10 @@ class _ToyClient:
         self.request_id = 0
 
     def run(self, op: Op, now: Nanos) -> ClientCoroutine:
-        """Try each node in turn until one replies, or only `op.node` if that is set.
+        """Send `op` to each node in turn until one replies, and return the completion.
 
-        A pinned operation's completion names the pinned node, even if the primary sent the reply.
+        If `op.node` is set, only that node is contacted. The completion then names that node, even
+        if the node forwarded the request and the primary replied.
         """
         self.request_id += 1
         key = None if op.key is UNSET else op.key

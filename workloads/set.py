@@ -53,7 +53,11 @@ class ReadUntilConverged(Struct, frozen=True):
         return len(distinct) > len({key for key, _ in distinct})
 
     def update(self, ctx: gen.Context, event: Op) -> gen.Generator:
-        """Record the elements that a node returned."""
+        """Return a copy of this generator that takes the history `event` into account.
+
+        If `event` is a successful read of a set, the copy remembers which elements that node
+        returned.
+        """
         last_reads = self.last_reads
         if event.type == OK and event.f == "elements":
             last_reads = {**last_reads, (event.key, event.node): frozenset(event.value or ())}

@@ -114,10 +114,10 @@ def find_regressions(items: Iterable[T], key: Callable[[T], int]) -> Iterator[tu
 
 
 def index_max_before(calls: Iterable[C], key: Callable[[C], int]) -> Callable[[Call], C | None]:
-    """Build a function that maps a call to its real-time predecessor with the greatest `key`.
+    """Build a lookup function for the earlier call with the greatest `key`.
 
-    The predecessors are those of `calls` that completed before the given call began. The function
-    returns None if there are none.
+    Given a call, the lookup considers those of `calls` that completed before the given call began.
+    It returns the one with the greatest `key`, or None if there are none.
     """
     ordered = sort_by_completion(calls)
     end_times = [call.end_time for call in ordered]
@@ -131,9 +131,10 @@ def index_max_before(calls: Iterable[C], key: Callable[[C], int]) -> Callable[[C
 
 
 def index_first_at_least(calls: Iterable[C], key: Callable[[C], int]) -> Callable[[int], C | None]:
-    """Build a function that maps n to the earliest-completing of `calls` with `key(call) >= n`.
+    """Build a lookup function for the first call whose `key` reaches a minimum.
 
-    The function returns None if there is no such call.
+    Given a number n, the lookup considers those of `calls` with `key(call) >= n`. It returns the
+    one that completed first, or None if there are none.
     """
     ordered = sorted(calls, key=key)
     keys = [key(call) for call in ordered]

@@ -88,12 +88,11 @@ class LinearizabilityChecker:
         jobs: int = 1,
         on_progress: KeyProgressCallback | None = None,
     ) -> None:
-        """Create a checker for `model`, a Model or any object with `initial` and `step` methods.
+        """Create a linearizability checker for `model`.
 
-        By default each key is checked independently (`split`), in this process (`jobs`). Set
-        `imported` for a history from another tool, and `cas_mismatch` if a compare-and-set that
-        failed without a reason implies that the value differed. The class docstring describes all
-        options.
+        `model` is a Model, or any object with `initial` and `step` methods. By default, each key is
+        checked independently and no worker processes are used. The class docstring describes each
+        option.
         """
         self.model = as_model(model)
         self.split = split
@@ -270,7 +269,11 @@ def _violation_time(history: History, op_id: int) -> tuple[int, int]:
 
 
 def _assume_cas_mismatch(model: Model) -> Any:
-    """Copy the model so that it treats a failure without a reason as a failed comparison."""
+    """Return a model that treats an unexplained compare-and-set failure as a mismatch.
+
+    A failure is unexplained if it has no error code. A mismatch means that the stored value
+    differed from the expected one. `model` is not modified.
+    """
     if PRECONDITION_FAILED not in model.informative_errors:
         return model
     copied = copy(model)
@@ -311,11 +314,14 @@ def _is_legal_state_pair(step_result: Any, initial: Any) -> bool:
 def choose_partitioning(
     history: History, model: Model, split: str | None
 ) -> tuple[Any, str | None]:
-    """Return the model and the `split` setting with which to check a history.
+    """Decide whether to check a history key by key, or as a whole.
 
-    A multi-key model treats all keys as one object, unless every operation has a key and belongs to
-    the single-key model. Each operation then touches one key, so the history is linearizable if
-    each key's subhistory is (the locality theorem of Herlihy and Wing 1990).
+    Returns the model to use, and "key" to check each key independently or None to check all keys
+    together. `split` is the requested setting, in the same form.
+
+    A multi-key model normally needs all keys together. If every operation touches only one key, the
+    model's single-key counterpart can be used instead. This is sound by the locality theorem of
+    Herlihy and Wing (1990).
     """
     if not model.multi_key:
         return model, split
@@ -338,7 +344,7 @@ WRITE_OPS = frozenset({"write", "put", "append", "add", "enqueue", "push", "inse
 def ensure_unique_values(encoded: EncodedHistory) -> None:
     """Raise MalformedHistoryError if two operations write the same value to one key.
 
-    It does not matter whether the first took effect, because a workload controls only its requests
+    Writes that may not have taken effect count too, because a workload controls only its requests
     and not their outcomes.
     """
     for key, ops in zip(encoded.keys, encoded.ops_by_key, strict=True):

@@ -174,16 +174,17 @@ class Model:
         return self
 
     def relax(self, op_classes: Sequence[OpClass]) -> tuple[Model, list[OpClass | None]] | None:
-        """Return a relaxed model that is easier to search.
+        """Return a more permissive model that is easier to search, or None.
 
         Every linearization under this model must also be one under the relaxed model.
 
         Args:
-            op_classes: The distinct `(f, value, result)` tuples of a key.
+            op_classes: The distinct `(f, value, result)` tuples among the operations on one key.
 
         Returns:
-            The relaxed model and the translation of each class (None drops its operations), or None
-                if there is no relaxation.
+            The relaxed model, and a list with the replacement for each tuple in `op_classes`. A
+                replacement of None drops those operations. The whole result is None if this model
+                has no relaxation.
         """
         return None
 
@@ -241,9 +242,11 @@ class ModelWrapper(Model):
     def __init__(
         self, model: Any, members: Iterable[str] = ("initial", "step", "kind", "resulting_state")
     ) -> None:
-        """Wrap the object `model`, delegating the Model attributes and methods named in `members`.
+        """Wrap the object `model` so that it can be used as a Model.
 
-        A member is delegated only if `model` customizes it and this wrapper's class does not.
+        `members` names the attributes and methods to take from `model`. A member is skipped if
+        `model` lacks it or only inherits Model's default. It is also skipped if the wrapper's own
+        class overrides it.
         """
         self.model = model
         for name in members:
@@ -254,9 +257,10 @@ class ModelWrapper(Model):
                 setattr(self, name, member)
 
     def overrides(self, method: Callable[..., Any]) -> bool:
-        """Return whether this wrapper has a custom implementation of the Model method `method`.
+        """Return whether the wrapper replaces the default implementation of `method`.
 
-        The answer is False if the wrapped object is a Model that only inherits the default.
+        `method` is a method of Model, such as `Model.kind`. Delegating to a wrapped Model that only
+        inherits the default does not count.
         """
         is_default = isinstance(self.model, Model) and not self.model.overrides(method)
         return not is_default and super().overrides(method)
@@ -278,10 +282,10 @@ def is_bundled(model: Model) -> bool:
 
 
 def step_ignoring_result(model: Model, state: Any, f: str, value: Any) -> Any:
-    """Apply an operation with an UNKNOWN result, and return the next state or None.
+    """Apply an operation to `state` as if the operation's result were unknown.
 
-    Exceptions also give None, because a custom model need not handle UNKNOWN if its histories have
-    no indeterminate operations.
+    Returns the next state, or None if the operation is illegal. An exception from the model also
+    gives None, because custom models are not required to support unknown results.
     """
     try:
         return model.step(state, f, value, UNKNOWN)
@@ -337,11 +341,13 @@ _NAN = float("nan")  # One shared NaN, so that identity makes all NaNs the same 
 
 
 def strict_key(value: Any) -> Hashable:
-    """Return a key that is equal for two frozen values exactly if they are the same value.
+    """Return a dictionary key for `value` under which True, 1 and 1.0 are distinct.
 
-    Python considers True, 1 and 1.0 equal, but a history does not. A value for which == is already
-    strict is its own key. All other keys start with a type, which no such value does, so the two
-    forms never collide.
+    Python considers these equal, but a history does not. `value` must be hashable, as returned by
+    `freeze`.
+
+    A value for which == is already strict, such as a string, is its own key. Every other key is a
+    tuple that starts with a type, so the two forms never collide.
 
     >>> strict_key(1) == strict_key(True), strict_key("a") == strict_key("a")
     (False, True)

@@ -63,6 +63,12 @@ class FaultsAppliedChecker:
         required: bool = True,
         requires_overlap: bool = False,
     ) -> None:
+        """Create a checker that verifies that the configured faults really happened.
+
+        `expected_kinds` are the kinds of fault that the nemesis must have attempted. If `required`
+        is false, the verdict is always valid. If `requires_overlap` is true, an operation must have
+        been in progress during some fault.
+        """
         self._expected_kinds, self._required = tuple(expected_kinds), required
         self._requires_overlap = requires_overlap
 
@@ -103,9 +109,10 @@ def _check_overlap(history: History) -> Finding | None:
 
 
 def _events_by_package(history: History) -> dict[tuple[str, str], list[NemesisEvent]]:
-    """Group the nemesis events by fault kind and by the name of their nemesis package.
+    """Group the nemesis events by `(fault kind, package name)`.
 
-    An event that reported no result has no package name, so it joins the first package of its kind.
+    A nemesis package is one configured fault, and a plan may have several of the same kind. An
+    event without a result has no package name, so it is grouped with the first package of its kind.
     """
     packages: dict[tuple[str, str], list[NemesisEvent]] = {}
     for event in sorted(nemesis_events(history), key=_lacks_report):
@@ -128,10 +135,11 @@ def _is_start(event: NemesisEvent) -> bool:
 
 
 def _count_effects(fault_events: Sequence[NemesisEvent]) -> dict[str, int]:
-    """Count how often a fault was `scheduled` and `installed`, and sum its effect counters.
+    """Return the statistics of one fault, computed from its nemesis events.
 
-    The effect counters come from the driver, such as `dropped` for the messages that a partition
-    dropped.
+    `scheduled` counts the attempts to start the fault, and `installed` counts the attempts that
+    succeeded. The other keys are totals of the counters that the driver reported, such as `dropped`
+    for the messages that a partition dropped.
     """
     reported = [event for event in fault_events if not _lacks_report(event)]
     counts: Counter[str] = Counter()
@@ -172,9 +180,10 @@ def _describe_problems(problems: Sequence[Finding]) -> str:
 def _check_package(
     kind: str, fault_events: Sequence[NemesisEvent], counts: Counter[str]
 ) -> Finding | None:
-    """Return a finding if a fault was never applied or had no effect, and otherwise None.
+    """Return a finding if a fault was never applied or had no effect, or else None.
 
-    `fault_events` are the events of one nemesis package, and `counts` is their `_count_effects`.
+    `fault_events` are the nemesis events of one configured fault, of the given `kind`. `counts`
+    says how often the fault was applied, and totals its effects, such as dropped messages.
     """
     starts = list(filter(_is_start, fault_events))
     if not starts:

@@ -126,11 +126,11 @@ class TransactionChecker:
     def _check_with_initial_values(
         self, txns: TransactionTable, budget: CheckBudget
     ) -> CheckResult:
-        """Check the isolation levels of register transactions whose keys have initial values.
+        """Check the isolation levels of transactions on registers with initial values.
 
-        If a transaction writes the initial value again, a read of that value is ambiguous. The
-        history is invalid if it is invalid without those reads, or under every interpretation of
-        them.
+        If a transaction writes a key's initial value again, a read of that value could have seen
+        either the initial state or the write. The history is first checked without such ambiguous
+        reads. If it passes, it is valid as long as some interpretation of those reads is valid.
         """
         likely, ambiguous = apply_initial_values(txns, self._initial)
         certain = self._check_transactions(likely.without_reads(list(ambiguous)), budget)
@@ -229,14 +229,21 @@ def _parse_allowed_anomaly(name: str) -> str:
 def _drop_inconsistent_reads(
     txns: TransactionTable, anomalies: Sequence[ReadAnomaly]
 ) -> TransactionTable:
-    """Exclude from checking the reads that `anomalies` shows to match no single version."""
+    """Return `txns` without the reads that match no single version of their key.
+
+    `anomalies` identifies these reads. An example is a list read with duplicate elements. Keeping
+    such reads would add redundant dependency cycles.
+    """
     return txns.without_reads(
         [anomaly.read for anomaly in anomalies if anomaly.name in INCONSISTENT_READ_ANOMALIES]
     )
 
 
 def _reads_from_without_anomalies(txns: TransactionTable) -> ReadsFrom:
-    """Find the writer behind each read, and ignore any reads that are anomalous in themselves."""
+    """Return the relation that links each read to the transaction that it read from.
+
+    Anomalies found along the way, such as reads of aborted writes, are left out of the result.
+    """
     return replace(build_reads_from(txns), anomalies=())
 
 
@@ -285,10 +292,11 @@ def _check_per_key(
 def _minimize_proof(
     reads_from: ReadsFrom, proof: CycleProof, level: IsolationLevel, budget: CheckBudget
 ) -> CycleProof:
-    """Shrink the proof that `level` is violated until every transaction in it is necessary.
+    """Remove unnecessary transactions from a proof that `level` is violated.
 
-    Subsets of the transactions in `reads_from` are rechecked. The result may not be minimal if the
-    budget runs out, or the proof exceeds MAX_TXNS_TO_MINIMIZE.
+    `reads_from` says which transaction wrote the value of each read, and is used to recheck subsets
+    of the transactions. The result may not be minimal if the budget runs out, or if the proof has
+    more than MAX_TXNS_TO_MINIMIZE transactions.
     """
 
     def is_sufficient(subset: list[int]) -> bool:

@@ -182,11 +182,15 @@ def _summarize_errors(
 def _make_anomaly(
     name: str, txns: Sequence[KafkaTxn], text: str, detail: dict[str, Any], *edge_kinds: str
 ) -> KafkaAnomaly:
-    """Build a Kafka anomaly with Jepsen's `name`, and blame it on the last of `txns`.
+    """Build a Kafka anomaly that involves the transactions `txns`.
 
-    `text` describes what happened, and `detail` has the fields that Jepsen reports. `edge_kinds`
-    labels the edge from each transaction to the next, wrapping around to the first. The default is
-    one edge in process order.
+    Args:
+        name: Jepsen's name for the type of anomaly.
+        txns: The transactions involved. The last one is reported as the culprit.
+        text: A description of what happened.
+        detail: The fields that Jepsen reports for this type of anomaly.
+        *edge_kinds: The kind of dependency from each transaction to the next, wrapping around to
+            the first. The default is a single edge in process order.
     """
     *others, culprit = calls = [txn.call for txn in txns]
     edges = list(map(make_edge, calls, [*calls[1:], calls[0]], edge_kinds or ["process"]))
@@ -440,11 +444,12 @@ def _check_order_within_txns(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
 def _check_consecutive(
     logs: KafkaLogIndex, f: str, key: str, value: Hashable, next_value: Hashable, *txns: KafkaTxn
 ) -> Iterator[KafkaAnomaly]:
-    """Yield an anomaly unless message `next_value` directly follows `value` in log `key`.
+    """Yield an anomaly if a client skipped or reordered messages of the log `key`.
 
-    `f` ("poll" or "send") is how one client handled the two messages in succession. `txns` is the
-    one transaction that has both, or two consecutive ones. A producer may skip offsets between
-    transactions.
+    The client polled or sent (according to `f`) the message `value`, and then `next_value`. These
+    should be adjacent in the log, except that a producer may skip offsets between transactions.
+    `txns` has the transaction that handled both messages, or the two transactions that handled one
+    each.
     """
     i, j = logs.position.get((key, value)), logs.position.get((key, next_value))
     prefix = "int-" if len(txns) == 1 else ""
@@ -472,10 +477,11 @@ def _check_consecutive(
 def _check_order_across_txns(
     logs: KafkaLogIndex, all_txns: Sequence[KafkaTxn], history: History
 ) -> Iterator[KafkaAnomaly]:
-    """Yield polls and sends that skip or move backward between the transactions of a process.
+    """Yield anomalies in message order between successive transactions of a client.
 
-    A poll must resume where the last ok poll ended. A new assignment keeps the position of each key
-    that it includes.
+    For each log, a poll must resume where the client's last successful poll ended. A send must get
+    a later offset than the client's previous send. When a consumer is reassigned, it keeps its
+    position only in the logs of the new assignment.
     """
     last_by_process: dict[Any, dict[tuple[str, str], tuple[Hashable, KafkaTxn]]] = defaultdict(dict)
     for txn in all_txns:
@@ -508,10 +514,11 @@ def _find_unseen_messages(logs: KafkaLogIndex) -> UnseenMessages:
 
 
 def _find_empty_final_polls(all_txns: Sequence[KafkaTxn]) -> dict[str, KafkaTxn]:
-    """Map each log key to its last poll, if that poll returned no records at all.
+    """Return the last poll of each Kafka log, for logs whose last poll was empty.
 
-    Only consumers that were explicitly assigned the key count. Polls by subscribers prove nothing,
-    because the key may have moved to another consumer.
+    The result is keyed by the log's key. Only polls by consumers that used `assign` are considered.
+    An empty poll after `subscribe` proves nothing, because the log may have moved to another
+    consumer.
     """
     assigned: dict[Any, list[str]] = {}
     last: dict[str, KafkaTxn] = {}
@@ -548,10 +555,14 @@ def _find_undelivered(
 
 
 def _find_cycles(logs: KafkaLogIndex) -> Iterator[KafkaAnomaly]:
-    """Yield cycles of write-read and real-time dependencies between transactions (G1c).
+    """Yield an anomaly (G1c) for each dependency cycle among committed transactions.
 
-    To keep the graph small, real time is a chain with one node per completion. A transaction has an
-    edge to its completion, and an edge from the last completion before its invocation.
+    A transaction depends on another if it polled a message that the other sent, or began after the
+    other ended.
+
+    To keep the graph small, real time is represented as a chain with one node per completion. A
+    transaction has an edge to its completion, and an edge from the last completion before its
+    invocation.
     """
     import networkx as nx
 

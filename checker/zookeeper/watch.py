@@ -102,7 +102,11 @@ class DeliveredWatchEvent(Struct, frozen=True, gc=False):
 
     @property
     def targets(self) -> list[WatchTarget]:
-        """The watches that can fire this event, each as `(path, event types that it fires on)`."""
+        """The watches that could have produced this event.
+
+        Each watch is a pair of the znode's path and the event types that trigger the watch. A
+        deletion matches both a data watch and a child watch.
+        """
         return [
             (self.path, event_types)
             for event_types in (DATA_EVENTS, CHILD_EVENTS)
@@ -125,10 +129,10 @@ class ZooKeeperWatchChecker:
     """
 
     def __init__(self, index: ZooKeeperHistoryIndex, tree: ReplayTree) -> None:
-        """Collect each session's watch registrations and delivered events from the history.
+        """Collect each session's watch registrations and watch events from the history.
 
-        `tree` is the model of the znode tree. The log must be replayed on it before `check` is
-        called.
+        `index` is the parsed history. `tree` is a model of the znode tree. The caller must replay
+        ZooKeeper's committed log on `tree` before calling `check`.
         """
         self.index, self.tree = index, tree
         self.events: dict[str, list[DeliveredWatchEvent]] = defaultdict(list)
@@ -158,10 +162,11 @@ class ZooKeeperWatchChecker:
                 self.maybe_registered.add((req.session, req.path))
 
     def check(self, close_zxids: Mapping[str, int]) -> Iterator[Violation]:
-        """Yield violations for watch events that were wrong, late, out of order or never sent.
+        """Yield violations for watch events that were wrong, late, reordered or missing.
 
-        These are rules W1 to W6. Call this after the log has been replayed. `close_zxids` has the
-        zxid at which each session ended.
+        This checks the watch rules W1 to W6. ZooKeeper's committed log must already have been
+        replayed on the model tree. `close_zxids` maps each session ID to the zxid at which the
+        session ended.
         """
         responses = (req for req in self.index.with_zxid if req.kind != SYNC and req.f != "close")
         replies = group_by(responses, lambda req: req.session)
@@ -177,10 +182,10 @@ class _SessionWatchChecker:
     def __init__(
         self, watches: ZooKeeperWatchChecker, name: str, replies: list[ZooKeeperCall]
     ) -> None:
-        """Prepare to check the watches and events of the session with the ID `name`.
+        """Prepare to check the watch events of the session whose ID is `name`.
 
-        `watches` holds those of all sessions. `replies` are this session's answered requests that
-        have a zxid, except syncs and closes.
+        `watches` is the parent checker, which has collected the watches and events of all sessions.
+        `replies` are this session's answered requests that have a zxid, excluding syncs and closes.
         """
         self._parent, self._name, self._events = watches, name, watches.events[name]
         self._log, self._tree = watches.index.log, watches.tree
@@ -264,9 +269,10 @@ class _SessionWatchChecker:
         )
 
     def _check_event_requested(self, event: DeliveredWatchEvent) -> Violation | None:
-        """Return a violation if no pending watch can have fired the event.
+        """Return a violation if the session received `event` without a watch for it.
 
-        A deletion may be reported once for both the data and child watches, or once for each.
+        A watch fires only once, so a watch that has already fired does not count. A deletion may
+        produce either one event for the data and child watches together, or one event for each.
         """
         for target in event.targets:
             since = self._last_fired.get(target, -1)
@@ -290,7 +296,11 @@ class _SessionWatchChecker:
         )
 
     def _explain_late_event(self, event: DeliveredWatchEvent, reply: ZooKeeperCall) -> Violation:
-        """Build the violation for a watch event that arrived after a reply had shown its change."""
+        """Build the violation for a watch event that was delivered too late.
+
+        ZooKeeper must notify a session of a change before the session can see the change. Here
+        `reply` already reflected the change, and arrived before `event`.
+        """
         message = (
             f"{format_request_origin(reply)} was answered from zxid {format_zxid(reply.position)} "
             f"before its session was notified that {event.description}"
@@ -303,17 +313,20 @@ class _SessionWatchChecker:
         return self._make_event_violation(EVENT_LATE, message, event, reply)
 
     def _watches_set_before(self, event: DeliveredWatchEvent) -> list[ZooKeeperCall]:
-        """Return the reads that set a matching watch before the event's zxid."""
+        """Return this session's reads that set a watch which `event` could have fired.
+
+        Only reads with a lower zxid than the event are included.
+        """
         watches = (watch for target in event.targets for watch in self._registered.get(target, ()))
         return [watch for watch in watches if call_zxid(watch) < event.position]
 
     def _find_fired_event(
         self, target: WatchTarget, watch: ZooKeeperCall, position: int
     ) -> DeliveredWatchEvent | None:
-        """Return the event that `watch` fired for the change at zxid `position`, or None.
+        """Return the event that notified the session of a change, or None if none did.
 
-        `watch` is the read that set the watch. If the session has moved to another server, an event
-        for a later change also counts.
+        `position` is the zxid of the change. `watch` is the read that set the watch on `target`. If
+        the session has since moved to another server, an event for a later change also counts.
         """
         path, event_types = target
         for event in self._events:
@@ -327,9 +340,9 @@ class _SessionWatchChecker:
     def _first_reply_since(
         self, position: int, before: DeliveredWatchEvent | None
     ) -> ZooKeeperCall | None:
-        """Return the session's first reply that reflects zxid `position`, or None.
+        """Return the session's first reply whose zxid is at least `position`, or None.
 
-        If `before` is given, only replies that precede that event count.
+        If `before` is given, only replies that arrived before that watch event are considered.
         """
         end = bisect_left(self._reply_lines, before.line) if before else len(self._reply_lines)
         i = bisect_left(self._newest_replies, position, 0, end, key=call_zxid)
@@ -338,11 +351,13 @@ class _SessionWatchChecker:
     def _was_created_and_deleted(
         self, target: WatchTarget, watch: ZooKeeperCall, reply: ZooKeeperCall
     ) -> bool:
-        """Return whether a watch on an absent znode may legitimately have missed its creation.
+        """Return whether a watch was allowed to miss the creation of a znode.
 
-        This happens if the session moved to another server, and the znode was deleted again before
-        that server examined the watch. `watch` is the read that set the watch on `target`, and
-        `reply` is the session's first reply that reflects the creation.
+        ZooKeeper sends no event if the znode was created and deleted again while the session was
+        moving to another server.
+
+        `watch` is the `exists` call that set the watch on `target`. `reply` is the session's first
+        reply at or after the zxid of the creation.
         """
         existed = watch.f != "exists" or watch.result is not None
         if existed or not self._changed_server(
@@ -358,10 +373,11 @@ class _SessionWatchChecker:
         return DELETED in self._tree.changes_for(*target).kinds_between(call_zxid(watch), read_zxid)
 
     def _changed_server(self, start_line: int, end_line: int, node: str | None) -> bool:
-        """Return whether the session reconnected, to any server, between two history lines.
+        """Return whether the session reconnected between two positions in the history.
 
-        That is so if the history records a move, or if the replies in that range and `node` (the
-        server at one end of it, if known) name more than one server.
+        A reconnection is either recorded in the history, or inferred because the replies between
+        `start_line` and `end_line` came from different servers. `node` is one more server that the
+        session used in that range, or None if unknown.
         """
         if any(start_line < line < end_line for line in self._parent.moves[self._name]):
             return True
@@ -377,10 +393,11 @@ class _SessionWatchChecker:
         detail: str,
         culprit: ZooKeeperCall | None = None,
     ) -> Violation:
-        """Build the violation for a watch event that should not have been delivered as it was.
+        """Build the violation of `rule` by a watch event that the session received.
 
-        `detail` completes the message. `culprit` is the request to highlight; it defaults to the
-        session's last reply before the event, or else its first reply.
+        The message describes the event, and ends with `detail`. `culprit` is the request to
+        highlight in the report. The default is the session's last request that was answered before
+        the event, or its first answered request if there is none.
         """
         if culprit is None and self._replies:
             culprit = self._replies[max(bisect_left(self._reply_lines, event.line) - 1, 0)]
@@ -395,7 +412,11 @@ class _SessionWatchChecker:
         event: DeliveredWatchEvent,
         culprit: ZooKeeperCall | None,
     ) -> Violation:
-        """Build a violation about a watch event, linking `culprit` to the write that caused it."""
+        """Build a violation of `rule` by a watch event.
+
+        `culprit` is the request to highlight in the report, if any. The violation also cites the
+        write that triggered the event, if the history contains that write.
+        """
         position, by_zxid = event.position, self._parent.index.write_by_zxid
         related = [by_zxid[position]] if position in by_zxid else []
         edges = [
@@ -416,10 +437,15 @@ class _SessionWatchChecker:
         reply: ZooKeeperCall,
         line: int,
     ) -> Violation:
-        """Build the violation for a watch whose event was lost or arrived after `reply`.
+        """Build the violation for a watch event that was lost or delivered too late.
 
-        `watch` is the read that set it, `position` is the zxid of the change, and `line` is the
-        history index at which the violation became evident.
+        Args:
+            rule: The violated rule.
+            message: The description of the violation.
+            watch: The read that set the watch.
+            position: The zxid of the change that should have fired the watch.
+            reply: A request whose reply reflected the change before the session was notified.
+            line: The history index at which the violation became evident.
         """
         related, edges = [watch], [make_edge(watch, reply, "session", "set a watch before this")]
         if change := self._parent.index.write_by_zxid.get(position):

@@ -123,7 +123,11 @@ class ZooKeeperHistoryIndex:
 
 
 def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
-    """Yield violations of Z7: conflicting entries, a decreasing epoch, or a reused zxid."""
+    """Yield violations of the consistency of ZooKeeper's committed log (rule Z7).
+
+    All nodes must have the same entry at each index. Along the log, the epoch must never decrease,
+    and the zxid must always increase.
+    """
     log = index.log
     if log.conflicts:
         (node_a, a), (node_b, b) = log.conflicts[0]
@@ -146,7 +150,11 @@ def check_log_consistency(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
 
 
 def check_writes_against_log(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
-    """Yield a violation for each write whose reply the log contradicts."""
+    """Yield a violation for each write whose reply contradicts the committed log.
+
+    Examples are an acknowledged write that is missing from the log, and a rejected write that the
+    log shows as applied.
+    """
     log, writes = index.log, [req for req in index.requests if req.kind == WRITE]
     for req in writes:
         if (
@@ -181,7 +189,11 @@ def check_writes_against_log(index: ZooKeeperHistoryIndex) -> Iterator[Violation
 
 
 def matches_entry(req: ZooKeeperCall, entry: CommittedEntry) -> bool:
-    """Return whether a log entry belongs to the request."""
+    """Return whether the ZooKeeper request `req` could have created the log `entry`.
+
+    Session IDs and sequence numbers are compared if both sides have them. Otherwise the operation
+    type and the path are compared.
+    """
     if req.session is not None and req.seq is not None and entry.session is not None and entry.seq:
         return (entry.session, entry.seq) == (req.session, req.seq)
     if entry.type not in ENTRY_TYPES_BY_OP.get(req.f, (req.f,)):
@@ -190,15 +202,19 @@ def matches_entry(req: ZooKeeperCall, entry: CommittedEntry) -> bool:
 
 
 def _entry_at_reported_zxid(req: ZooKeeperCall, log: CommittedLog) -> CommittedEntry | None:
-    """Return the request's log entry if it is at the zxid in the reply, or else None."""
+    """Return the log entry at the zxid that the reply to `req` reported.
+
+    Returns None if there is no such entry, or if the entry belongs to another request.
+    """
     entry = None if req.position is None else log.entry_at(req.position)
     return entry if entry and matches_entry(req, entry) else None
 
 
 def _is_rejected_outside_log(req: ZooKeeperCall, log: CommittedLog) -> bool:
-    """Return whether a write failed with an error such as no-node at a zxid missing from the log.
+    """Return whether a write was rejected at a zxid that the saved log does not cover.
 
-    The reply is then the only evidence that the write was ordered at that zxid.
+    Only errors that depend on the state of the tree count, such as no-node. The reply is then the
+    only evidence that the write was ordered at that zxid.
     """
     return (
         req.position is not None
@@ -228,10 +244,10 @@ def _describe_lost_write(req: ZooKeeperCall, position: int, log: CommittedLog) -
 
 
 def _find_skipped_writes(writes: Sequence[ZooKeeperCall], log: CommittedLog) -> Iterator[Violation]:
-    """Yield a violation for each lost write that a later write of the same session overtook.
+    """Yield a violation for each write that ZooKeeper skipped in a session's order.
 
-    The later write was sent while the lost one was pending, and was applied. This breaks FIFO
-    client order. `writes` belong to one session.
+    `writes` belong to one session. A write was skipped if it is missing from the log, but a later
+    write that was sent while it was pending has been applied. This breaks FIFO client order.
     """
     entries = [(req, log.find_request_entry(req.session, req.seq)) for req in writes]
     applied = [req for req, entry in entries if entry and entry.error is None]
@@ -272,7 +288,11 @@ def _has_same_value(req: ZooKeeperCall, entry: CommittedEntry) -> bool:
 
 
 def _normalize_update(type_: str, value: object) -> object:
-    """Return the operations of an update in a comparable form, with explicit create flags."""
+    """Return a ZooKeeper write as a list of `(name, *arguments)` tuples to compare.
+
+    `type_` and `value` are the write's type and arguments. A `multi` gives one tuple per
+    sub-operation. The flags of a create are always included, even if the write omitted them.
+    """
     sub_ops = list_sub_ops(type_, value)
     return [
         (f, *args[:2], create_flags(args)) if f == "create" else (f, *args) for f, args in sub_ops

@@ -162,10 +162,11 @@ TenureSequence = Sequence[LockTenure]  # The tenures of one lock, by completion 
 
 
 def parse_tenures(history: History, vocab: RecipeVocabulary = LOCK_VOCABULARY) -> list[LockTenure]:
-    """Return each period during which a client held a lock, with its reads and writes.
+    """Return each period during which a client held a lock.
 
-    They are in the order in which their acquires completed. Each key is a separate lock, and locks
-    are not reentrant. `vocab` names the acquire and release operations.
+    Each period includes the holder's reads and writes. The periods are sorted by the time at which
+    the lock was acquired. Each key is a separate lock, and locks are not reentrant. `vocab` names
+    the acquire and release operations.
     """
     acquired: list[LockTenure] = []
     holding: dict[tuple[Any, Any], LockTenure] = {}
@@ -246,7 +247,11 @@ def count_writes(tenures: Sequence[LockTenure]) -> dict[str, int]:
 
 
 def _count_overlaps(tenures: TenureSequence) -> int:
-    """Count the acquires of a lock that returned before an earlier holder began to release it."""
+    """Count how often a client acquired a lock while an earlier holder still used it.
+
+    The comparison is in real time. A holder uses the lock until the holder invokes its release or
+    crashes. `tenures` are the periods during which one lock was held.
+    """
     count, latest_end = 0, -1
     for tenure in tenures:
         count += tenure.acquire.end_time < latest_end
@@ -262,11 +267,13 @@ def check_tenures(
     rules: Sequence[Callable[[TenureSequence], Iterator[Violation]]],
     data: dict[str, Any],
 ) -> CheckResult:
-    """Run each function in `rules` on the holding periods (`tenures`) of each lock.
+    """Check each lock's holding periods (`tenures`) against `rules`.
 
-    Returns the check result, with `data` as its metrics. The verdict is unknown if the history has
-    no acquires or no accepted writes, or lacks their tokens or zxids. `vocab` words those messages
-    for a lock or for leader election.
+    Each rule is a function that yields the violations for one lock. `data` has the statistics to
+    include in the result. `vocab` has the wording of messages, for a lock or for leader election.
+
+    The verdict is unknown if there are no acquires or no accepted writes. It is also unknown if an
+    acquire lacks its fencing token, or a write lacks its zxid.
     """
     writes = [call for tenure in tenures for call in tenure.writes if call.is_ok]
     if not tenures:
@@ -311,7 +318,11 @@ def find_reused_tokens(tenures: TenureSequence) -> Iterator[Violation]:
 
 
 def find_token_regressions(tenures: TenureSequence) -> Iterator[Violation]:
-    """Yield acquires whose token is lower than one issued before they were invoked (T2)."""
+    """Yield a violation for each acquire whose fencing token went backward (rule T2).
+
+    A token went backward if it is lower than the token of an acquire that had completed before this
+    acquire began.
+    """
     acquires = [tenure.acquire for tenure in tenures]
     highest_before = index_max_before(acquires, _fencing_token)
     for b in acquires:
@@ -326,9 +337,10 @@ def find_token_regressions(tenures: TenureSequence) -> Iterator[Violation]:
 
 
 def find_concurrent_holders(tenures: TenureSequence) -> Iterator[Violation]:
-    """Yield a violation for each acquire at a zxid where another client held the lock (T3).
+    """Yield a violation whenever two clients held the lock at once (rule T3).
 
-    Of two acquires at the same zxid, the one that was released last counts as the earlier.
+    Acquires and releases are ordered by zxid, not by real time. If two acquires have the same zxid,
+    the client that released last is treated as the earlier holder.
     """
     with_zxid = [tenure for tenure in tenures if tenure.acquire.position is not None]
     with_zxid.sort(key=lambda tenure: (call_zxid(tenure.acquire), -(tenure.release_zxid or 0)))
@@ -358,10 +370,11 @@ def _explain_two_holders(earlier: LockTenure, acquire: Call) -> Violation:
 
 
 def find_stale_writes(tenures: TenureSequence, *, fenced: bool = True) -> Iterator[Violation]:
-    """Yield a violation for each accepted write by a client that had lost the lock (T4, T5).
+    """Yield a violation for each accepted write by a client that had lost the lock.
 
-    A write's fencing token is compared with the highest token among the writes up to its zxid. If
-    the register is not `fenced`, it is also compared with the tokens of earlier acquires.
+    A write is stale if a write with a higher fencing token was accepted before it, in zxid order.
+    `fenced` says whether the register compares tokens. If it does not, a write is also stale if
+    another client had already acquired the lock with a higher token. These are rules T4 and T5.
     """
     newest_first = sorted(tenures, key=lambda tenure: -tenure.token)
     events = [(tenure, call) for tenure in newest_first for call in tenure.writes if call.is_ok]
@@ -374,9 +387,10 @@ def find_stale_writes(tenures: TenureSequence, *, fenced: bool = True) -> Iterat
 
 
 def _explain_stale_write(old: LockTenure, write: Call, new: LockTenure, earlier: Call) -> Violation:
-    """Build the violation for a write by the `old` lock holder after the `new` one took over.
+    """Build the violation for a `write` that was accepted from a former lock holder.
 
-    `earlier` is the new holder's acquire or write that preceded it.
+    `old` is the writer's period of holding the lock, and `new` is the period of a later holder.
+    `earlier` is the later holder's acquire or write, which took effect before `write`.
     """
     vocab, old_token, new_token = old.vocab, format_zxid(old.token), format_zxid(new.token)
     if earlier is new.acquire:
@@ -444,7 +458,11 @@ class LockAtomicityChecker:
 
 
 def _explain_partial_update(history: History, acquire: Call, read: Call) -> Violation:
-    """Build the violation for a lock holder that read different values from its znodes."""
+    """Build the violation for a lock holder that saw a partial update.
+
+    The lock protects several znodes that must all have the same value. `read` is the call that
+    found different values in them, and `acquire` is the call by which the reader took the lock.
+    """
     values, token = read.result, format_zxid(result_int_field(acquire, "token"))
     writes = filter_calls(history.calls, "write")
     writers = [c for c in writes if c.invoke.key == read.invoke.key and c.invoke.value in values]
@@ -487,12 +505,17 @@ class LockProgressChecker:
         allow_orphans: bool = False,
         vocab: RecipeVocabulary = LOCK_VOCABULARY,
     ) -> None:
-        """Create a checker that lets a client wait at most `limit` for a lock that is free.
+        """Create a checker of how long clients wait for a lock that is free.
 
-        Faults do not count, nor does the `session_timeout` around a client crash (or an abandoned
-        session, with `allow_orphans`); both are extended by `grace_period`. Durations are in
-        seconds, or strings such as "4s". `vocab` has the operation names and wording of a lock or
-        of leader election.
+        Durations are numbers of seconds, or strings such as "4s".
+
+        Args:
+            limit: The longest allowed wait. Time during a fault does not count.
+            session_timeout: ZooKeeper's session timeout. This much time before and after a client
+                crash does not count either.
+            grace_period: Extra time that does not count after each fault or session timeout.
+            allow_orphans: Whether to treat a session that its client abandoned like a crash.
+            vocab: The operation names and the wording, for a lock or for leader election.
         """
         self._vocab, self._allow_orphans = vocab, allow_orphans
         self._limit, self._session_timeout, self._grace_period = map(
@@ -534,10 +557,11 @@ class LockProgressChecker:
         )
 
     def _longest_idle_spans(self, history: History) -> Iterator[tuple[Any, Interval, Call]]:
-        """Yield `(key, interval, acquire)` for each lock's longest wait while the lock was free.
+        """Yield the longest time for which clients waited for each lock while it was free.
 
-        `acquire` is the earliest call that was waiting in that interval. Faults and client crashes
-        are excluded.
+        Each item is `(lock key, interval, acquire)`, where `acquire` is the earliest call that was
+        waiting in the interval. Time during faults and around client crashes does not count as
+        waiting.
         """
         history_end = max(history.times, default=0)
         by_key_name = group_by(
@@ -580,12 +604,14 @@ def find_exempt_spans(
     *,
     allow_orphans: bool = False,
 ) -> list[Interval]:
-    """Return the periods in which the lock, election or barrier at `key` may be stalled.
+    """Return the periods in which a lock, election or barrier is allowed to stall.
 
-    These are the faults, and the session timeout around each client crash, both extended by
-    `grace_period`. A new leader restarts every session's timeout, so a fault prolongs a session
-    that has not yet expired. With `allow_orphans`, a session that its client abandoned counts like
-    a crash.
+    Progress at `key` is not required during a fault, or within `session_timeout` of a client crash.
+    Each period is extended by `grace_period`. With `allow_orphans`, a session that its client
+    abandoned counts as a crash.
+
+    A fault also prolongs the period after a crash, because a new ZooKeeper leader restarts the
+    timeout of every session.
     """
     faults = find_fault_intervals(history)
     spans = [(fault.start, fault.end + grace_period) for fault in faults]

@@ -176,7 +176,11 @@ class RecipeClient:
         return self._intercept_effects(self.inner.receive(source, message, now), now)
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """End the current waiting step, or forward another timer to the wrapped client."""
+        """Handle the timer `name`, and return the resulting effects.
+
+        This client's own timer ends the sleep, wait or pause of the current composite operation.
+        Any other timer is forwarded to the wrapped client, or buffered while that client is paused.
+        """
         self.now = now
         if self._crashed:
             return ()
@@ -264,7 +268,10 @@ class RecipeClient:
         return self._intercept_effects(self.inner.invoke(op, now), now)
 
     def _set_wake_timer(self, duration: Nanos, now: Nanos, deadline: Nanos) -> Iterable[Effect]:
-        """Set the timer that ends a waiting step after `duration`, or at `deadline` if earlier."""
+        """Return the effect that sets a timer to end the current sleep, wait or pause.
+
+        The timer fires after `duration`, or at `deadline` if that is earlier.
+        """
         self._wake_at = min(now + duration, deadline)
         return (SetTimer(RECIPE_TIMER, max(0, self._wake_at - now)),)
 
@@ -292,10 +299,11 @@ class RecipeClient:
     # --- the inner client
 
     def _intercept_effects(self, effects: Iterable[Effect], now: Nanos) -> Iterable[Effect]:
-        """Return the effects of the wrapped client that the driver should execute.
+        """Process the wrapped client's effects, and return the effects for the driver.
 
-        Completions of sub-operations are not passed on: they resume the `run` generator.
-        Observations are passed on, and also kept for `AwaitEvent` steps.
+        The completion of a sub-operation is withheld from the driver, and resumes the composite
+        operation instead. An observed event, such as a watch event, is passed on to the driver and
+        also stored for `AwaitEvent` steps.
         """
         forwarded: list[Effect] = []
         for effect in effects:
@@ -320,7 +328,10 @@ class RecipeClient:
         return self._resume([self._completions[i] for i in range(len(step.ops))], now)
 
     def _on_inner_observe(self, op: Op, now: Nanos) -> Iterable[Effect]:
-        """Store an event that the wrapped client observed, and resume `run` if it waits for it."""
+        """Store an event, such as a watch event, that the wrapped client has observed.
+
+        If the current composite operation is waiting for such an event, the operation resumes.
+        """
         if op.f == WATCH:
             self.event_count += 1
         self.mailbox.append(op)

@@ -225,9 +225,10 @@ class LogExcerpt(Struct, frozen=True):
 
 
 def format_log_excerpts(excerpts: Sequence[LogExcerpt], cause: str | None) -> list[str]:
-    """Format node log excerpts for display: each one's summary sentence, then its log lines.
+    """Return the lines that display excerpts from node logs.
 
-    A summary that equals `cause`, the explanation that has already been shown, is omitted.
+    Each excerpt is shown as a summary sentence followed by its log lines. `cause` is an explanation
+    that the caller has already shown. A summary that equals `cause` is not repeated.
     """
     return [
         line

@@ -31,7 +31,7 @@ _RECORDED_PROBLEMS = 4  # Of each kind. After these, the intervals between recor
 
 
 def max_polling_time(prop: QueryProperty) -> Nanos:
-    """Return about how long a property can be polled after the workload."""
+    """Return roughly the longest time for which `prop` is polled after the workload."""
     if prop.kind is PropertyKind.ALWAYS:
         return prop.within
     return 2 * (MAX_WITHIN_FACTOR * prop.within + prop.settle)  # The limit restarts once.
@@ -54,13 +54,19 @@ class PropertyJudge:
     """
 
     def __init__(self, prop: QueryProperty) -> None:
+        """Create a judge, which derives the verdict of `prop` from its query's results."""
         self.evaluated = self.failed = self.compared = 0
         self._property = prop
         self._is_shape_known = False
         self._last: PropertyConclusion | None = None
 
     def add(self, evaluation: Evaluation, assessment: Assessment) -> bool:
-        """Consider the next evaluation, and return whether the history needs it."""
+        """Take the next evaluation of the property's query into account.
+
+        `assessment` says whether the query's result was as expected. Returns whether the evaluation
+        must be recorded in the history, so that a later check of the history reaches the same
+        verdict.
+        """
         is_needed = (
             self._last is None
             or (assessment.has_shape and not self._is_shape_known)
@@ -75,15 +81,23 @@ class PropertyJudge:
         return self._advance(evaluation, assessment) or is_needed
 
     def conclude(self) -> PropertyConclusion:
-        """Return the conclusion, given that no more evaluations follow."""
+        """Return the property's verdict, assuming that its query will not run again."""
         raise NotImplementedError
 
     def _advance(self, evaluation: Evaluation, assessment: Assessment) -> bool:
-        """Update the state, and return whether the evaluation can affect the conclusion."""
+        """Update the judge's state with one evaluation of the property's query.
+
+        Returns whether the evaluation must be recorded in the history, because it can affect the
+        verdict. Subclasses implement this method.
+        """
         raise NotImplementedError
 
     def _conclude_incomplete(self) -> PropertyConclusion:
-        """Return the conclusion for evaluations that end without a deciding one."""
+        """Return the conclusion for a property whose evaluations gave no verdict.
+
+        The conclusion states the reason: the last query failed, the run ended too early, or the
+        query never ran.
+        """
         if self._last and self._last.assessment.status is AssessmentStatus.FAILED:
             which = "the last query" if self.evaluated else "every query"
             return PropertyConclusion(
@@ -97,11 +111,18 @@ class AlwaysJudge(PropertyJudge):
     """Decides an `always` property: no result may be wrong, and the final query must succeed."""
 
     def __init__(self, prop: QueryProperty) -> None:
+        """Create a judge for the `always` property `prop`, with no evaluations yet."""
         super().__init__(prop)
         self._problems: list[PropertyConclusion] = []
         self._problem_counts = Counter[tuple[FindingCode | None, FindingCode | None]]()
 
     def _advance(self, evaluation: Evaluation, assessment: Assessment) -> bool:
+        """Process one evaluation of an `always` property's query.
+
+        Returns whether the evaluation must be recorded in the history. Only wrong or undecided
+        results are recorded. If the same kind of problem repeats, it is recorded less and less
+        often.
+        """
         if assessment.status in (AssessmentStatus.HOLDS, AssessmentStatus.FAILED):
             return False
         # One record is not enough: an operation that was in progress may later capture a value
@@ -115,7 +136,11 @@ class AlwaysJudge(PropertyJudge):
         return is_needed
 
     def conclude(self) -> PropertyConclusion:
-        """Return the first wrong result, or else an undecided one, or else the final one."""
+        """Return the verdict of an `always` property after its last evaluation.
+
+        The first wrong query result decides the verdict. If there is none, the first undecided
+        result does. Otherwise the property holds, provided that the final query succeeded.
+        """
         for status in (AssessmentStatus.WRONG, AssessmentStatus.UNDECIDED):
             for problem in self._problems:
                 assessment = problem.assessment.resolve(is_shape_known=self._is_shape_known)
@@ -137,6 +162,7 @@ class EventuallyJudge(PropertyJudge):
     """
 
     def __init__(self, prop: QueryProperty) -> None:
+        """Create a judge for the `eventually` property `prop`, with no evaluations yet."""
         super().__init__(prop)
         self.conclusion: PropertyConclusion | None = None
         self._started: Nanos | None = None  # Restarts when the property first stops holding.
@@ -147,7 +173,10 @@ class EventuallyJudge(PropertyJudge):
         self._relapses = 0
 
     def conclude(self) -> PropertyConclusion:
-        """Return the deciding evaluation, or the reason why there is none."""
+        """Return the verdict of an `eventually` property after polling has ended.
+
+        If no evaluation decided the property, the conclusion says why.
+        """
         return self.conclusion or self._conclude_incomplete()
 
     def next_poll_delay(self, now: Nanos) -> Nanos:
@@ -163,6 +192,11 @@ class EventuallyJudge(PropertyJudge):
         return max(MIN_POLL_INTERVAL, min(interval // _BACKOFF_DIVISOR, deadline - now))
 
     def _advance(self, evaluation: Evaluation, assessment: Assessment) -> bool:
+        """Process one evaluation of an `eventually` property's query.
+
+        Returns whether the evaluation must be recorded in the history, because it can affect the
+        verdict. Evaluations that arrive after the verdict are ignored.
+        """
         if self.conclusion:
             return False
         if self._started is None:
@@ -178,6 +212,10 @@ class EventuallyJudge(PropertyJudge):
         return self.conclusion is not None or self._on_miss(evaluation, assessment)
 
     def _on_failure(self, evaluation: Evaluation) -> bool:
+        """Handle an evaluation whose query failed, and return whether to stop polling.
+
+        Polling stops once queries have failed continuously for the property's `within` duration.
+        """
         if self._failing_since is None:
             self._failing_since = evaluation.asked
         elif evaluation.asked - self._failing_since >= self._property.within:
@@ -185,6 +223,11 @@ class EventuallyJudge(PropertyJudge):
         return self.conclusion is not None
 
     def _on_hold(self, evaluation: Evaluation, assessment: Assessment) -> bool:
+        """Handle an evaluation in which the property holds.
+
+        The property passes once it has held continuously for its `settle` duration. Returns whether
+        to record the evaluation in the history, which is so if it starts or completes that period.
+        """
         is_first = self._holding_since is None
         if self._holding_since is None:
             self._holding_since = evaluation.returned
@@ -193,6 +236,14 @@ class EventuallyJudge(PropertyJudge):
         return is_first or self.conclusion is not None
 
     def _on_miss(self, evaluation: Evaluation, assessment: Assessment) -> bool:
+        """Handle an evaluation whose query succeeded, but did not satisfy the property.
+
+        Polling ends if the result has come no closer to the expected one for the property's
+        `within` duration. Polling also ends after MAX_WITHIN_FACTOR times that duration in total.
+
+        Returns whether to record the evaluation in the history, which is so if it shows progress or
+        ends the polling.
+        """
         is_relapse, self._holding_since = self._holding_since is not None, None
         self._relapses += is_relapse
         if is_relapse and self._relapses == 1:

@@ -38,13 +38,16 @@ class RecheckedRun(Struct, frozen=True):
 def recheck_run(
     run_dir: Path, time_limit: Nanos | None = None, *, only: Collection[str] | None = None
 ) -> RecheckedRun:
-    """Check a saved history again, without running any code that its plan names.
+    """Check a saved history again, without running any user code named in its plan.
 
     Results that only the driver can give, such as `invariants`, are copied from results.json. If
-    the plan's checkers cannot be built, there are no results, and a note gives the reason. With
-    `only`, just those checks run, even if the plan also has `checkers` that are user code.
+    the plan's checkers cannot be built, there are no results, and a note gives the reason.
 
-    `time_limit` applies to each checker.
+    Args:
+        run_dir: The directory of the saved run.
+        time_limit: The time limit of each checker.
+        only: The names of the checks to run, or None for all. If names are given, checkers that are
+            user code are skipped, and do not prevent the other checks.
 
     Raises:
         UserError: If `run_dir` is not a readable run directory.
@@ -110,7 +113,11 @@ def _early_end_notes(run: StoredRun) -> tuple[str, ...]:
 
 
 def _has_ended_with_error(run: StoredRun) -> bool:
-    """Return whether a saved run has the status ERROR for another reason than a shape error."""
+    """Return whether a saved run was ended by an error.
+
+    A run also gets the error exit code if a property's query result had the wrong structure
+    (PROPERTY_SHAPE_MISMATCH). That alone does not count, because it does not end the run.
+    """
     has_shape_error = any(
         finding.get("code") == FindingCode.PROPERTY_SHAPE_MISMATCH
         for result in run.results.get("results", {}).values()

@@ -79,9 +79,10 @@ def read_node_log(run_dir: Path, node: NodeId) -> list[LogLine]:
 def _timestamp_from_samples(
     texts: Sequence[str], samples: _SizeSamples
 ) -> Iterator[tuple[Nanos, str]]:
-    """Yield `(time, text)` for each log line, timed by when the log was seen to contain it.
+    """Yield `(time, text)` for each line of a log that has no timestamps of its own.
 
-    `samples` are `(line count, time)` pairs that were recorded while the log grew.
+    `samples` are `(line count, time)` pairs that were recorded while the log grew. Each line gets
+    the time of the first sample that includes the line.
     """
     counts = [count for count, _ in samples]
     for index, text in enumerate(texts):
@@ -123,10 +124,13 @@ class LogGrowthTracker:
                     samples.append((size, now))
 
     def save(self) -> dict[NodeId, int | None]:
-        """Save when each log grew, in log-times.json, and return each log's last line count.
+        """Write the recorded growth of each node's log to its log-times.json file.
 
-        Sizes are saved as line counts, which redacting secrets does not change. The count is None
-        for an unreadable log. Write errors are ignored, since only the timestamps are lost.
+        Sizes are saved as line counts, because redacting secrets later changes byte counts. Write
+        errors are ignored, since only the timestamps are lost.
+
+        Returns:
+            The last recorded line count of each node's log, or None if the log is unreadable.
         """
         counts: dict[NodeId, int | None] = dict.fromkeys(self._samples)
         for node, samples in self._samples.items():

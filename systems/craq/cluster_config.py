@@ -105,7 +105,10 @@ class ClusterLayout(Struct, frozen=True, tag=str.lower, array_like=True):
         return tuple(node for config in self.chains for node in config.nodes)
 
     def is_under_replicated(self, chain_id: int) -> bool:
-        """Return whether a chain is below its target length, not counting removed nodes."""
+        """Return whether a chain has fewer nodes than its target length.
+
+        Nodes that an administrator has removed do not count, even if they are still in the chain.
+        """
         staying = [node for node in self.chains[chain_id].nodes if node not in self.removed]
         return len(staying) < self.target_lengths[chain_id]
 
@@ -306,5 +309,8 @@ class CraqTimeouts(Struct, frozen=True):
 
     @property
     def lease_expiry_wait(self) -> Nanos:
-        """The time after a grant at which the lease has certainly expired on the node's clock."""
+        """How long to wait after granting a lease until the lease has certainly expired.
+
+        The wait allows for drift of the lease holder's clock, and includes a safety margin.
+        """
         return round(self.lease * (1 + self.drift)) + self.lease_margin

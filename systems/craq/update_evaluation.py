@@ -49,10 +49,11 @@ def request_keys(f: str, key: Any, value: Any) -> tuple[Any, ...]:
 def evaluate_update(
     f: str, key: Any, value: Any, latest_version: LatestVersionLookup
 ) -> UpdateOutcome:
-    """Compute the write and the reply of an append or increment (`f`) of `value` to `key`.
+    """Compute the outcome of an update to `key`, without applying the update.
 
-    Nothing is applied. `latest_version` returns a key's newest `(version, value)`. If the stored
-    value has the wrong type, the outcome has an error and no write.
+    `f` is "append" or "increment", and `value` is its argument. `latest_version` returns a key's
+    newest `(version, value)`. The outcome has the write to apply and the result for the client. If
+    the stored value has the wrong type, the outcome has an error and no write.
     """
     version, old = latest_version(key)
     try:

@@ -69,7 +69,11 @@ class NodePlaceholders:
         return self.by_node[node.name]
 
     def list_names(self, example: NodeAddress) -> list[str]:
-        """Return the names of all placeholders available to a node with the ports of `example`."""
+        """Return the names of all placeholders that a node's templates can use.
+
+        Some placeholders are named after ports. `example` is any node's address, and supplies the
+        names of the ports.
+        """
         scratch = NodePlaceholders(self._nodes, "", "")
         return [
             *self.service_placeholders,

@@ -155,10 +155,18 @@ class ReplicatedService(NodeStateMachine):
         """
 
     def on_service_timer(self, name: str) -> None:
-        """Handle a timer from `set_timer`. Raft's timers are also passed, and can be ignored."""
+        """Handle the expiry of a timer that was set with `set_timer`.
+
+        Subclasses override this hook. It is also called for Raft's own timers, so it must ignore
+        names that it does not know.
+        """
 
     def on_caught_up(self) -> None:
-        """Do any work that waits until all committed entries are applied."""
+        """React to the node having applied all entries that it knows to be committed.
+
+        Subclasses override this hook. It is called after every input, even if nothing new was
+        applied.
+        """
 
     def on_snapshot_restored(self) -> None:
         """React to a snapshot that has replaced the state machine's state."""
@@ -189,7 +197,11 @@ class ReplicatedService(NodeStateMachine):
         return self.raft.take_effects()
 
     def on_timer(self, name: str, now: Nanos) -> Iterable[Effect]:
-        """Route a timer to the snapshot writer, or to Raft and the subclass."""
+        """Handle the timer `name`, and return the resulting effects.
+
+        The snapshot timer saves the next chunk of a snapshot. Any other timer is passed both to
+        Raft and to the `on_service_timer` hook.
+        """
         self.now = now
         if name == SNAPSHOT_TIMER:
             self._save_snapshot_chunk()
@@ -200,9 +212,10 @@ class ReplicatedService(NodeStateMachine):
         return self.raft.take_effects()
 
     def dump(self) -> NodeState:
-        """Return the retained part of the applied log, and the state machine's state.
+        """Return this node's applied log entries and its state machine's state.
 
-        If no entries are retained, the log has one placeholder for the snapshot's last entry.
+        Entries that compaction has discarded are missing. If no entries remain, one placeholder
+        stands for the last entry of the snapshot.
         """
         entries = [
             *self._archived_entries,
@@ -266,9 +279,10 @@ class ReplicatedService(NodeStateMachine):
     # --- applying
 
     def _process_ready(self) -> None:
-        """Act on Raft's progress: restore a snapshot, apply new commits, and release reads.
+        """Process what the Raft core has made ready since the last call.
 
-        The subclass is notified through its `on_...` hooks.
+        This restores a received snapshot, applies newly committed entries, and reports confirmed
+        read indexes. Subclasses are notified through hooks such as `on_applied`.
         """
         raft = self.raft
         if raft.pending_restore is not None:
@@ -385,7 +399,11 @@ class ReplicatedService(NodeStateMachine):
         self._maybe_start_snapshot()
 
     def _archive_entries(self, count: int) -> None:
-        """Drop the oldest `count` applied entries, archiving them if `keep_log` is set."""
+        """Remove the oldest `count` entries from the list of applied log entries.
+
+        If `retention.keep_log` is set, descriptions of the entries are kept for the node's log
+        dump.
+        """
         if self.retention.keep_log and count:
             self._archived_entries += [
                 self._describe_entry(*applied) for applied in self._applied_entries[:count]

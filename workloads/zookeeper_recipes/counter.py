@@ -90,9 +90,10 @@ class CounterRecipeClient(RecipeClient):
         return ok(op, self.total_requests)
 
     def increment(self, op: Op, deadline: Nanos) -> RecipeCoroutine:
-        """Increment the counter, and complete with the new value at the zxid of the write.
+        """Increment the counter by reading it and then writing it conditionally.
 
-        Fail as `busy` if conflicts persist until `deadline`.
+        A conflict with another client is retried until `deadline`, after which `op` fails as
+        `busy`. On success, the completion has the new value and the zxid of the write.
         """
         path = counter_path(op.key)
         while True:
@@ -127,7 +128,12 @@ class CounterRecipeClient(RecipeClient):
         return read_result
 
     def write_if_unchanged(self, path: str, value: int, read_result: Op) -> RecipeSubroutine:
-        """Write `value` if the znode is unchanged since `read_result`, creating it if missing."""
+        """Write `value` to the counter's znode, unless another client wrote it first.
+
+        `read_result` is the response to an earlier read of `path`. If that read found the znode,
+        the write requires the same version. Otherwise the znode is created. Returns the response to
+        the write.
+        """
         if read_result.type == OK:
             write_result: Op = yield SubOp(
                 "setData", [path, value, read_result.value[1]["version"]]

@@ -68,11 +68,14 @@ class WatchingLockClient(LockHolderClient):
     """The base class of lock clients that wait by watching another client's znode."""
 
     def wait_for_deletion(self, path: str, deadline: int) -> RecipeSubroutine:
-        """Wait until the znode at `path` is deleted, or the watch's session ends.
+        """Watch the znode at `path`, and wait until the znode is deleted.
+
+        The wait also ends if the session ends, or if `deadline` passes.
 
         Returns:
             The event that ended the wait, or None if `deadline` passed. If the znode was already
-                gone or the `exists` request failed, its response.
+                gone or the watch could not be set, the result is the response to the `exists`
+                request.
         """
         response: Op = yield from self.watch_exists(path)
         if response.type != OK or response.value is None:
@@ -111,7 +114,11 @@ class SimpleLock(WatchingLockClient):
         return fail(op, ["busy", "timed out waiting for the lock"])
 
     def release(self, op: Op) -> RecipeCoroutine:
-        """Delete the lock's znode, unless the session has ended and another client may own it."""
+        """Release the lock by deleting its znode.
+
+        If this client's session has ended, the release fails without deleting anything, because the
+        znode may now belong to another client.
+        """
         for _ in range(MAX_STEP_ATTEMPTS):
             if self.session_lost:
                 return fail(op, ["unavailable", "the session had ended, so the lock was lost"])
@@ -212,11 +219,11 @@ class ScalableLock(WatchingLockClient):
         return f"{self.parent_path(key)}/{self.client_id}.{self.attempt}-"
 
     def remove_indeterminate_create(self, key: Any, prefix: str) -> RecipeSubroutine:
-        """Delete the znode, if any, that was left by a create that got no response.
+        """Delete any znode that was left by a create request that got no response.
 
-        `prefix` is the path that the create used in the queue of the lock `key`. The create's
-        session is abandoned, so its znode would block the queue until the session expires. The
-        current server may lag behind the one that received the create, so sync first.
+        Such a znode belongs to an abandoned session, and would block the queue of the lock `key`
+        until that session expires. `prefix` is the path that the request used. A sync is sent
+        first, because the current server may lag behind the server that received the request.
         """
         for _ in range(MAX_STEP_ATTEMPTS):
             response: Op = yield SubOp("sync", self.parent_path(key))
@@ -257,7 +264,10 @@ class ScalableLock(WatchingLockClient):
         return last_result
 
     def predecessor(self, order: list[str], index: int) -> str:
-        """Return the name of the znode that the client at `order[index]` should watch."""
+        """Return the name of the znode just ahead of `order[index]` in the lock's queue.
+
+        A waiting client watches that znode. `order` lists the znode names in queue order.
+        """
         return order[index - 1]
 
     def abandon_wait(self, op: Op) -> RecipeCoroutine:
@@ -313,9 +323,9 @@ def _sequence_suffix(name: str) -> str:
 def _match_deletion(path: str) -> Callable[[Op], bool]:
     """Return a predicate for the events that end a wait for the deletion of `path`.
 
-    These are the deletion, the end of the session, and a `changed` event. A client receives
-    `changed` if the znode was deleted and recreated while it was disconnected, and that event also
-    consumes the watch.
+    The predicate accepts a `deleted` or `changed` watch event for `path`, and the end of the
+    session. A `changed` event means that the znode was deleted and recreated while the client was
+    disconnected. The watch does not fire again after that event.
     """
     events = (["deleted", path], ["changed", path])
     return lambda event: is_session_end(event) or (event.f == WATCH and event.value in events)
@@ -427,6 +437,7 @@ class HerdOptions(RecipeOptions):
     retry_timeout: Duration | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error if `hold_time` is too short for messages to be counted exactly."""
         if self.hold_time < MIN_HOLD_TIME:
             message = (
                 f"expected at least {serialize_duration(MIN_HOLD_TIME)}, because a shorter hold "

@@ -50,8 +50,9 @@ class RelaxedSearch:
     def __init__(
         self, model: Model, cut: Counterexample, is_observer: Callable[[Operation], bool]
     ) -> None:
-        """Prepare a fast, approximate linearization search over the history suffix `cut`.
+        """Prepare a fast, approximate search for linearizations of part of a history.
 
+        `cut` has the operations to search, and the states in which the object may start.
         `is_observer` returns whether an operation is read-only.
         """
         self._model, self.cut, self._is_observer = abstract_model(model, cut.ops), cut, is_observer
@@ -62,9 +63,10 @@ class RelaxedSearch:
         self.visited = 0  # Configurations visited so far.
 
     def is_nonlinearizable(self, kept: Sequence[Operation]) -> bool:
-        """Return whether the `kept` operations conflict, whatever the other updates did.
+        """Return whether the operations in `kept` certainly have no linearization.
 
-        Returns False if the search reaches its work limit.
+        `kept` is a subset of the history. The search may insert any of the history's other updates
+        to explain the results. Returns False if the search reaches its work limit.
         """
         try:
             return self.find_order(kept) is None
@@ -72,9 +74,11 @@ class RelaxedSearch:
             return False
 
     def find_order(self, kept: Sequence[Operation]) -> LinearizationPath | None:
-        """Return a legal order of the `kept` operations, or None if there is none.
+        """Return a legal order of the operations in `kept`, or None if there is none.
 
-        Any other update may be inserted, any number of times, while it is pending.
+        `kept` is a subset of the history. The history's other updates may be inserted to explain
+        the results. Each of them may take effect any number of times between its call and its
+        return.
 
         Raises:
             RelaxedSearchLimitError: If there are too many configurations or states.
@@ -120,10 +124,11 @@ class RelaxedSearch:
         return None
 
     def _group_free_updates(self, kept: Sequence[Operation]) -> list[list[Operation]]:
-        """Group the state-changing operations outside `kept` by name, argument and result.
+        """Group the updates that are not in `kept` by name, argument and result.
 
-        An operation whose time interval lies within that of an earlier one in its group is omitted,
-        so each group is sorted by both call and return.
+        The search may insert these updates freely between the operations in `kept`. An update is
+        omitted if an equal update was pending during its whole duration. As a result, each group is
+        sorted both by call time and by return time.
         """
         kept_ids = {op.op_id for op in kept}
         others: dict[int, list[Operation]] = {}
@@ -139,9 +144,10 @@ class RelaxedSearch:
         kept: Sequence[Operation],
         free_updates: Sequence[list[Operation]],
     ) -> list[LinearizationPath]:
-        """Return the ways to extend the partial linearization `node` by one operation.
+        """Return each way to extend the partial linearization `node` by one operation.
 
-        That operation is either an unused one from `kept`, or a reusable one from `free_updates`.
+        The next operation comes from `kept` or from `free_updates`. An operation in `kept` can be
+        used only once. `free_updates` has groups of equal updates, which can be used repeatedly.
         """
         # The first return of a pending kept operation.
         time, deadline = node.earliest_rank, FOREVER
@@ -178,10 +184,11 @@ class RelaxedSearch:
     def find_refuting_ops(
         self, order: LinearizationPath, kept: Sequence[Operation]
     ) -> list[Operation]:
-        """Return the operations that show that `order` is not a real linearization.
+        """Return the operations that prevent `order` from being a real linearization.
 
-        These are operations outside `kept` that it uses twice, or that must take effect but fit
-        nowhere in it.
+        `order` comes from the approximate search, which is exact only for the operations in `kept`.
+        Another operation refutes `order` if it appears more than once. It also refutes `order` if
+        it certainly took effect, but cannot be inserted anywhere.
         """
         nodes, kept_ids = order.prefixes(), {op.op_id for op in kept}
         use_counts = Counter(node.op.op_id for node in nodes)
@@ -208,10 +215,10 @@ class RelaxedSearch:
         ]
 
     def _can_continue(self, state: int, nodes: Sequence[LinearizationPath]) -> bool:
-        """Return whether a linearization's steps after `nodes[0]` are legal starting from `state`.
+        """Return whether the rest of a linearization stays legal if it starts in `state`.
 
-        `nodes` are successive prefixes of the linearization. `state` is a state ID, or -1, which
-        gives False.
+        `nodes` are successive prefixes of the linearization, and the operations after `nodes[0]`
+        are replayed. `state` is a state ID. The ID -1 stands for an illegal state, and gives False.
         """
         for previous, node in pairwise(nodes):
             if state in (-1, previous.state):
@@ -225,5 +232,5 @@ class RelaxedSearch:
 
 
 def _call_rank(op: Operation) -> int:
-    """Return the position of an operation's call among its key's events, as a sort key."""
+    """Return a sort key that orders the operations on one key by invocation time."""
     return op.call

@@ -62,7 +62,10 @@ class StateChain(Struct):
     start: int = 0
 
     def max_position(self) -> int:
-        """Return the number of the latest state that any operation wrote or read."""
+        """Return the position of the latest state that any operation wrote or read.
+
+        A state's position is the length of the list, or the value of the counter.
+        """
         return max([self.start, *self.writers, *self.readers])
 
     def highest_op(self) -> Operation:
@@ -71,10 +74,11 @@ class StateChain(Struct):
         return self.writers.get(max_position) or self.readers[max_position][0]
 
     def deadlines(self) -> dict[int, int]:
-        """Map each state's number to the event number by which it must have been reached.
+        """Return the latest moment by which each state in the chain must have existed.
 
-        That is the earliest return of an operation on that state or a later one. The initial state
-        is omitted.
+        The keys are the positions of the states, excluding the initial state. Each value is an
+        event number: that of the earliest return of any operation that wrote or read this state or
+        a later one.
         """
         deadlines, deadline = {}, FOREVER
         for position in range(self.max_position(), self.start, -1):
@@ -85,7 +89,11 @@ class StateChain(Struct):
 
 
 def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
-    """Return whether the key is a list of unique elements or a counter that increments by one."""
+    """Return whether this module's fast linearizability check can be used for `ops`.
+
+    The check supports append-only lists whose elements are unique, and counters whose increments
+    are all 1.
+    """
     if type(model) is AppendListModel:
         result_types = {type(op.result) for op in ops if op.f == "read" and op.is_certain}
         are_lists = result_types <= {tuple, type(None)}  # Maps are a subclass of tuple.
@@ -104,10 +112,11 @@ def _has_numeric_result(op: Operation) -> bool:
 
 
 def find_first_violation(model: Model, ops: Sequence[Operation], slack: int = 0) -> PrefixSearch:
-    """Find the return that ends the shortest non-linearizable prefix.
+    """Search for the first return event at which `ops` stop being linearizable.
 
-    The generator yields after each prefix, and returns the rank of that return, or None if the key
-    is linearizable. A read may be up to `slack` updates stale.
+    Calls and returns are numbered in time order. The search is a generator that yields after each
+    prefix that it checks. Its return value is the number of the event, or None if `ops` are
+    linearizable. `slack` is the number of updates by which a read may be stale.
     """
     return find_first_bad_return(lambda end: explain_violation(model, ops, end, slack), ops)
 
@@ -115,10 +124,11 @@ def find_first_violation(model: Model, ops: Sequence[Operation], slack: int = 0)
 def explain_violation(
     model: Model, ops: Sequence[Operation], end: int, slack: int = 0
 ) -> Contradiction | None:
-    """Return why the prefix up to rank `end` is not linearizable, or None if it is.
+    """Return why a prefix of `ops` is not linearizable, or None if it is linearizable.
 
-    An operation that returned after `end` may not have happened. If it did, it has its recorded
-    result. A read may be up to `slack` updates stale.
+    Calls and returns are numbered in time order, and the prefix ends with number `end`. An
+    operation that returns after `end` either has not taken effect, or has its recorded result.
+    `slack` is the number of updates by which a read may be stale.
     """
     chain = build_chain(model, ops, end)
     return check_real_time_order(chain, slack) if isinstance(chain, StateChain) else chain
@@ -127,10 +137,11 @@ def explain_violation(
 def build_chain(
     model: Model, ops: Sequence[Operation], end: int = WHOLE_HISTORY
 ) -> StateChain | Contradiction:
-    """Reconstruct the successive states of a list or counter from events up to number `end`.
+    """Reconstruct the sequence of states of an append-only list or a counter.
 
-    Returns the states with the operations that wrote and read each, or a Contradiction if the
-    results fit no single sequence.
+    The calls and returns in `ops` are numbered in time order, and only those up to number `end` are
+    used. The result has the operations that wrote and read each state. If no single sequence
+    explains the results, a Contradiction is returned instead.
     """
     invoked = [op for op in ops if op.call <= end]
     return (
@@ -141,9 +152,10 @@ def build_chain(
 
 
 def _build_list_chain(invoked: Sequence[Operation], end: int) -> StateChain | Contradiction:
-    """Derive the order of a list's appends from its longest read, or return a contradiction.
+    """Derive the order of the appends to a list from the longest read of the list.
 
-    Only responses up to event number `end` are used.
+    `invoked` are the operations on the list. Calls and returns are numbered in time order, and
+    returns after number `end` are ignored. Returns a Contradiction if no order explains all reads.
     """
     unread_appends = {strict_key(op.value): op for op in invoked if op.f == "append"}
     reads = [op for op in invoked if op.f == "read" and op.ret <= end]
@@ -194,10 +206,13 @@ def _build_counter_chain(invoked: Sequence[Operation], end: int) -> StateChain |
 
 
 def _fill_gaps(chain: StateChain, pending: Sequence[Operation]) -> bool:
-    """Assign a pending increment to each counter value that no completed increment produced.
+    """Attribute each unexplained counter value to one of the `pending` increments.
 
-    The assignments are added to `chain.writers`. An increment whose result arrives later can only
-    be assigned to that result. Returns False if `pending` has too few increments.
+    A value is unexplained if no completed increment produced it. The attributions are added to
+    `chain.writers`. If a pending increment's eventual result is known, the increment can explain
+    only that value.
+
+    Returns False if there are too few suitable increments.
     """
     if chain.max_position() > len(chain.writers) + len(pending):
         return False
@@ -214,10 +229,11 @@ def _fill_gaps(chain: StateChain, pending: Sequence[Operation]) -> bool:
 
 
 def check_real_time_order(chain: StateChain, slack: int = 0) -> Contradiction | None:
-    """Find an operation that returned before an operation on an earlier state was called.
+    """Return a contradiction if the order of states in `chain` violates real time.
 
-    Returns None if the order of states in `chain` agrees with real time. A read may be up to
-    `slack` updates stale.
+    Real time is violated if an operation on a later state returned before an operation on an
+    earlier state was called. Returns None if there is no such pair. `slack` is the number of
+    updates by which a read may be stale.
     """
     last_called: Operation | None = None  # the latest call among the lower positions
     next_write: Operation | None = None  # the update that follows `last_called`, if that is a read

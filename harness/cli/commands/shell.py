@@ -283,10 +283,10 @@ class InteractiveShell:
         return invocation, completion
 
     def _update_client(self, index: int, op: Op) -> None:
-        """Update the stored connection state of client `index` from a completion or an event.
+        """Update what the shell knows about the connection of client number `index`.
 
-        The IDs of ended client sessions are remembered, because the event that ends a session may
-        be handled before an earlier completion of that session.
+        `op` is a completion or an event from that client. Sessions that have ended are remembered,
+        so that a completion which is handled late cannot make its session look alive again.
         """
         if op.f == "session" and op.value in ENDED_SESSION_STATES:
             self._ended_sessions.add(op.session)

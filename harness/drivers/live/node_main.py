@@ -64,6 +64,10 @@ class NodeRuntime:
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Create the runtime of a node process, and its control channel to the controller.
+
+        The node's state machine is built later, when the controller sends the configuration.
+        """
         self._loop = loop
         self._clock = SkewedNodeClock()
         self._timers = NamedTimers(loop, self._clock, self._on_timer)
@@ -330,7 +334,10 @@ class NodeTransport:
         return FramedConnection(self._codec, self._on_message)
 
     def _create_client_connection(self) -> FramedConnection:
-        """Create the protocol for the clients' shared connection, and keep it for responses."""
+        """Create the asyncio protocol for the connection that all clients share.
+
+        The transport keeps a reference to the connection, in order to send responses to clients.
+        """
         self._client_connection = self._create_connection()
         return self._client_connection
 

@@ -36,6 +36,7 @@ class SimulatedProgram:
     """
 
     def __init__(self, simulator: ProcessSimulator, process: GuestProcess, log_path: Path) -> None:
+        """Create a handle to the running `process`, whose output goes to `log_path`."""
         self._simulator, self._process, self._log_path = simulator, process, log_path
         self.name, self.host = process.name, process.host.name
         self._saved_output: str | None = None  # Set when the simulation is closed.
@@ -88,6 +89,7 @@ class Simulation:
         start_time: Nanos = DEFAULT_START_TIME,
         schedule_depth: int = 0,
     ) -> None:
+        """Create a simulation with no programs. The class docstring lists the arguments."""
         self.seed, self._repro_command = seed, repro_command
         self.is_closed = False
         self._simulator = ProcessSimulator(seed, [], start_time=start_time, depth=schedule_depth)
@@ -274,6 +276,7 @@ class Simulation:
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
+        """Close the simulation, and add `failure_summary` to any exception as a note."""
         if exc is not None:
             exc.add_note(self.failure_summary())
         self.close()
@@ -295,7 +298,11 @@ class Simulation:
             )
 
     def _on_timeout(self, run_id: int) -> None:
-        """Stop the simulator because `run` call number `run_id` has timed out, if it is active."""
+        """Stop the simulator because a call of `run` has reached its time limit.
+
+        `run_id` identifies the call that set the timer. The timer is ignored if a later call has
+        begun.
+        """
         if run_id == self._run_count:
             self._simulator.should_stop = self._timed_out = True
 

@@ -38,7 +38,11 @@ class ProcessControl(SimulatorCore, Protocol):
         ...
 
     def jobs_of(self, process: GuestProcess) -> list[GuestProcess]:
-        """Return the interpreters that the script of `process` runs besides the attached one."""
+        """Return the additional Python interpreters that a shell script has started.
+
+        `process` stands for the script and one of its interpreters. Each further interpreter that
+        runs at the same time is a separate simulated process, called a job.
+        """
         ...
 
     def kill(self, process: GuestProcess) -> None:
@@ -109,7 +113,11 @@ class GuestRequests:
         )
 
     def _choose(self, process: GuestProcess, label: str, bound: int) -> int:
-        """Return the scheduler's choice, normally in `range(bound)`, for the decision `label`."""
+        """Return a timing variation that the scheduler chooses for a simulated process.
+
+        `label` names the decision. The result is normally in `range(bound)`. It is always 0 while
+        the scheduler injects deliberate delays to search for races.
+        """
         return self._simulator.scheduler.choose_jitter(f"{label} {process.host.name}", bound)
 
     def _thread_delay(self, process: GuestProcess, thread: int, location: str) -> Nanos:
@@ -142,7 +150,9 @@ class GuestRequests:
     def _send_signal(
         self, process: GuestProcess, sim_pid: int, signal: int, to_descendants: bool = False
     ) -> bool:
-        """Send a signal from `process` to the process `sim_pid`, and optionally its descendants.
+        """Send `signal` from `process` to the process with the simulated PID `sim_pid`.
+
+        If `to_descendants` is true, the target's descendants receive the signal too.
 
         Returns:
             Whether the target exists on the sender's host.

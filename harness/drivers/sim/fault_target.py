@@ -138,10 +138,13 @@ class SimCluster:
         return self.kill(name, torn)
 
     def kill(self, name: NodeId, torn: bool | None = None, signal: int = 9) -> ActionResult:
-        """Kill a node, losing a random part of its unsynced writes and of its latest messages.
+        """Kill a node, which loses a random part of its unsynced writes and last messages.
 
-        If `torn` is not None, simulate a power failure instead, as `crash` does. `signal` is only
-        recorded in the result.
+        Args:
+            name: The node to kill.
+            torn: None for an ordinary kill. True or False simulates a power failure, which discards
+                some (True) or all (False) of the unsynced writes.
+            signal: The signal number to record in the result. It has no other effect.
         """
         node = self.nodes[name]
         unsent = self._sim.drop_last_sends(node, self._crash_rng)

@@ -14,7 +14,8 @@ from weaklink.harness.history.op import FAIL, INFO, OK
 def describe_assumptions(history: History, *, cas_mismatch: bool = False) -> list[str]:
     """Return a sentence for each assumption made in interpreting an imported history.
 
-    `cas_mismatch` is the linearizability checker's option of the same name.
+    `cas_mismatch` says whether a compare-and-set that failed without a reason is taken to mean that
+    the value differed.
     """
     assumptions = list(history.assumptions)
     if not history.is_timed:

@@ -155,7 +155,7 @@ class _AnomalyPlot:
             dependency_graph.draw_dependency_graph(self.axes, anomaly, calls, box)
 
     def _time_to_x(self, time: Nanos) -> float:
-        """Convert a time to an x coordinate, clamped to the edges of the lanes."""
+        """Convert a time to an x coordinate, clamped to the plotted time range."""
         start, end = self.window
         return self.left if time < start else self.right if time > end else self.scale(time)
 
@@ -321,7 +321,7 @@ class _AnomalyPlot:
                 self._draw_gap_label(text, xa, xb, y + 26)
 
     def _draw_gap_label(self, text: str, x0: float, x1: float, y: float) -> None:
-        """Label the time axis between `x0` and `x1` with the duration `text`."""
+        """Mark the interval from `x0` to `x1` on the time axis, and label it with `text`."""
         half_width = measure_text(text, 7.5) / 2 + 3
         middle = (x0 + x1) / 2
         for a, b in ((x0 + 1, middle - half_width), (x1 - 1, middle + half_width)):
@@ -418,9 +418,10 @@ def _add_start_to_label(band: FaultInterval, start: Nanos) -> FaultInterval:
 def compute_time_window(
     anomaly: Anomaly, calls: Mapping[int, Call], observation_times: Sequence[Nanos] = ()
 ) -> tuple[Nanos, Nanos]:
-    """Return the time range to plot, with 10% padding on each side.
+    """Return the time range to plot for an anomaly, with 10% padding on each side.
 
-    The range covers the counterexample, `observation_times` and the anomaly's `plot_until`.
+    The range covers the operations in the counterexample and all `observation_times`, which are the
+    times of events such as watch events. It extends to `anomaly.plot_until` if that is set.
     """
     key_calls = [calls[i] for i in select_counterexample_ops(anomaly, calls)]
     times = [call.invoke.time for call in key_calls] + [
@@ -443,9 +444,11 @@ def _build_window_scale(
     left: float,
     right: float,
 ) -> PiecewiseTimeScale:
-    """Map the time `window` onto x from `left` to `right`, keeping the counterexample legible.
+    """Build the scale that maps the time `window` to x coordinates in the plot.
 
-    `counterexample` holds the history indices of those `shown_calls` that must stay legible.
+    The coordinates range from `left` to `right`. The scale is not linear: it spreads out the calls
+    and returns of the counterexample so that they are legible. `counterexample` has the invocation
+    indices of those operations among `shown_calls`.
     """
     calls = [call for call in shown_calls if call.invoke.index in counterexample]
     ends = [end for call in calls if (end := get_return_time(call)) is not None]

@@ -124,9 +124,10 @@ class _CausalTracePlot:
                 self._draw_fault(f"{fault.label} {event}", y, get_fault_color(fault.kind))
 
     def _draw_step(self, step: TraceStep, y: float, *, is_last: bool) -> None:
-        """Draw a step's dot and description, and an arrow for the message that it received.
+        """Draw one step of the trace as a dot and a description at height `y`.
 
-        The arrow starts at the sending step if that is shown, and otherwise on the sender's line.
+        If a message triggered the step, an arrow leads from the sender to the dot. The final step
+        of the trace (`is_last`) is drawn in red.
         """
         x, color = self.node_x[step.node], RED if is_last else TEXT_COLOR
         self.step_y[step.number] = y

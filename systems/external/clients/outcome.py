@@ -103,6 +103,11 @@ class ClassifyingClient:
         read_operations: frozenset[str],
         written_strings: WrittenStrings | None = None,
     ) -> None:
+        """Wrap `client` so that its exceptions become fail or info completions.
+
+        `read_operations` names the operations that change nothing. If `written_strings` is given,
+        it is used to convert values that are read back to the types in which they were written.
+        """
         self._client, self._read_operations, self._written_strings = (
             client,
             read_operations,

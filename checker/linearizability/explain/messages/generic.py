@@ -48,7 +48,11 @@ MAX_SOURCE_CANDIDATES = 500  # Operations tested as the source of the last one's
 
 
 def format_headline(context: HeadlineContext) -> str:
-    """Summarize a violation, with a headline specific to the kind of object if one applies."""
+    """Return a one-line summary of a linearizability violation.
+
+    Registers, counters, sets, queues and some other models have their own wording. Any other
+    violation gets a generic summary.
+    """
     specific = None
     if registers.is_register(context):
         specific = registers.format_headline(context)
@@ -146,10 +150,11 @@ def explain_counterexample(
 
 
 def _possible_states_suffix(model: Model, states: Sequence[Any], last_op: Operation) -> str:
-    """Return ", when the value could only have been ..." listing `states`, to end a message.
+    """Return the closing clause of a message about the illegal result of `last_op`.
 
-    If the states are unknown, too many, or do not rule out `last_op`, the text says only that no
-    order of the operations allows the result.
+    The clause normally lists the possible `states`, as in ", when the value could only have been 1
+    or 2". A generic clause is used instead if `states` is empty, is too long, or includes a state
+    in which `last_op` is legal.
     """
     if not 0 < len(states) <= MAX_LISTED_STATES or _is_legal_in_any(model, states, last_op):
         return NO_ORDER_SUFFIX  # It may be legal alone, but not together with all the others.
@@ -162,7 +167,8 @@ def _possible_states_suffix(model: Model, states: Sequence[Any], last_op: Operat
 def _select_shown_ops(example: Counterexample, last_op: Operation) -> list[Operation]:
     """Choose which operations of a large counterexample to plot.
 
-    `last_op` is always included. Required operations are preferred, and then recent ones.
+    `last_op`, which revealed the violation, is always included. The remaining places go first to
+    `example.required_ops`, and then to the most recent operations.
     """
     required_ids = {op.op_id for op in example.required_ops}
     others = sorted(
@@ -202,10 +208,11 @@ def _describe_self_contradiction(op: Operation) -> str:
 def _unique_write_read_edges(
     model: Model, prefix: Sequence[Operation], shown_ops: Sequence[Operation]
 ) -> tuple[DependencyEdge, ...]:
-    """Return a plot edge to each read in `shown_ops` from the only operation that wrote its value.
+    """Return plot edges that link each read in `shown_ops` to the write that it saw.
 
-    Writers are looked up in `prefix`, the key's history up to the violation. Reads of the initial
-    value, and writers outside `shown_ops`, get no edge.
+    `prefix` is the key's history up to the violation. A read gets an edge only if exactly one
+    operation in `prefix` wrote its value, and that operation is also in `shown_ops`. Reads of the
+    initial value get no edge.
     """
     edges = []
     for read in shown_ops:
@@ -263,11 +270,14 @@ def find_duplicate_result(
 def find_source_txn(
     model: Model, prefix: Sequence[Operation], example: Counterexample, last_op: Operation
 ) -> Operation | None:
-    """Find a transaction in `prefix` whose writes would explain the result of `last_op`.
+    """Find a transaction whose writes would explain what `last_op` read.
 
-    `prefix` is the key's history up to the violation. The caller adds the transaction to the
-    counterexample `example`, to show where the result came from. Returns None if the start state
-    explains the result, or if no single transaction outside `example` does.
+    The caller adds that transaction to the counterexample `example`, to show where the value came
+    from. Candidates come from `prefix`, the key's history up to the violation, and must not be in
+    `example` already.
+
+    Returns None if no single candidate explains the read, or if a start state of `example` already
+    does.
     """
     if last_op.f != "txn" or _is_legal_in_any(model, example.start_states, last_op):
         return None
@@ -284,10 +294,11 @@ def find_source_txn(
 def source_edges(
     model: Model, example: Counterexample, source: Operation | None, last_op: Operation
 ) -> tuple[DependencyEdge, ...]:
-    """Return a plot edge stating that the transaction `last_op` read from the transaction `source`.
+    """Return the plot edges that show that `last_op` read what `source` wrote.
 
-    A reverse edge is added if, from a start state of `example`, `source` could also have read from
-    `last_op`. There are no edges if `source` is None.
+    Both operations are transactions, and `example` is the counterexample being plotted. If `source`
+    could also have read what `last_op` wrote, an edge in the opposite direction is included. There
+    are no edges if `source` is None.
     """
     if source is None:
         return ()
@@ -332,7 +343,11 @@ def describe_illegal_op(model: Model, state: Any, op: Operation) -> str:
 
 
 def describe_dead_end(model: Model, state: Any, next_state: Any) -> str:
-    """Explain why a legal step from `state` to `next_state` does not lead to a linearization."""
+    """Return a phrase that explains why a legal operation is a dead end in the search.
+
+    The operation changes `state` to `next_state`, but the operation that must follow is still
+    illegal.
+    """
     effect = (
         "no change"
         if strict_key(next_state) == strict_key(state)

@@ -76,6 +76,11 @@ class ImportMonitor:
     """
 
     def __init__(self, withheld_variables: list[str]) -> None:
+        """Create a monitor that has not imported anything yet.
+
+        `withheld_variables` names the environment variables that the program has and the fork
+        server lacks. A module that reads one of them cannot be preloaded.
+        """
         self.process_specific: set[str] = set()
         self.dependencies: dict[str, set[str]] = {}
         self.has_compiled = False
@@ -266,6 +271,7 @@ class _PlaceholderSettings(dict[str, object]):
     """A stand-in for the guest settings during preloading. Missing keys read as ""."""
 
     def __missing__(self, name: str) -> str:
+        """Return "" for any setting that is not available while modules are preloaded."""
         return ""
 
 
@@ -286,10 +292,11 @@ def _import_before_main(name: str) -> None:
 def _preload_modules(
     statements: list[str], withheld_variables: list[str]
 ) -> tuple[list[str], bool]:
-    """Preload as many of the imports as can be shared between processes.
+    """Execute those of the import `statements` that are safe to run before a fork.
 
-    A child process tries the imports. If none is process-specific, that child becomes the fork
-    server. Otherwise it reports the shareable modules, and a new child tries only those.
+    An import is unsafe if it uses process-specific state, such as the environment variables named
+    in `withheld_variables`. A child process tries the imports. If all are safe, that child becomes
+    the fork server. Otherwise the child reports the safe modules, and a new child tries only those.
 
     Returns:
         The names of the loaded modules, and whether any had to be compiled.
@@ -317,7 +324,8 @@ def _preload_modules(
 def _serve_forks() -> "Any":
     """Run the fork server: preload modules, then fork a child for each request.
 
-    Only the children return from this function. The result is the arguments for `_set_up_child`.
+    The server process never returns from this function. Each forked child does return, with the
+    arguments for `_set_up_child`, which describe the program to run.
     """
     wall, statements, withheld_variables = channel.read_frame(0)
     patch(channel, settings=_PlaceholderSettings(wall=wall, seed="template", is_scheduled=False))
@@ -334,7 +342,12 @@ def _serve_forks() -> "Any":
 def _set_up_child(
     mode: str, target: str, argv: list[str], environment: dict[str, str], cwd: str, log: str
 ) -> None:
-    """Set up the descriptors, directory, environment, argv and path of a forked child."""
+    """Prepare a child of the fork server to run a program.
+
+    This sets the child's environment, working directory, `sys.argv` and `sys.path`, and redirects
+    its output to the file `log`. `mode` is Python's option "-m" or "-c", or "" for a script.
+    `target` is the module, code or script to run.
+    """
     files.enter_namespaces(os.path.dirname(environment[channel.SIMULATOR_ENV_VAR]))
     for fd, (path, flags) in enumerate([(os.devnull, os.O_RDWR), *[(log, APPEND_FLAGS)] * 2]):
         new_fd = os.open(path, flags)

@@ -43,7 +43,11 @@ _saved_modules: "dict[str, dict[str, Any]]" = {}  # The attributes of each of PA
 
 
 def save_patched_modules() -> None:
-    """Save the attributes of the patched modules, before the program can change them."""
+    """Save a copy of each standard module that the simulation has patched.
+
+    If the program imports such a module afresh, as eventlet does, the module is rebuilt from the
+    copy and so keeps the simulation's patches.
+    """
     _saved_modules.update({name: vars(sys.modules[name]).copy() for name in PATCHED_MODULES})
 
 
@@ -52,11 +56,11 @@ class SavedModuleLoader:
 
     @staticmethod
     def create_module(spec: machinery.ModuleSpec) -> None:
-        """Let the import system create an empty module."""
+        """Return None, which tells Python's import system to create an empty module."""
 
     @staticmethod
     def exec_module(module: "ModuleType") -> None:
-        """Give `module` the saved attributes."""
+        """Fill `module` with the attributes that `save_patched_modules` saved for it."""
         vars(module).update(_saved_modules[module.__name__])
 
 
@@ -82,7 +86,10 @@ def _patch_pdb(pdb: "ModuleType") -> None:
 
 
 def _patch_forkserver(module: "ModuleType") -> None:
-    """Make the forkserver start method use spawn, because it would pass descriptors by socket."""
+    """Make the `forkserver` start method of multiprocessing behave like `spawn`.
+
+    The real method passes file descriptors over a socket, which the simulation does not support.
+    """
     from multiprocessing import popen_spawn_posix
 
     patch(module, Popen=popen_spawn_posix.Popen)
@@ -137,7 +144,10 @@ class PatchingFinder:
 
 
 def without_preemption(function: "Callable[P, T]") -> "Callable[P, T]":
-    """Disable preemption during `function`, so that the debugger's locks do not alter the run."""
+    """Wrap `function` so that the simulator does not preempt threads while it runs.
+
+    This is used for the debugger, whose own locking would otherwise change the thread schedule.
+    """
 
     def wrapper(*args: "P.args", **kwargs: "P.kwargs") -> "T":
         threads.preemption_disabled += 1
@@ -179,10 +189,11 @@ def is_installed(path: str) -> bool:
 
 
 def _cache_from_source(path: str, *args: "Any", **kwargs: "Any") -> str:
-    """Return the path of a module's cached bytecode, for installed modules only.
+    """Return the path of the cached bytecode for the source file `path`.
 
-    The program's own modules are compiled on every import. Otherwise the state of the cache would
-    affect object addresses, and thus the order of sets.
+    Only installed modules use the cache. For the simulated program's own modules, this raises
+    NotImplementedError, which makes Python compile them on every import. Otherwise the state of the
+    cache would affect object addresses, and thus the iteration order of sets.
     """
     if is_installed(path):
         return _real_cache_from_source(path, *args, **kwargs)

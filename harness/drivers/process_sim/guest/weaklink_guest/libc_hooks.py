@@ -26,10 +26,11 @@ _sockets: dict[int, sockets.Socket] = {}  # The sockets of C code, by descriptor
 
 
 def _sleep(fd: int, data: int, duration_ns: int, extra: int) -> None:
-    """Handle a sleep call from C code by blocking the whole process in simulated time.
+    """Handle a sleep call from C code by blocking for `duration_ns` of simulated time.
 
-    If the thread sleeps repeatedly, only that thread is blocked. It is then probably waiting for
-    another thread, as SQLite does for a lock.
+    Normally the whole process is blocked. If the calling thread has only just slept, that thread
+    alone is blocked. Such a thread is probably polling for another thread, as SQLite does for a
+    lock.
     """
     is_repeated, until = (
         clock.now() - _last_sleep_end.get(threads.current, -REPEATED_SLEEP_NS) < REPEATED_SLEEP_NS,
@@ -58,7 +59,11 @@ def _msync(fd: int, address: int, size: int, is_python_thread: int) -> None:
 
 
 def _sync_file(file: str, is_python_thread: int) -> None:
-    """Simulate a sync of `file` from C code. It takes simulated time only in a Python thread."""
+    """Simulate an fsync of `file` that was called from C code.
+
+    If the calling thread was started by Python, the sync takes simulated time. If the thread was
+    started by C code, the sync is instantaneous.
+    """
     if is_python_thread:
         disks.sync_file(file, threads.block_process)
     elif channel.settings["is_kept"]:
@@ -67,23 +72,30 @@ def _sync_file(file: str, is_python_thread: int) -> None:
 
 
 def _on_kill_point(*_: int) -> None:
-    """Block until the simulator kills this process, just before the chosen file change."""
+    """Block until the simulator kills this process.
+
+    The libc shim calls this just before the file change that `arm_kill_point` selected for a crash.
+    """
     channel.await_kill("before changing a file")
 
 
 def arm_kill_point(countdown: int) -> None:
-    """Have the process killed just before its `countdown`th file change or sync. 0 disarms.
+    """Arrange for this process to be killed just before a later file change or sync.
 
-    A process never blocks at these points, so an ordinary kill could not hit them.
+    A `countdown` of 1 selects the next change or sync, 2 the one after, and so on. A `countdown` of
+    0 cancels the kill. Ordinary kills cannot hit these moments, because they happen only while a
+    process is blocked.
     """
     if clock.has_shim:
         ctypes.c_int64.in_dll(clock.shim, "weaklink_kill_countdown").value = countdown
 
 
 def _on_file_changed(fd: int, path: int, size: int, is_new: int) -> None:
-    """Report a file write to the simulator, and pause this process if the write triggers a fault.
+    """Report to the simulator that C code has changed a file.
 
-    `path` points to a file name of `size` bytes. A `size` of 0 means the node's log.
+    The change may trigger a fault, in which case this process is paused. `path` points to a file
+    name of `size` bytes. A `size` of 0 means the node's log. `is_new` is nonzero if the file was
+    just created or truncated.
     """
     name = os.fsdecode(ctypes.string_at(path, size)) if size else ""
     if pause_ns := channel.request("changed", channel.settings["host"], name, bool(is_new)):
@@ -96,17 +108,27 @@ def _wait_for_mutex(fd: int, mutex: int, size: int, extra: int) -> None:
 
 
 def _wait_for_shared_lock(*_: int) -> None:
-    """Block this thread until its next attempt to take a lock that another process holds."""
+    """Sleep for one polling interval, because another process holds a needed lock.
+
+    The libc shim calls this between attempts to take the lock. Only the calling thread sleeps.
+    """
     threads.wait(None, clock.now() + files.LOCK_POLL_INTERVAL_NS)
 
 
 def _record_spin(*_: int) -> None:
-    """Count an unsuccessful non-blocking attempt of C code to take such a lock."""
+    """Record that C code tried to take a lock without blocking, and failed.
+
+    After many such attempts simulated time advances, so that a busy-waiting program can make
+    progress.
+    """
     threads.record_spin()
 
 
 def _socket(fd: int, data: int, family: int, kind: int) -> int:
-    """Handle socket(2) from C code, and return the descriptor of a new simulated socket."""
+    """Handle socket(2) from C code, and return a new simulated socket's descriptor.
+
+    `fd` and `data` are unused. All handlers of C calls take four integer arguments.
+    """
     sock = sockets.Socket(family, kind & ~socket.SOCK_NONBLOCK)
     _sockets[sock.fileno()] = sock
     os.set_blocking(sock.fileno(), not kind & socket.SOCK_NONBLOCK)  # C code may change that
@@ -160,7 +182,10 @@ def _close(fd: int, data: int, size: int, extra: int) -> None:
 
 
 def _getsockopt(fd: int, data: int, level: int, name: int) -> int:
-    """Handle getsockopt(2) from C code, and return the option's value."""
+    """Handle getsockopt(2) from C code, and return the option's value.
+
+    `data` is unused. All handlers of C calls take four integer arguments.
+    """
     value = _sockets[fd].getsockopt(level, name)
     assert isinstance(value, int)  # The shim does not forward setsockopt.
     return value
@@ -207,7 +232,11 @@ def _dispatch(call_id: int, *args: int) -> int:
 
 
 def _dlopen(name: "str | bytes | None", *mode: int) -> object:
-    """Replace `ctypes._dlopen`. A handle to libc itself would bypass the shim's functions."""
+    """Load a shared library for ctypes, in place of `ctypes._dlopen`.
+
+    A request for libc returns a handle to the whole process instead. Calls through a handle to libc
+    itself would bypass the shim that redirects them to the simulator.
+    """
     is_libc = name is not None and os.path.basename(os.fsdecode(name)) in LIBC_NAMES
     return _real_dlopen(None if is_libc else name, *mode)
 
@@ -221,7 +250,11 @@ def uninstall() -> None:
 
 
 def initialize() -> None:
-    """Pass the libc shim its log, the node's address and data directory, and the triggers."""
+    """Copy this process's settings into the libc shim, which intercepts C calls.
+
+    The settings are the path of the shim's log, the node's IP address and data directory, and flags
+    that say which file changes to report to the simulator.
+    """
     if clock.has_shim:
         log_path = os.fsencode(channel.settings["native_log"])
         (ctypes.c_char * 4096).in_dll(clock.shim, "weaklink_native_log").value = log_path
