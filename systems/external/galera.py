@@ -136,6 +136,8 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
     ) -> Iterator[ServerSetting]:
         """Yield the settings of my.cnf and of the Galera provider, and the tables."""
         members = ",".join(member.endpoint("group") for member in addresses.values())
+        if len(addresses) == 1:
+            members = ""  # A single node has no peer to wait for, so it founds the cluster.
         paths = {
             "datadir": f"{directory}/data",
             "tmpdir": f"{directory}/tmp",
@@ -210,7 +212,8 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
             f"create user weaklink@'%' identified by '{self._password}';\n"
             "grant all on weaklink.* to weaklink@'%';\n",
             "data/grastate.dat": "# GALERA saved state\nversion: 2.1\n"
-            f"uuid:    {CLUSTER_UUID}\nseqno:   0\nsafe_to_bootstrap: 0\n",
+            f"uuid:    {CLUSTER_UUID}\nseqno:   0\n"
+            f"safe_to_bootstrap: {int(len(self.nodes) == 1)}\n",
             "data/gvwstate.dat": f"my_uuid: {ids[name]}\n#vwbeg\n"
             f"view_id: 3 {ids[self.nodes[0]]} 1\nbootstrap: 0\n{members}#vwend\n",
         }
