@@ -1,4 +1,4 @@
-# Everything is set up by `make demo` or `make test`: .venv is made and filled from PyPI.
+# `make demo` and `make test` do all the set-up: they create .venv and install from PyPI.
 PYTHON ?= python3
 BIN := .venv/bin
 TESTS := $(BIN)/pytest -q -n auto --maxprocesses 8 --dist loadgroup
@@ -6,7 +6,7 @@ BUDGET ?= 30m
 ONLY ?= real
 # This takes hours, so `make bench` leaves it out.
 SLOW_BENCHMARKS := bench/performance/shrinking.py
-# Some machines forbid this for every program: then each of hundreds of processes compiles all it imports.
+# Allow bytecode caching. Without it, each of hundreds of processes recompiles all its imports.
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: demo test real check docs bench night claims format clean
@@ -46,16 +46,16 @@ format: .venv/ready-dev
 
 .venv/bin/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "weaklink needs Python 3.11 or newer, this is " + sys.version.split()[0] + "; try: make PYTHON=python3.12 demo")'
-	@echo "making .venv ..."
+	@echo "creating .venv ..."
 	@$(PYTHON) -m venv .venv
 
 .venv/ready: pyproject.toml | .venv/bin/python
-	@echo "installing weaklink and what it needs into .venv: a minute or two, on a slow machine more ..."
+	@echo "installing weaklink and its dependencies into .venv; this can take a few minutes ..."
 	@$(BIN)/python -m pip install -q --disable-pip-version-check -e .
 	@touch $@
 
 .venv/ready-dev: pyproject.toml | .venv/bin/python
-	@echo "installing weaklink, what it needs and its test tools into .venv: a minute or two, on a slow machine more ..."
+	@echo "installing weaklink and the test tools into .venv; this can take a few minutes ..."
 	@$(BIN)/python -m pip install -q --disable-pip-version-check -e '.[dev]'
 	@touch $@ .venv/ready
 

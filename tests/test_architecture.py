@@ -139,6 +139,7 @@ def test_wheel_and_editable_install_have_the_same_packages() -> None:
 EXTERNAL_PHRASES = {
     ("bench/performance/checking/cases.py", "no verdict"),  # A table in the documentation.
     ("bench/performance/checking/cases.py", "out of memory"),
+    ("harness/drivers/process_sim/host.py", "most recent"),  # A stack dump from Python.
     ("harness/report/attribution.py", "is in use"),  # A node's log.
     ("harness/report/attribution.py", "no space left"),
     ("harness/report/attribution.py", "out of memory"),

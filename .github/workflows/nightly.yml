@@ -19,7 +19,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with: {python-version: "3.11"}
-      - uses: actions/cache/restore@v4  # what failed before is tried first
+      - uses: actions/cache/restore@v4  # saved failures are retried first
         with:
           path: results
           key: results-${{ matrix.name }}-${{ github.run_id }}

@@ -24,7 +24,7 @@ from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
 from weaklink.harness.properties.evaluations import Evaluation, EvaluationPhase, decode_evaluation
 from weaklink.harness.properties.expectations import assess_evaluation
 from weaklink.harness.properties.operations import OperationLog, get_fields
-from weaklink.harness.properties.timing import AlwaysJudge, EventuallyJudge, PropertyJudge
+from weaklink.harness.properties.timing import AlwaysMonitor, EventuallyMonitor, PropertyMonitor
 from weaklink.harness.properties.values import MAX_LISTED_VALUES, equality_key
 from weaklink.harness.store.signature import normalize_message, normalize_summary
 
@@ -43,25 +43,27 @@ class QueryPropertyChecker:
         prop, log = self._property, OperationLog()
         for op in history.ops:
             log.add(op)
-        judge = AlwaysJudge(prop) if prop.kind is PropertyKind.ALWAYS else EventuallyJudge(prop)
+        monitor = (
+            AlwaysMonitor(prop) if prop.kind is PropertyKind.ALWAYS else EventuallyMonitor(prop)
+        )
         baseline = None
         for evaluation in filter(None, (decode_evaluation(prop, op) for op in history.ops)):
             if evaluation.phase is EvaluationPhase.BASELINE:
                 baseline = evaluation.answer
             else:
-                judge.add(evaluation, assess_evaluation(prop, evaluation, log, baseline))
+                monitor.add(evaluation, assess_evaluation(prop, evaluation, log, baseline))
 
-        conclusion = judge.conclude()
+        conclusion = monitor.conclude()
         assessment, last = conclusion.assessment, conclusion.evaluation
-        data: dict[str, Any] = {"evaluated": judge.evaluated, "failed_queries": judge.failed}
+        data: dict[str, Any] = {"evaluated": monitor.evaluated, "failed_queries": monitor.failed}
         if last and assessment.status is AssessmentStatus.WRONG:
             return self._explain_violation(history, last, assessment, data)
-        gap = self._find_missing_evidence(log, judge.compared) if last else None
+        gap = self._find_missing_evidence(log, monitor.compared) if last else None
         if gap and (not assessment.code or gap.code == FindingCode.PROPERTY_SHAPE_MISMATCH):
             return CheckResult.unknown(gap, data)
         if assessment.code:
             return CheckResult.unknown(assessment.code.finding(assessment.message), data)
-        return CheckResult(Verdict.VALID, None, data | self._summarize_evidence(judge, last))
+        return CheckResult(Verdict.VALID, None, data | self._summarize_evidence(monitor, last))
 
     def _find_missing_evidence(self, log: OperationLog, compared: int) -> Finding | None:
         """Return why a property about operations has not compared their values, if it has not."""
@@ -90,19 +92,21 @@ class QueryPropertyChecker:
         )
         return FindingCode.PROPERTY_NOTHING_COMPARED.finding(f"nothing was compared: {reason}")
 
-    def _summarize_evidence(self, judge: PropertyJudge, last: Evaluation | None) -> dict[str, Any]:
+    def _summarize_evidence(
+        self, monitor: PropertyMonitor, last: Evaluation | None
+    ) -> dict[str, Any]:
         """Return the data that says what a valid verdict rests on."""
         prop, data, parts = self._property, dict[str, Any](), []
-        if judge.compared:
-            data["compared"] = judge.compared
-            parts.append(f"{pluralize(judge.compared, 'value')} compared")
+        if monitor.compared:
+            data["compared"] = monitor.compared
+            parts.append(f"{pluralize(monitor.compared, 'value')} compared")
         if prop.kind is PropertyKind.EVENTUALLY and last and last.phase and prop.settle:
             data["settle_ns"] = prop.settle
             parts.append(f"held for {format_duration(prop.settle)}")
         else:
-            parts.append(f"evaluated {pluralize(judge.evaluated, 'time')}")
-        if judge.failed:
-            parts.append(f"{pluralize(judge.failed, 'evaluation')} failed")
+            parts.append(f"evaluated {pluralize(monitor.evaluated, 'time')}")
+        if monitor.failed:
+            parts.append(f"{pluralize(monitor.failed, 'evaluation')} failed")
         return data | {"evidence": "; ".join(parts)}
 
     def _explain_violation(

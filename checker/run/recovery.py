@@ -298,18 +298,18 @@ class RecoveryAnalysis:
             return  # This is an outage.
         is_over = _is_rate_above(rest, rate)
         deadline = period[0].invoke.time + self._limit
-        judged = period if is_over else after[start:]
-        overdue = [attempt for attempt in judged if attempt.invoke.time >= deadline]
-        if not is_over and _served_fraction(judged) >= healthy / 2:
+        examined = period if is_over else after[start:]
+        overdue = [attempt for attempt in examined if attempt.invoke.time >= deadline]
+        if not is_over and _served_fraction(examined) >= healthy / 2:
             return
         yield Disruption(
             group,
             last_served=period[0].invoke.time,
-            attempts=len(judged),
+            attempts=len(examined),
             last_failure=period[-1].invoke.time,
             is_over=is_over,
             is_overdue=baseline is not None and _is_rate_below(overdue, healthy / 2),
-            served=sum(attempt.served for attempt in judged),
+            served=sum(attempt.served for attempt in examined),
             baseline=baseline,
         )
 

@@ -1,7 +1,7 @@
 """Turn a series of evaluations into the verdict of an `always` or `eventually` property.
 
-A judge receives the evaluations in order, and says which of them the history needs. Given only
-those, another judge reaches the same conclusion.
+A monitor receives the evaluations in order, and says which of them the history needs. Given only
+those, another monitor reaches the same conclusion.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class PropertyConclusion(Struct, frozen=True):
     evaluation: Evaluation | None = None
 
 
-class PropertyJudge:
+class PropertyMonitor:
     """The state that both kinds of property keep.
 
     Attributes:
@@ -54,7 +54,7 @@ class PropertyJudge:
     """
 
     def __init__(self, prop: QueryProperty) -> None:
-        """Create a judge, which derives the verdict of `prop` from its query's results."""
+        """Create a monitor, which derives the verdict of `prop` from its query's results."""
         self.evaluated = self.failed = self.compared = 0
         self._property = prop
         self._is_shape_known = False
@@ -85,7 +85,7 @@ class PropertyJudge:
         raise NotImplementedError
 
     def _advance(self, evaluation: Evaluation, assessment: Assessment) -> bool:
-        """Update the judge's state with one evaluation of the property's query.
+        """Update the monitor's state with one evaluation of the property's query.
 
         Returns whether the evaluation must be recorded in the history, because it can affect the
         verdict. Subclasses implement this method.
@@ -107,11 +107,11 @@ class PropertyJudge:
         return PropertyConclusion(undecided(FindingCode.PROPERTY_NOT_EVALUATED, reason))
 
 
-class AlwaysJudge(PropertyJudge):
+class AlwaysMonitor(PropertyMonitor):
     """Decides an `always` property: no result may be wrong, and the final query must succeed."""
 
     def __init__(self, prop: QueryProperty) -> None:
-        """Create a judge for the `always` property `prop`, with no evaluations yet."""
+        """Create a monitor for the `always` property `prop`, with no evaluations yet."""
         super().__init__(prop)
         self._problems: list[PropertyConclusion] = []
         self._problem_counts = Counter[tuple[FindingCode | None, FindingCode | None]]()
@@ -154,7 +154,7 @@ class AlwaysJudge(PropertyJudge):
         return self._conclude_incomplete()
 
 
-class EventuallyJudge(PropertyJudge):
+class EventuallyMonitor(PropertyMonitor):
     """Decides an `eventually` property, and tells the poller when to query again.
 
     Attributes:
@@ -162,7 +162,7 @@ class EventuallyJudge(PropertyJudge):
     """
 
     def __init__(self, prop: QueryProperty) -> None:
-        """Create a judge for the `eventually` property `prop`, with no evaluations yet."""
+        """Create a monitor for the `eventually` property `prop`, with no evaluations yet."""
         super().__init__(prop)
         self.conclusion: PropertyConclusion | None = None
         self._started: Nanos | None = None  # Restarts when the property first stops holding.

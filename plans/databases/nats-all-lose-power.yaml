@@ -12,6 +12,5 @@ nemesis:
 time_limit: 5s
 concurrency: 6
 rate: 100
-recovery_time: 5s
 expect: {lost-writes: invalid, availability: invalid}  # the stream itself is also lost
 thresholds: {min_ok_ops_during_faults: 0}    # no operation succeeds while all nodes are down

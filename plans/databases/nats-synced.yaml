@@ -10,5 +10,4 @@ nemesis:
 time_limit: 8s
 concurrency: 6
 rate: 100
-recovery_time: 5s
 thresholds: {min_ok_ops_during_faults: 0}    # no operation succeeds while all nodes are down

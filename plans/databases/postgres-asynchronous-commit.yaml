@@ -13,6 +13,5 @@ nemesis:
 time_limit: 14s
 concurrency: 6
 rate: 200
-recovery_time: 1s
 expect: {lost-writes: invalid}
 thresholds: {min_ok_ops_during_faults: 0}     # the only node is down

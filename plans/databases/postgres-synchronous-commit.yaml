@@ -11,5 +11,4 @@ nemesis:
 time_limit: 14s
 concurrency: 6
 rate: 200
-recovery_time: 1s
 thresholds: {min_ok_ops_during_faults: 0}     # the only node is down

@@ -30,9 +30,9 @@ from weaklink.harness.properties.expectations import assess_evaluation
 from weaklink.harness.properties.operations import OperationLog, get_fields
 from weaklink.harness.properties.timing import (
     MIN_POLL_INTERVAL,
-    AlwaysJudge,
-    EventuallyJudge,
-    PropertyJudge,
+    AlwaysMonitor,
+    EventuallyMonitor,
+    PropertyMonitor,
 )
 
 QUERY_TIMEOUT_S = 10.0
@@ -70,7 +70,7 @@ class PropertyPoller:
         self.operations = OperationLog()
         self._baselines: dict[str, QueryAnswer] = {}
         self._always = [
-            (prop, AlwaysJudge(prop)) for prop in properties if prop.kind is PropertyKind.ALWAYS
+            (prop, AlwaysMonitor(prop)) for prop in properties if prop.kind is PropertyKind.ALWAYS
         ]
 
     async def query_baselines(self) -> None:
@@ -116,42 +116,44 @@ class PropertyPoller:
             self._clock.now()
             await asyncio.sleep(_RETRY_INTERVAL_S)
 
-    async def _poll_always(self, prop: QueryProperty, judge: AlwaysJudge) -> None:
+    async def _poll_always(self, prop: QueryProperty, monitor: AlwaysMonitor) -> None:
         task = asyncio.current_task()
         while task and not task.cancelling():  # A client library may swallow a cancellation.
-            await self._evaluate(prop, judge)
+            await self._evaluate(prop, monitor)
             await asyncio.sleep(prop.every / SECOND)
 
-    async def _evaluate_finally(self, prop: QueryProperty, judge: AlwaysJudge) -> None:
+    async def _evaluate_finally(self, prop: QueryProperty, monitor: AlwaysMonitor) -> None:
         """Evaluate an `always` property for the last time, and retry for `within` if that fails."""
         deadline = self._clock.now() + prop.within
         while True:
             evaluation = await self._run_queries(prop, EvaluationPhase.FINAL)
             assessment = self._assess(prop, evaluation)
-            judge.add(evaluation, assessment)
+            monitor.add(evaluation, assessment)
             if assessment.status is not AssessmentStatus.FAILED or evaluation.asked >= deadline:
-                self._record(prop, judge, evaluation)
+                self._record(prop, monitor, evaluation)
                 return
             await asyncio.sleep(_RETRY_INTERVAL_S)
 
     async def _poll_eventually(self, prop: QueryProperty) -> None:
-        judge = EventuallyJudge(prop)
-        await self._evaluate(prop, judge)
-        while judge.conclusion is None:
-            await asyncio.sleep(judge.next_poll_delay(self._clock.now()) / SECOND)
-            await self._evaluate(prop, judge)
+        monitor = EventuallyMonitor(prop)
+        await self._evaluate(prop, monitor)
+        while monitor.conclusion is None:
+            await asyncio.sleep(monitor.next_poll_delay(self._clock.now()) / SECOND)
+            await self._evaluate(prop, monitor)
 
-    async def _evaluate(self, prop: QueryProperty, judge: PropertyJudge) -> None:
+    async def _evaluate(self, prop: QueryProperty, monitor: PropertyMonitor) -> None:
         """Poll a property once, and record the evaluation if the verdict may depend on it."""
         evaluation = await self._run_queries(prop, EvaluationPhase.POLL)
-        if judge.add(evaluation, self._assess(prop, evaluation)):
-            self._record(prop, judge, evaluation)
+        if monitor.add(evaluation, self._assess(prop, evaluation)):
+            self._record(prop, monitor, evaluation)
 
     def _assess(self, prop: QueryProperty, evaluation: Evaluation) -> Assessment:
         return assess_evaluation(prop, evaluation, self.operations, self._baselines.get(prop.name))
 
-    def _record(self, prop: QueryProperty, judge: PropertyJudge, evaluation: Evaluation) -> None:
-        counted = replace(evaluation, evaluated=judge.evaluated, failed=judge.failed)
+    def _record(
+        self, prop: QueryProperty, monitor: PropertyMonitor, evaluation: Evaluation
+    ) -> None:
+        counted = replace(evaluation, evaluated=monitor.evaluated, failed=monitor.failed)
         self._on_observation(encode_evaluation(prop, counted))
 
     async def _run_queries(self, prop: QueryProperty, phase: EvaluationPhase) -> Evaluation:
