@@ -181,9 +181,10 @@ class CorruptionNemesis:
         )
 
     def _limit_to_minority(self, nodes: Sequence[NodeId], view: ClusterView) -> Sequence[NodeId]:
-        """Return as many replicas from `nodes` as can fail while a majority keeps running.
+        """Return those of `nodes` that can be corrupted without losing the majority.
 
-        A corrupted node can rejoin only if a majority adds it back.
+        A corrupted node can rejoin the cluster only if a majority is running to add it back. Nodes
+        that are not replicas are never returned.
         """
         replicas = [node for node in nodes if node in view.nodes]
         tolerated_failures = (len(view.nodes) - 1) // 2 - sum(
@@ -201,9 +202,10 @@ class CorruptionNemesis:
         return replicas[: max(0, tolerated_failures)]
 
     def _corrupt(self, nodes: Sequence[NodeId], rng: Random) -> ActionGenerator:
-        """Yield the actions that kill each node, corrupt one of its records, and try to restart it.
+        """Yield the actions that kill each node, corrupt a stored record, and restart it.
 
-        If its last record was corrupted, the node stays down until the fault is healed.
+        With the `last_record` option, a corrupted node is not restarted here. The node stays down
+        until the fault is healed.
         """
         for node in nodes:
             if not (yield KillNode(node)).applied:

@@ -139,9 +139,10 @@ def sum_evidence(results: Sequence[ActionResult]) -> dict[str, Any]:
 
 
 def count_evidence(actions: Sequence[Action], results: Sequence[ActionResult]) -> dict[str, Any]:
-    """Combine evidence like `sum_evidence`, also counting wipes and membership changes.
+    """Add up the measured effects of a fault's actions, into counts by name.
 
-    For wipes, the totals include the number of records or files that were lost.
+    The result extends that of `sum_evidence` with the number of wiped nodes and of membership
+    changes. It also counts the records or files that the wipes destroyed.
     """
     pairs = list(zip(actions, results, strict=True))
     total = sum_evidence([r for a, r in pairs if not isinstance(a, WipeNode | RunAdminOp)])

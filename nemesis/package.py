@@ -171,11 +171,18 @@ def _schedule_on_trigger(
     rng: Random,
     cycle: FaultCycle,
 ) -> Iterator[Any]:
-    """Yield a schedule that injects a fault for `duration` after each trigger in `schedule`.
+    """Yield the steps that inject a fault whenever a triggering event occurs.
 
-    For each injection, `cycle` builds the operations from the next of `start_ops`, the duration and
-    `stop_op`. The start op records the trigger and its time. Triggers that occur while the fault is
-    active are ignored.
+    Events that occur while the fault is active are ignored. The operation that starts the fault
+    records the event and its time.
+
+    Args:
+        start_ops: Supplies the operation that starts each injection.
+        stop_op: The operation that heals the fault.
+        schedule: The fault's options, which name the triggering events.
+        duration: How long each injection lasts.
+        rng: The source of randomness.
+        cycle: Returns the steps of one injection, given `(start op, duration, stop op)`.
     """
     triggers, not_before = schedule.trigger_names(), schedule.not_before
 
@@ -219,10 +226,15 @@ def _schedule_at_fixed_times(
     every: Nanos | None,
     cycle: FaultCycle,
 ) -> Iterator[Any]:
-    """Yield a schedule that injects a fault at time `at`, and then at intervals of `every`.
+    """Yield the steps that inject a fault at time `at`, and optionally repeat it.
 
-    If `every` is None, there is one injection. For each injection, `cycle` builds the operations
-    from the next of `start_ops`, `duration` and `stop_op`.
+    Args:
+        start_ops: Supplies the operation that starts each injection.
+        stop_op: The operation that heals the fault.
+        at: The time of the first injection.
+        duration: How long each injection lasts.
+        every: The time between the starts of injections, or None to inject only once.
+        cycle: Returns the steps of one injection, given `(start op, duration, stop op)`.
     """
     for start_op in start_ops:
         yield from (gen.until(at), *cycle(start_op, duration, stop_op))
@@ -239,10 +251,15 @@ def _schedule_randomly(
     max_duration: Nanos,
     cycle: FaultCycle,
 ) -> Iterator[Any]:
-    """Yield an endless schedule whose gaps and fault durations are random around `mean_gap`.
+    """Yield the steps that inject a fault again and again, at random intervals.
 
-    Durations are capped at `max_duration`. For each injection, `cycle` builds the operations from
-    the next of `start_ops`, the duration and `stop_op`.
+    Args:
+        start_ops: Supplies the operation that starts each injection.
+        stop_op: The operation that heals the fault.
+        mean_gap: Each pause and each injection lasts 0.5 to 1.5 times this long.
+        rng: The source of randomness.
+        max_duration: The upper limit on the duration of an injection.
+        cycle: Returns the steps of one injection, given `(start op, duration, stop op)`.
     """
     for start_op in start_ops:
         gap, duration = (round(mean_gap * rng.uniform(0.5, 1.5)) for _ in range(2))
@@ -301,7 +318,11 @@ class CompositeNemesis:
         return self._nemeses[op.value["package"]].plan_actions(op, view, rng)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Record which links are now cut, and let the nemesis that `op` names report the result."""
+        """Return the completion of the fault operation `op`, given its actions' results.
+
+        The work is delegated to the nemesis that owns `op`. This method also keeps track of which
+        network links are cut.
+        """
         for action, result in zip(actions, results, strict=True):
             if isinstance(action, DropLinks) and result.applied:
                 self._dropped_links[action.tag] = action.links
@@ -313,8 +334,8 @@ class CompositeNemesis:
 def _heal_order(package: NemesisPackage) -> tuple[bool, bool]:
     """Return the sort key that orders the healing of faults at the end of a run.
 
-    Faults that need admin operations come last. Within each group, those that restart nodes come
-    first.
+    Faults that need an admin operation, such as adding a member back, are healed last. As a
+    tiebreaker, faults that restart nodes are healed first.
     """
     actions = package.nemesis.required_actions
     return RunAdminOp in actions, StartNode not in actions

@@ -112,10 +112,10 @@ class CausalWorkloadClient(OpAdapter):
         self._last_positions: dict[Any, Any] = {}  # The position of the last response, by key.
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Read or write a register, and link the completion to the previous one on its key.
+        """Read or write the register `op.key`, and return the completion.
 
-        The completion's `observed` field holds the earlier response's position in the system's
-        order, or "init" if there is none.
+        The completion also records causal order. Its `observed` field holds the log position of
+        this client's previous successful operation on the key, or "init" if there was none.
         """
         response: Op = yield SubOp("write" if op.f == "write" else "read", op.value, key=op.key)
         if response.type != OK:

@@ -35,10 +35,14 @@ class EtcdResponseChecker:
         store: EtcdModel,
         assigned: Mapping[int, int],
     ) -> None:
-        """Prepare to replay the operations of `report` on `store`, a model of etcd.
+        """Prepare to compare etcd's recorded responses with those of a model of etcd.
 
-        `assigned` maps the id of each unanswered operation to the revision that it is currently
-        assumed to have created. The caller updates that mapping as it backtracks.
+        Args:
+            report: The recorded operations.
+            timeline: The operations by revision, and those that got no response.
+            store: The model on which the operations are replayed.
+            assigned: Maps the ID of each unanswered operation to the revision that the operation is
+                assumed to have created. The caller updates this mapping as it backtracks.
         """
         self._report = report
         self._timeline = timeline

@@ -59,10 +59,13 @@ def split_at_restores(history: History) -> Iterator[History]:
 
 
 def _build_branch(history: History, rollbacks: Sequence[BackupRestoreSpans], end: Nanos) -> History:
-    """Return the history before `end`, without the operations that `rollbacks` undid.
+    """Return the history up to time `end`, without operations that restores undid.
 
-    An operation that may or may not be in the branch becomes indeterminate. If it failed, it is
-    omitted instead, because the failure may depend on the state of another branch.
+    `rollbacks` has the time spans of each backup and of its later restore.
+
+    If an operation's effect may or may not have survived, its outcome is changed to `info`. A
+    failed operation of that kind is omitted instead, because the failure may depend on state that a
+    restore discarded.
     """
     ops: list[Op | None] = list(history.ops)
     for i in history.invocation_indices:
@@ -83,11 +86,14 @@ def _build_branch(history: History, rollbacks: Sequence[BackupRestoreSpans], end
 def _branch_membership(
     invoke_time: Nanos, completion: Op | None, rollbacks: Sequence[BackupRestoreSpans], end: Nanos
 ) -> str:
-    """Return whether an operation survives `rollbacks` and takes effect before `end`.
+    """Return whether an operation's effect is part of the system's state at `end`.
 
-    The result is INCLUDED, EXCLUDED or UNCERTAIN. A backup contains every operation that completed
-    before it, and none that started after it. An operation that started after the backup and
-    completed before the restore was served by the state that the restore discarded.
+    The result is INCLUDED, EXCLUDED or UNCERTAIN. `invoke_time` and `completion` describe the
+    operation. `rollbacks` has the time spans of each backup and of its later restore.
+
+    A restore keeps the operations that completed before the backup. A restore undoes the operations
+    that ran entirely between the backup and the restore. An operation that overlaps either one is
+    UNCERTAIN.
     """
     if invoke_time >= end:
         return EXCLUDED
@@ -112,6 +118,11 @@ class RestoreAwareChecker:
     """
 
     def __init__(self, checker: Checker, *, last_branch_only: bool) -> None:
+        """Wrap `checker`, so that it can check a history in which backups were restored.
+
+        Each restore starts a new branch of the history. With `last_branch_only`, only the branch
+        that reaches the end of the run is checked.
+        """
         self.name = checker.name
         self._checker, self._last_branch_only = checker, last_branch_only
 

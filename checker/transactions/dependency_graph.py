@@ -144,9 +144,11 @@ class DependencyGraph:
         return self.events_per_txn * txn + self.events_per_txn - 1
 
     def _add_edges(self, source: Any, target: Any, kind: int, cause: Any = -1) -> None:
-        """Append edges of one kind from the nodes `source` to `target`, given as scalars or arrays.
+        """Append edges of type `kind` to the graph, from `source` to `target`.
 
-        Depending on `kind`, `cause` is the row of a read, a key, or the index of a refutation.
+        `source` and `target` are node numbers, or arrays of node numbers. `cause` records why each
+        edge exists, so that a cycle can be explained later. Depending on `kind`, `cause` identifies
+        a read, a key, or a proof that the opposite order is impossible.
         """
         count = self.edge_count + np.size(source)
         if count > len(self.edges.source):
@@ -164,10 +166,14 @@ class DependencyGraph:
         self._add_edges(self.end_event(a), self.events_per_txn * b, kind, cause)
 
     def add_write_order(self, a: Any, b: Any, kind: int, cause: Any = -1) -> None:
-        """Add the edge that orders transaction `a`'s write to a key before transaction `b`'s.
+        """Add an edge stating that transaction `a` wrote a key before transaction `b` did.
 
-        Both may be arrays. `kind` is the edge type, such as VERSION_ORDER or GUESS. `cause` is the
-        key, the index of a refutation, or -1, depending on that type.
+        `a` and `b` are transaction numbers, or arrays of them. `kind` is the edge type, such as
+        VERSION_ORDER or GUESS.
+
+        `cause` records why the edge exists, so that a cycle can be explained later. Depending on
+        `kind`, `cause` is the key, the index of a proof that the opposite order is impossible, or
+        -1.
         """
         self._add_edges(
             self.end_event(a),
@@ -183,9 +189,10 @@ class DependencyGraph:
         self.edges = EdgeColumns(*edges)
 
     def _add_real_time_edges(self) -> None:
-        """Order each transaction after all that returned before it was called.
+        """Add edges that order T1 before T2 whenever T1 returned before T2 was called.
 
-        The edges pass through time nodes, one for each call with a return since the previous call.
+        An edge for every such pair of transactions would take quadratic space. The edges therefore
+        pass through a chain of extra graph nodes, which represent points in time.
         """
         reads_from = self.reads_from
         returned = np.flatnonzero(reads_from.committed & (reads_from.ret != FOREVER))
@@ -210,12 +217,15 @@ class DependencyGraph:
         )
 
     def add_direct_visibility_edges(self) -> None:
-        """Add edges that order a key's writers, based on which writers each reader saw directly.
+        """Add the write-order edges that follow directly from what each transaction read.
 
-        A reader that saw writer W2 but read W1's value shows that W2 precedes W1. Under monotonic
-        atomic view, a reader has seen the writers behind its earlier reads. Under read atomic, it
-        has seen those behind all its reads, and its session and real-time predecessors if the level
-        includes them.
+        Suppose that W1 and W2 both wrote a key, and that a reader has seen W2 but read the key from
+        W1. Then W2 must precede W1.
+
+        The isolation level defines "has seen". Under monotonic atomic view, a reader has seen the
+        writers of the values that it read earlier. Under read atomic, a reader has seen the writers
+        of all values that it read. Read atomic also counts the reader's predecessors in session or
+        real-time order, if the level includes that order.
         """
         reads_from, order = self.reads_from, self.level.order
         is_atomic = self.level.isolation == isolation_levels.READ_ATOMIC
@@ -229,9 +239,10 @@ class DependencyGraph:
             self.edge_count = self.base_edge_count
 
     def _run_edge_kernel(self, kernel: Kernel, *args: Any) -> bool:
-        """Run a kernel that adds edges, and return whether it finished.
+        """Call `kernel`, a function that adds edges, and return whether it finished.
 
-        If the edge arrays filled up, they are grown, and the caller must run the kernel again.
+        False means that the graph's edge arrays ran out of space. The arrays have then been
+        enlarged, and the caller must try again. `has_cycle` is set if the function found a cycle.
         """
         self.edge_count, status = self.select_kernel(kernel)(*args, self.edges, self.edge_count)
         self.has_cycle = status == graph_kernels.CYCLE
@@ -270,10 +281,13 @@ class DependencyGraph:
             )
 
     def adjacency(self, endpoints: Column, values: Column) -> Any:
-        """Build adjacency lists: for each node, the `values` of the edges that have it as endpoint.
+        """Group the graph's edges by node, in compressed sparse row format.
 
-        Both arguments have one entry per edge. The result is `(offsets, values)`, where node v has
-        `values[offsets[v]:offsets[v + 1]]`.
+        Edge i belongs to node `endpoints[i]` and carries `values[i]`. For example, passing the
+        edges' sources and targets gives each node's successors.
+
+        The result is `(offsets, grouped)`. The values of node v are `grouped[offsets[v]:offsets[v +
+        1]]`.
         """
         return self.select_kernel(graph_kernels.build_adjacency)(
             self.node_count, endpoints, values, self.edge_count
@@ -312,10 +326,11 @@ class DependencyGraph:
     first_after: Column
 
     def saturate(self, *, reset: bool = True) -> bool:
-        """Add all edges that the isolation level forces, and return False if they form a cycle.
+        """Add every edge that the isolation level implies; return False on a cycle.
 
-        Pass `reset=False` if exactly one edge was added since the last call. Only its consequences
-        are then examined.
+        The inference rules are applied until they yield no new edge. By default, the whole graph is
+        examined. `reset=False` examines only the consequences of the newest edge, and is correct
+        only if exactly one edge was added since the last call.
         """
         if not reset:
             a, b = self.edges.source[self.edge_count - 1], self.edges.target[self.edge_count - 1]
@@ -368,10 +383,12 @@ class DependencyGraph:
         return True
 
     def apply_rule(self, rule: int, clocks: Any, changed: Any) -> bool:
-        """Add the edges that one inference rule of `graph_kernels.infer_edges` forces.
+        """Add the edges that one inference rule implies; return False if a cycle results.
 
-        Only nodes flagged in `changed` are examined, and the vector clocks in `clocks` say which
-        nodes are known to precede them. Returns False if a new edge closes a cycle.
+        Args:
+            rule: A rule of `graph_kernels.infer_edges`, such as NO_CONFLICT.
+            clocks: The vector clock of each graph node, which tells which nodes precede that node.
+            changed: One flag per graph node. Only flagged nodes are examined.
         """
         txn, key = self.writers.txn, self.writers.key
         rows = (txn, key, txn) if rule == NO_CONFLICT else self.reads_from.reads
@@ -384,11 +401,14 @@ class DependencyGraph:
         return not self.has_cycle
 
     def _assign_chains(self, order: Any) -> None:
-        """Partition the graph's nodes into ordered chains, and initialize the vector clocks.
+        """Split the graph into chains, and create a vector clock for each graph node.
 
-        Each clock has one entry per chain. The chains are the client sessions. If the level ignores
-        sessions or there are too many, a greedy cover along the topological `order` is used
-        instead.
+        A chain is a sequence of transactions whose order is known. Each vector clock has one entry
+        per chain.
+
+        Normally the chains are the client sessions. If the isolation level ignores sessions, or if
+        there are too many sessions, chains are built greedily instead. `order` lists the graph's
+        nodes in topological order.
 
         Raises:
             ClocksTooLargeError: If the clocks would exceed MAX_CLOCK_ENTRIES.
@@ -435,11 +455,16 @@ def _sort_by_session(reads_from: ReadsFrom) -> Column:
 def _session_chains(
     reads_from: ReadsFrom, by_time: bool, *, by_reads: bool = True
 ) -> tuple[Column, Column, int]:
-    """Partition the committed transactions into chains by session.
+    """Split the committed transactions into chains, each of which is totally ordered.
 
-    With `by_time`, a session may extend the chain of one that ended before it began. A transaction
-    has ended once it has returned or, with `by_reads`, once one of its readers has. Read atomic
-    cannot use `by_reads`, because a transaction may see the reader without seeing what it read.
+    By default, each client session forms one chain.
+
+    Args:
+        reads_from: The transactions, and the writer of each value that they read.
+        by_time: Whether a session may continue the chain of a session that ended before it began.
+        by_reads: Whether a transaction counts as ended as soon as one of its readers has returned.
+            This is unsound for read atomic, where seeing a reader does not imply seeing its
+                writers.
 
     Returns:
         Each transaction's chain, its position in that chain, and the number of chains.

@@ -256,9 +256,10 @@ class UnorderedQueueChecker(IndependentChecker):
 def _explain_impossible_dequeue(
     value: Hashable, dequeue: Call, calls: Sequence[Call], earlier: list[Call]
 ) -> Violation:
-    """Build the violation for a dequeue of a value that cannot have been in the queue.
+    """Build the violation for `dequeue`, which returned a `value` not in the queue.
 
-    `earlier` has the previous dequeues of the same value.
+    The value was already dequeued, was enqueued only later, or was never successfully enqueued.
+    `calls` has all calls on the queue. `earlier` has the previous dequeues of the same value.
     """
     message = f"{format_process(dequeue)} dequeued {formatting.format_value(value)}"
     enqueues = [

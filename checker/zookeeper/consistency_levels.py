@@ -152,10 +152,11 @@ def _check_levels(
 
 
 def _infer_linearizability(zk_result: CheckResult) -> CheckResult:
-    """Infer the linearizability verdict when ZooKeeper's guarantee is not known to hold.
+    """Derive a linearizability verdict from a ZooKeeper check that did not pass.
 
-    A violation of an ordering rule also violates linearizability. Violations that concern watches,
-    logs or session expiry imply nothing about it.
+    `zk_result` is the invalid or unknown result of checking ZooKeeper's weaker guarantee. If it
+    shows operations out of order, the history is not linearizable either. Otherwise the verdict is
+    unknown: violations that concern watches, logs or session expiry imply nothing.
     """
     violated = zk_result.data.get("violations")
     if zk_result.verdict == Verdict.INVALID and (violated is None or ORDER_CLAUSES & set(violated)):
@@ -191,7 +192,11 @@ def _check_linearizable(index: ZooKeeperHistoryIndex, budget: CheckBudget) -> Ch
 def _check_sequential(
     zk_result: CheckResult, index: ZooKeeperHistoryIndex, budget: CheckBudget
 ) -> CheckResult:
-    """Check the sequential consistency of a history that is not valid for ZooKeeper."""
+    """Check whether a history is sequentially consistent.
+
+    This check is needed only if the history did not pass the check of ZooKeeper's own guarantee.
+    `zk_result` is the result of that check.
+    """
     violated = set(zk_result.data.get("violations", ())) - WATCH_CLAUSES
     if index.with_zxid and zk_result.verdict == Verdict.INVALID and violated <= REAL_TIME_CLAUSES:
         if not zk_result.has_code(ZXID_REUSED.code):
@@ -252,10 +257,10 @@ def find_real_time_conflict(index: ZooKeeperHistoryIndex) -> str | None:
 
 
 def _earliest_valid_zxid(req: ZooKeeperCall, lower_bound: int, replay: ReplayTree) -> int | None:
-    """Return the lowest zxid, at least `lower_bound`, at which a read's result was correct.
+    """Return the first zxid from `lower_bound` on at which the read `req` is correct.
 
-    Returns None if the result was already outdated at `lower_bound`. `replay` has replayed the
-    whole log.
+    A read is correct at a zxid if its result matches the znode's state at that point in the log.
+    Return None if there is no such zxid. `replay` holds every change to every znode.
     """
     if req.f in REGISTER_OPS and req.observed_value is UNSET:
         return min(call_zxid(req), lower_bound)  # It observed no value.
@@ -368,11 +373,15 @@ def _check_guarantee(
     write_pattern: tuple[bool, bool],
     budget: CheckBudget,
 ) -> Verdict:
-    """Check one session guarantee, such as read your writes, on every register or znode.
+    """Check one session guarantee, such as read your writes, on all registers.
 
-    `locations` has the versions accessed, by location and then by session. `write_pattern` selects
-    the pairs of accesses that the guarantee orders: `(earlier is a write, later is a write)`. The
-    verdict is unknown if there are too many pairs or the budget runs out.
+    The verdict is unknown if there are too many accesses to compare, or if the budget runs out.
+
+    Args:
+        locations: For each register or znode, and then for each session, the reads and writes.
+        write_pattern: Which two accesses of a session the guarantee orders, as
+            `(earlier is a write, later is a write)`. Read your writes is `(True, False)`.
+        budget: The limits on time and memory.
     """
 
     def select_pairs(accesses: list[VersionAccess]) -> set[tuple[VersionAccess, VersionAccess]]:
@@ -391,10 +400,11 @@ def _check_guarantee(
 def _has_version_order(
     sessions: list[list[VersionAccess]], select_pairs: AccessPairSelector
 ) -> bool:
-    """Return whether some order of one register's or znode's versions fits all sessions.
+    """Return whether the versions of one register have an order that fits all sessions.
 
-    `sessions` has each session's accesses in order. In each pair that `select_pairs` picks from
-    them, the second access must not have an older version than the first.
+    `sessions` lists each session's reads and writes of the register (or znode), in order.
+    `select_pairs` returns the pairs of one session's accesses that must be ordered. In each pair,
+    the second access must not have an older version than the first.
     """
     sorter = TopologicalSorter[Any]()
     for accesses in sessions:

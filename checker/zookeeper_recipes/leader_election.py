@@ -91,10 +91,11 @@ class LeaderElectionChecker:
 
 
 def _find_older_leaders(terms: TenureSequence) -> Iterator[Violation]:
-    """Yield a violation for each leader elected after one with a higher fencing token (L1).
+    """Yield a violation for each leader whose fencing token is below an earlier one's.
 
-    At equal zxids, the newer leader is ordered first so that the pair is reported: only the older
-    one can have been first in line.
+    This is rule L1: candidates must lead in the order of their tokens. `terms` has one item for
+    each period of leadership. Two elections at the same zxid are reported too, because only the
+    candidate with the lower token can have been first in line.
     """
     with_zxid = [term for term in terms if term.acquire.position is not None]
     with_zxid.sort(key=lambda term: (call_zxid(term.acquire), -term.token))
@@ -110,7 +111,10 @@ def _find_older_leaders(terms: TenureSequence) -> Iterator[Violation]:
 
 
 def _find_writes_after_expiry(terms: TenureSequence) -> Iterator[Violation]:
-    """Yield the accepted writes that a leader made after its session had ended (L2)."""
+    """Yield a violation for each write accepted after the leader's session had ended.
+
+    This is rule L2. `terms` has one item for each period of leadership.
+    """
     for term in terms:
         owner, token = term.acquire.last_op.session, format_zxid(term.token)
         for call in term.writes:
@@ -134,10 +138,11 @@ def _failed_as_non_leader(call: Call) -> bool:
 
 
 def _leaderless_durations(terms: TenureSequence) -> Iterator[Nanos]:
-    """Yield how long there was no leader after each leader that failed to resign.
+    """Yield the time without a leader after each leader that did not resign.
 
-    Each period runs from that leader's last activity (its election, a successful write or its
-    crash) to the next election.
+    Each period starts at the old leader's last sign of life: its election, a successful write or
+    its crash. The period ends at the next election. `terms` has one item for each period of
+    leadership.
     """
     for term, following in pairwise(terms):
         if term.release_zxid is None:

@@ -28,11 +28,13 @@ def is_hash_seed_fixed() -> bool:
 
 
 def reexec_with_fixed_hash_seed() -> None:
-    """Re-execute the current command with PYTHONHASHSEED=0, if necessary.
+    """Restart this program with PYTHONHASHSEED=0, to make string hashes reproducible.
 
-    When the new process calls this again, it restores the user's original PYTHONHASHSEED and
-    returns. Nothing happens if the seed is already fixed, or if Python ignores its environment (-E,
-    -I).
+    The restarted program calls this function too. That second call restores the user's original
+    PYTHONHASHSEED variable and returns.
+
+    There is no restart if the hash seed is already fixed, or if Python ignores environment
+    variables (-E, -I).
     """
     if USER_HASH_SEED_VARIABLE in os.environ:
         _set_hash_seed_variable(os.environ.pop(USER_HASH_SEED_VARIABLE))

@@ -233,18 +233,21 @@ def _parse_simulation_error(record: str, plan: Plan) -> ErrorInfo | None:
 def is_same_failure(
     finding: Finding, record: str, traceback: str, *, same_history: bool, aborted: bool = False
 ) -> bool:
-    """Return whether a replayed run shows the same failure as an old-format saved message.
+    """Return whether a replay reproduced a failure that was saved as plain text.
 
-    The exception names and program output in `finding` must all appear in the saved message. There
-    must also be positive evidence: at least one such match, the same history, or the same error
-    code. The message of `finding` is never used, because its wording may have changed.
+    Version 1 of the results format saved only a message. Every exception name and all program
+    output in `finding` must appear in that message.
+
+    At least one piece of positive evidence is also required: matching output, a matching function
+    in the traceback, the same history, or the same error code. The wording of `finding` is not
+    compared, because it may have changed.
 
     Args:
         finding: The first finding of the replay.
-        record: The text that version 1 saved for the failure.
+        record: The message that version 1 saved for the failure.
         traceback: The traceback that version 1 saved, if any.
-        same_history: Whether the replay repeated a history that is not empty.
-        aborted: Whether an error ended the run. Only then does the record imply a code.
+        same_history: Whether the replay produced the same, non-empty history.
+        aborted: Whether an error ended the run. Only then are error codes compared.
     """
     identity = {name: str(value) for name, value in finding.identity.items()}
     if finding.code == FindingCode.CUSTOM:

@@ -41,7 +41,11 @@ class RunProgress:
         self._next_index = len(ops)
 
     def _track_fault(self, op: Op) -> None:
-        """Update the set of active faults from a nemesis invocation or completion."""
+        """Update the displayed set of active faults from the nemesis operation `op`.
+
+        Each operation appears twice in the history. Its invocation is only remembered. Its
+        completion adds or removes the fault.
+        """
         if op.f not in self._pending_faults:
             self._pending_faults.add(op.f)
             return
@@ -203,7 +207,11 @@ class CountProgressBar:
         self.pause()
 
     def update(self, done: int, total: int) -> None:
-        """Show that `done` of `total` items are complete, unless the work has just begun."""
+        """Update the progress bar to show that `done` of `total` items are complete.
+
+        The bar stays hidden for the first BAR_DELAY_S seconds, and is never shown for a single
+        item.
+        """
         if total == 1 or time.monotonic() - self._start_time < BAR_DELAY_S:
             return
         if self._display is None:

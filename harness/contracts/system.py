@@ -110,7 +110,11 @@ class CarriedOperations(Struct, frozen=True):
 
     @staticmethod
     def from_union(field: str, commands: Any) -> CarriedOperations:
-        """Describe a message whose `field` holds one of the structs in the union `commands`."""
+        """Return a description of the operations that a message type can carry.
+
+        `field` names the message field that holds the operation. `commands` is that field's type, a
+        union of struct classes. Each class name becomes an operation name.
+        """
         return CarriedOperations(
             field, frozenset(command.__name__ for command in get_args(commands))
         )

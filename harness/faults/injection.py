@@ -116,7 +116,11 @@ class RoleTracker:
         self.on_observation(observation("state", trigger, node=node, observed=description or UNSET))
 
     def start_reporting(self, on_observation: Callable[[Op], object]) -> None:
-        """Replay the known roles to `on_observation`, and send it all later role changes."""
+        """Start reporting the nodes' roles, such as leader, to a callback.
+
+        `on_observation` is called at once with a history event for each role that is already known.
+        It is then called for each later role change.
+        """
         self.on_observation = on_observation
         for op in self._reported.values():
             on_observation(op)
@@ -131,9 +135,10 @@ class RoleTracker:
 
 
 def _make_role_op(node: NodeId, role: Role, is_term: bool) -> Op:
-    """Build the history entry that records a node's new role.
+    """Build the history entry that records a node's new role, such as leader.
 
-    `is_term` says whether a leader's epoch is an election term. If not, it is marked NO_TERM.
+    A role has an epoch number. `is_term` says whether that number is an election term, as in Raft.
+    If a leader's epoch is not a term, the entry includes the marker NO_TERM.
     """
     if role.name == "leader" and role.epoch and not is_term:
         return observation("role", [role.name, role.epoch, role.group, NO_TERM], node=node)
@@ -235,8 +240,9 @@ def skip_reason(
 def _node_fault_skip_reason(action: Any, view: ClusterView) -> str:
     """Return why a clock or disk action cannot be applied now, or "" if it can.
 
-    A node has at most one active fault of each kind, so only the package that started a fault heals
-    it.
+    A fault cannot start on a node that already has a fault of the same kind. A fault cannot be
+    healed on a node that does not have it. Overlapping faults in a plan therefore do not heal each
+    other.
     """
     node = action.node
     is_healing = isinstance(action, ResetClock | HealDisk)

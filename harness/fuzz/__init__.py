@@ -71,10 +71,11 @@ def list_fuzzable_settings(plan: Plan) -> list[str]:
 
 
 def generate_plan(plans: Sequence[Plan], seed: int) -> Plan:
-    """Generate the random plan for `seed`, based on one of `plans`.
+    """Return a random variation of one of the base `plans`, determined by `seed`.
 
-    Consecutive seeds cycle through the base plans. Once every KEEP_BASE_PERIOD rounds, a base plan
-    keeps its configuration and faults, and only gains a few more faults.
+    Consecutive seeds cycle through the base plans. Most variations change both the configuration
+    and the faults. One in every KEEP_BASE_PERIOD variations of a base plan keeps both, and only
+    adds a few faults.
     """
     rng = Random(seed)
     round_number, base_index = divmod(seed, len(plans))
@@ -136,7 +137,7 @@ def get_generated_values(plan: Plan, plans: Sequence[Plan]) -> dict[str, Setting
 
 
 def _generated_plan_name(base: Plan) -> str:
-    """Return the name for plans generated from `base`. It identifies their base plan later."""
+    """Return the name of the random plans derived from `base`: "fuzz-" plus its name."""
     return f"fuzz-{base.name}"
 
 
@@ -169,14 +170,15 @@ def _add_random_faults(plan: Plan, strategy: str, sampler: FaultSampler, rng: Ra
 def _cross_with_other_plan(
     plan: Plan, plans: Sequence[Plan], rng: Random
 ) -> tuple[Plan, Sequence[ComponentSpec]]:
-    """Combine `plan` with the cluster configuration of another plan, chosen at random.
+    """Mix `plan` with one of `plans`, chosen at random, as in genetic crossover.
 
-    A fault kind is chosen first and then a plan that has it, so that kinds that appear in few plans
-    are as likely as the others.
+    The choice first picks a kind of fault and then a plan that has that kind. Rare kinds are
+    therefore as likely as common ones.
 
     Returns:
-        `plan` with the other plan's node count and system options, and the other plan's faults,
-            which the caller may add.
+        `(mixed plan, faults)`. The mixed plan is `plan` with the other plan's node count and
+            additional system options. The faults are those of the other plan, for the caller to
+                add.
     """
     kinds = sorted(
         {

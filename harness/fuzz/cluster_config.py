@@ -32,10 +32,10 @@ def runnable_or(plan: Plan, fallback: Plan) -> Plan:
 
 
 def can_resize_cluster(plan: Plan) -> bool:
-    """Return whether the fuzzer can change the number of nodes without breaking any guarantee.
+    """Return whether the fuzzer may safely change the number of nodes in `plan`.
 
-    It cannot if a user-defined option could be a quorum size, or if the system consists of
-    services, each of which sets its replica count.
+    The answer is no for a user-defined system with an option that might be a quorum size. It is
+    also no for a system of several services, because each service sets its own replica count.
     """
     if is_import_path(plan.system.name) and not plan.system.options:  # Defaults still apply.
         return not boundary_values.may_have_node_count(plan_info.tunable_settings(plan), plan.nodes)
@@ -74,7 +74,11 @@ def _vary_node_count(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _vary_thresholds(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """Return `plan` with randomly lowered threshold settings, such as the snapshot interval."""
+    """Return `plan` with random low values for count limits, such as a log size.
+
+    A low limit makes a rare event, such as a snapshot, happen within a short run. `plans` is
+    unused.
+    """
     return _add_overrides(
         plan, boundary_values.sample_low_thresholds(plan_info.tunable_settings(plan), rng)
     )
@@ -113,11 +117,13 @@ def _shorten_time_limit(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _add_pinned_clients(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """Return `plan` with extra clients that keep sending requests to the nodes that faults hit.
+    """Return `plan` with extra clients that keep sending requests to faulty nodes.
 
-    Readers are added only if reads have the same guarantee at every node. The number of keys may
-    also change: readers see stale values soonest with few keys, but writers need many, because a
-    write with an unknown outcome can hide many anomalies on its key.
+    The extra clients are readers or writers. Readers are added only if reads have the same
+    guarantee at every node. `plans` is unused.
+
+    The number of keys may change too. Readers see stale values soonest with few keys. Writers need
+    many keys, because a write with an unknown outcome can hide anomalies on its key.
     """
     system = plan_info.build_plan_system(plan)
     has_slow_clients = isinstance(system, ExternalSystem) and system.client_settings.slow_start
@@ -155,11 +161,13 @@ def _multiply_clients(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
 
 
 def _vary_system_options(plan: Plan, plans: Sequence[Plan], rng: Random) -> Plan:
-    """Return `plan` with some system options set to values that other `plans` use.
+    """Return `plan` with some system options copied at random from other `plans`.
 
-    An option that `plan` already sets may be essential to its guarantees, so its new value is taken
-    only from plans with the same checkers. User-defined systems are left unchanged, because it is
-    unknown which of their options are compatible.
+    The guarantees of `plan` may depend on an option that `plan` already sets. Such an option is
+    therefore copied only from plans that have the same checkers.
+
+    A user-defined system is left unchanged, because the fuzzer cannot know which options are
+    compatible.
     """
     if is_import_path(plan.system.name):
         return plan

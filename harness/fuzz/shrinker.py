@@ -239,11 +239,15 @@ class _Shrinker:
         budget_limit: float,
         is_done: Callable[[FailingRun], bool],
     ) -> None:
-        """Try the plans that the shrink `passes` propose, keeping the smallest failing run.
+        """Shrink the failing run by repeatedly trying the smaller plans from `passes`.
 
-        Stop when `is_done` holds for that run, when the fraction `budget_limit` of the time budget
-        is spent, or when every pass has failed to shrink it many times in a row. Larger runs are
-        allowed more attempts.
+        The smallest failing run is kept in `self.best`. Shrinking also stops once every pass has
+        failed many times in a row; the limit is higher for larger runs.
+
+        Args:
+            passes: Functions that each propose a smaller plan.
+            budget_limit: Stop when this fraction of the time budget has been spent.
+            is_done: Stop when this function returns True for the smallest failing run.
         """
         # Delay `_simplify_config`, which is cheaper once the run is small.
         misses = {shrink_pass: 8 * (shrink_pass is _simplify_config) for shrink_pass in passes}
@@ -258,10 +262,11 @@ class _Shrinker:
 
 
 def _is_short(run: FailingRun) -> bool:
-    """Return whether shortening a run further is pointless.
+    """Return whether a failing run is so short that shortening it can stop.
 
-    That is the case if it lasts at most 2 s, needs no reseeding to be enabled, and has no threshold
-    setting left to lower.
+    Three conditions must hold. The run lasts at most 2 s. A simulated run already reseeds its
+    random generators periodically. No count setting, such as a snapshot interval, can usefully be
+    lowered.
     """
     plan = run.plan
     return (
@@ -272,9 +277,10 @@ def _is_short(run: FailingRun) -> bool:
 
 
 def _perturb_randomness(plan: Plan, rng: Random) -> Plan:
-    """Vary a plan that was already tried, by changing its seed or delaying its events slightly.
+    """Return a slightly changed copy of `plan`, so that a retry gives a different run.
 
-    A delay keeps the initial leader and the clock offsets, which a new seed would change.
+    The copy has either a new seed, or a small delay added to all its events. The delay is the
+    gentler change: it keeps the initial leader and the clock offsets.
     """
     plan = _enable_reseeding(_duplicate_all_messages(plan) if rng.random() < 0.5 else plan)
     if rng.random() < 0.3 or not (plan.ops or any("at" in fault.options for fault in plan.nemesis)):
@@ -303,11 +309,17 @@ def shrink_schedule_choices(
     reproduce: Callable[[Plan], object],
     has_time_left: Callable[[], bool],
 ) -> Plan:
-    """Minimize the scheduling decisions that a process simulation needs to reproduce a failure.
+    """Return `plan` with only the scheduling decisions that its failure depends on.
 
-    `choices` are the decisions of the failing run, by name. The returned plan lists only the
-    necessary ones, and all others take their default. If more than MAX_SCHEDULE_CHOICES remain,
-    `plan` is returned unchanged.
+    In a process simulation, a scheduler decides the order in which programs run. Decisions that the
+    returned plan does not list take their default. If more than MAX_SCHEDULE_CHOICES decisions are
+    needed, `plan` is returned unchanged.
+
+    Args:
+        plan: The plan of the failing run.
+        choices: The scheduler's decisions in that run, by name.
+        reproduce: Runs a candidate plan, and returns a true value if the failure recurs.
+        has_time_left: Returns whether the search may continue.
     """
     options = {
         name: value for name, value in plan.driver_options.items() if name != "schedule_depth"
@@ -549,10 +561,13 @@ def _normalize_weights(weights: Sequence[float], expected_count: float) -> list[
 
 
 def _merge_faults(run: FailingRun, misses: int, rng: Random) -> Plan | None:
-    """Propose a plan with one longer fault in place of several faults of the same kind.
+    """Return the run's plan with several faults of one kind merged into a longer one.
 
-    This applies only to the `sim` driver, and only up to durations that the fuzzer could generate,
-    because a program may guarantee less during a longer fault.
+    Return None if no faults can be merged. `misses` counts this shrinking step's consecutive
+    failures, and selects which faults to merge.
+
+    Only plans for the `sim` driver are changed. The merged fault is never longer than the fuzzer
+    could generate, because a program may guarantee less during a longer fault.
     """
     faults = run.plan.nemesis
     timed = [f for f in faults if f.name in MERGEABLE_FAULTS and "at" in f.options]
@@ -580,9 +595,10 @@ def _merge_faults(run: FailingRun, misses: int, rng: Random) -> Plan | None:
 
 
 def _stabilize_randomness(run: FailingRun, misses: int, rng: Random) -> Plan | None:
-    """Return the failing run's plan with periodic reseeding enabled, or None if nothing changes.
+    """Return the run's plan, changed to reseed the simulator's generators regularly.
 
-    With reseeding, removing an early event does not change the random choices after it.
+    Reseeding helps shrinking: removing an early event then does not change the random choices after
+    that event. Return None if the plan already reseeds, or does not use the `sim` driver.
     """
     plan = _enable_reseeding(run.plan)
     return None if plan == run.plan else _round_times(plan)
@@ -610,9 +626,10 @@ def _lower_rate(run: FailingRun, misses: int, rng: Random) -> Plan | None:
 
 
 def _simplify_config(run: FailingRun, misses: int, rng: Random) -> Plan | None:
-    """Return a variant of the failing run's plan with simpler settings, or None if it is invalid.
+    """Return the failing run's plan with one simplification, such as fewer clients.
 
-    `misses`, the number of failed attempts in a row, selects the variant.
+    `misses` counts this shrinking step's consecutive failures, and selects the simplification.
+    Return None if there is none, or if the simplified plan cannot run.
     """
     plans = [plan for plan in _generate_simpler_plans(run.plan) if plan != run.plan]
     plan = plans[misses % len(plans)] if plans else None
@@ -732,10 +749,11 @@ def _omit_keys(options: Mapping[str, Any], *names: str) -> dict[str, Any]:
 
 
 def _make_ops_explicit(run: FailingRun) -> Plan | None:
-    """Return a plan that lists the run's operations, or None if there are too many.
+    """Return the run's plan with a fixed list of operations instead of random ones.
 
-    If the workload supports it, the operations are listed in full, including final reads. Otherwise
-    only their times are listed.
+    The list is taken from the run's history, and includes the final reads. If the workload cannot
+    replay given operations, the list has only their start times. Return None if the run has more
+    than MAX_SCHEDULED_OPS operations.
     """
     plan, invoked = run.plan, [call.invoke for call in run.history.calls]
     if len(invoked) > MAX_SCHEDULED_OPS:
@@ -787,10 +805,13 @@ def _client_index(plan: Plan, op: Op) -> int:
 
 
 def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec, ...]:
-    """Return the faults that were applied in `history`, each with a fixed time and fixed targets.
+    """Return plan entries that repeat exactly the faults recorded in `history`.
 
-    Targets are named as nodes, except that a role such as "leader" is kept. In simulation, these
-    faults produce the same history as the original random schedule, so rare failures are preserved.
+    Each entry has a fixed time and fixed target nodes. A fault that targeted a role, such as
+    "leader", still targets that role.
+
+    In simulation, these entries produce the same history as the original random schedule, so rare
+    failures are preserved.
     """
     entries = dict(zip(list_package_names(plan), plan.nemesis, strict=True))
     faults: list[tuple[Nanos, ComponentSpec]] = []
@@ -836,10 +857,15 @@ def extract_applied_faults(plan: Plan, history: History) -> tuple[ComponentSpec,
 def _make_explicit_fault(
     entry: ComponentSpec, injection: tuple[Nanos, Nanos, dict[str, Any]], end: Nanos
 ) -> tuple[Nanos, ComponentSpec]:
-    """Turn one occurrence of the plan's fault `entry` into a fault with a fixed time and targets.
+    """Return `(start time, plan entry)` for repeating one recorded fault injection.
 
-    `injection` is `(time invoked, time applied, target and trigger options)`, and `end` is the time
-    at which the fault was healed. Returns `(start time, fault)`.
+    The new plan entry has a fixed time and fixed targets, instead of random ones.
+
+    Args:
+        entry: The fault as written in the original plan.
+        injection: The time at which the injection was requested, the time at which it took effect,
+            and the plan options that fix its targets and its trigger.
+        end: The time at which the fault was healed.
     """
     invoked_at, applied_at, targets = injection
     times = {
@@ -853,11 +879,13 @@ def _make_explicit_fault(
 
 
 def _pin_trigger(entry: ComponentSpec, trigger_time: Nanos | None) -> dict[str, Any]:
-    """Return options that make an event-triggered fault fire at the event at `trigger_time`.
+    """Return plan options that make a fault fire on the same event as in a past run.
 
-    This applies to triggers on a program's log or file activity, which cannot be replaced by a
-    fixed time: no simulated time passes between two statements. For other faults, the result is
-    empty. `entry` is the fault as written in the plan.
+    `entry` is the fault as written in the plan. `trigger_time` is the time of the event that
+    triggered the fault. The options keep the trigger, but ignore earlier events.
+
+    The result is empty unless the trigger is a program's log or file activity. A fixed time cannot
+    replace such a trigger, because no simulated time passes between two statements.
     """
     if trigger_time is None or not any(
         trigger_verb(trigger) in PROGRAM_VERBS for trigger in parse_triggers(entry.options)
@@ -873,10 +901,13 @@ def _pin_trigger(entry: ComponentSpec, trigger_time: Nanos | None) -> dict[str, 
 
 
 def _extract_targets(entry: ComponentSpec, report: dict[str, Any]) -> dict[str, Any]:
-    """Return a `targets` option for the nodes that a fault hit or the links it blocked.
+    """Return plan options that aim a fault at the same targets as in a recorded run.
 
-    `entry` is the fault as written in the plan, and `report` is its completion value in the
-    history.
+    `entry` is the fault as written in the plan. `report` is the history's record of one injection
+    of that fault.
+
+    The result is `{"targets": ...}`, with the affected nodes or the blocked links. The result is
+    empty if `entry` already lists its links, or if `report` names no targets.
     """
     if "links" in entry.options:
         return {}

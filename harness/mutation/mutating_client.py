@@ -48,8 +48,9 @@ class Mutation:
     inapplicable_reason = ""  # Shown if the run offers no opportunity to inject it.
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        """Choose a random time in the run of `plan` after which to inject the anomaly.
+        """Prepare to inject one anomaly, such as a stale read, into a run of `plan`.
 
+        The injection starts at a random time between 10% and 50% of the plan's time limit.
         `read_ops` names the workload's custom read-only operations.
         """
         self.start_time = round(random_stream(plan.seed, "lie").uniform(0.1, 0.5) * plan.time_limit)
@@ -85,7 +86,11 @@ class Mutation:
     def _wrap_client(
         self, inner: ClientWrapper | None, client: ClientStateMachine, name: NodeId, rng: Random
     ) -> ClientStateMachine:
-        """Wrap `client` first in the workload's wrapper `inner`, if any, then in this mutation."""
+        """Return `client`, wrapped so that this mutation can alter its operations.
+
+        `inner` is the workload's own client wrapper, or None. It is applied first, and receives
+        `name` and `rng`.
+        """
         return MutatingClient(inner(client, name, rng) if inner else client, self)
 
 
@@ -126,7 +131,12 @@ class MutatingClient:
         return self._intercept_completions(self._inner.invoke(request, now), now)
 
     def _intercept_completions(self, effects: Iterable[Effect], now: Nanos) -> list[Effect]:
-        """Pass each completion in `effects` to the mutation, and keep the other effects as is."""
+        """Return the wrapped client's `effects`, after the mutation has altered results.
+
+        The mutation is the anomaly being injected, such as a stale read. It may replace each effect
+        that completes an operation with a different result or with another request. All other
+        effects are kept.
+        """
         forwarded: list[Effect] = []
         for effect in effects:
             if isinstance(effect, CompleteOp):

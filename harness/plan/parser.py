@@ -195,11 +195,15 @@ def _as_override(change: str | FieldOverride) -> FieldOverride:
 def _split_overrides(
     changes: Sequence[FieldOverride],
 ) -> tuple[list[FieldOverride], list[FieldOverride]]:
-    """Split `--set` overrides into those to apply before and after deprecated keys are renamed.
+    """Split `--set` overrides into two lists, `(early, late)`.
 
-    Overrides that choose the system, workload or a fault come before, because that choice decides
-    which renames apply. So do overrides that one of those later replaces. All others come after,
-    because they may use the new name of a key that the file has under its old name.
+    Early overrides are applied before the plan's deprecated keys are renamed, and late ones
+    afterwards.
+
+    An override is early if it chooses the system, the workload or a fault, because that choice
+    decides which keys are renamed. An override is also early if a subsequent early override
+    replaces it. All others are late, because they may use a key's new name while the file uses the
+    old name.
     """
     early: list[FieldOverride] = []
     late: list[FieldOverride] = []
@@ -210,7 +214,11 @@ def _split_overrides(
 
 
 def _selects_component(field: str) -> bool:
-    """Return whether setting this dotted plan field chooses a system, workload or fault."""
+    """Return whether a plan field determines which system, workload or fault is used.
+
+    `field` is a dotted path, as in `--set`. The result is False for a field that only sets an
+    option of the chosen component.
+    """
     match = _COMPONENT_FIELD.fullmatch(field)
     if match is None:
         return False
@@ -300,8 +308,15 @@ def count_service_nodes(services: Any) -> int:
 def _find_secret_variables(tree: PlanNode, values: Mapping[str, Any]) -> dict[tuple[str, str], str]:
     """Find the plan values that come from environment variables and may be secrets.
 
-    Return `{(field path, expanded value): text with ${NAME}}`, so that the unexpanded text can be
-    saved instead. Values that are needed to check a saved run again are left out.
+    A saved plan shows the original `${NAME}` text instead of such a value. Values that are needed
+    to check a saved run again are never treated as secrets.
+
+    Args:
+        tree: The plan's YAML tree, which remembers where variables were expanded.
+        values: The plan's parsed top-level fields.
+
+    Returns:
+        The original text for each `(field path, expanded value)`.
     """
     system, has_operations = values["system"].name, values["workload"].name == OPERATIONS
     patterns = [r"\.logs$", r"\.nemesis\.command\b", r"\.driver_options\b", r"\.properties\b"]

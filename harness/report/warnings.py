@@ -51,10 +51,11 @@ def describe_seeded_bugs(
 
 
 def _is_detected(variant: SeededVariant, outcomes: Mapping[str, CheckOutcome]) -> bool:
-    """Return whether a check found a violation that counts as detecting the seeded bug.
+    """Return whether the checks detected `variant`, a deliberately planted bug.
 
-    An unexpected violation always counts. An expected one counts if it comes from the variant's
-    `detected_by` check, or if the variant names none.
+    Any violation that the plan does not expect counts as detection. An expected violation counts
+    only if it comes from the check that `variant.detected_by` names. If `detected_by` is empty,
+    every violation counts.
     """
     return any(
         outcome.verdict == Verdict.INVALID

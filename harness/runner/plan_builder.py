@@ -175,9 +175,10 @@ class PlanBuilder:
         self._errors += validation.check_checkers(plan, self._workload, self.system)
 
     def _build_services(self) -> System | None:
-        """Construct a multi-service system and then the workload, which depends on its nodes.
+        """Construct a system that consists of several services, and then its workload.
 
-        Return the system even if the workload does not fit it, or None if the system is invalid.
+        The workload comes second because it depends on the services' nodes. Return the system, or
+        None if the system is invalid. An invalid workload does not affect the result.
         """
         services = self._create_system(components.create_system, None)
         spec = components.system_spec(self._buildable_plan)
@@ -204,11 +205,13 @@ class PlanBuilder:
         return self.system
 
     def _create_system(self, build: _SystemBuilder, workload: Workload | None) -> System | None:
-        """Construct the plan's system with `build`, or return None if that is impossible.
+        """Construct the plan's system by calling `build`, and record any errors.
 
-        Each error is recorded under the plan key that caused it. If the cause is an override, the
-        `bug` option or a workload option, the system is built again without it, so that the rest of
-        the plan can still be validated.
+        Return None if the system cannot be built. Each error is recorded under the plan key that
+        caused it.
+
+        If an override, the `bug` option or a workload option caused the error, the system is built
+        again without that setting. The rest of the plan can then still be validated.
         """
         plan = self._buildable_plan
         system, errors = _try_build_system(build, plan, workload)
@@ -325,9 +328,10 @@ def _try_build_system(
 
 
 def _workload_awaits_system(plan: Plan) -> bool:
-    """Return whether the workload cannot be validated because the system's name is unknown.
+    """Return whether validation of the plan's workload must be skipped.
 
-    This is the case for workloads that exist only for particular systems.
+    Some workloads are defined separately for each system. Such a workload cannot be looked up if
+    the plan names an unknown system, for example because of a typo.
     """
     system, workload = plan.system.name, plan.workload.name
     if is_import_path(system) or system in systems.REGISTRY or system in systems.EXTERNAL_SYSTEMS:
@@ -359,7 +363,11 @@ def _find_responsible_override(
 
 
 def _relocate_forwarded_error(plan: Plan, error: OptionError) -> OptionError:
-    """Attribute a system's error to the workload, which requested the rejected system option."""
+    """Return `error` with its location moved to the plan's `workload` section.
+
+    A workload can pass options on to the system. If the system rejects such an option, the user
+    must fix the workload, so the error should point there.
+    """
     key, system = error.path[0], plan.system.name
     path = ("workload", *error.path) if key in plan.workload.options else ("workload",)
     if error.code is OptionCode.UNKNOWN_KEY:

@@ -133,13 +133,19 @@ class DefaultCommandSet:
         return f"{op.f} {_format_value(op.value)}"
 
     def access_set(self, invocation: Op, completion: Op) -> AccessSet:
-        """Report no reads or writes, because this command set detects stale reads by value."""
+        """Return an empty set of the items that an operation read or wrote.
+
+        The shell uses such sets to detect stale reads by log position. This class does not need
+        them, because it detects stale reads by comparing values.
+        """
         return AccessSet()
 
     def format_position(self, position: Any) -> str:
-        """Return `position` if it is a text summary of a node's data, and otherwise "".
+        """Return the text that the shell shows for a node's progress, or "" for none.
 
-        Real log positions are not shown, because their meaning depends on the system.
+        A string `position` is a summary of the node's data, such as "x=1 y=2", and is returned
+        unchanged. Any other value is a log position. Log positions are not shown, because their
+        meaning depends on the system.
         """
         return position if isinstance(position, str) else ""
 
@@ -160,7 +166,10 @@ class DefaultCommandSet:
         )
 
     def _format_key(self, key: Any) -> str:
-        """Return a stored key as the user typed it, without the client's one-letter prefix."""
+        """Return a key from the database in the form in which the user typed it.
+
+        Some clients store keys with a one-letter prefix. That prefix is removed.
+        """
         name = str(key)
         unprefixed = name[1:].partition("/")[0]
         return (

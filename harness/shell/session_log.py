@@ -109,7 +109,11 @@ class ShellSessionLog:
         return "", False
 
     def _record_writes(self, writes: tuple[str, ...], position: Any) -> None:
-        """Remember the log position at which these items were written, to detect stale reads."""
+        """Remember that the items in `writes` were written at log position `position`.
+
+        An item is the name of a piece of data, such as "/a". A later read of the item at a lower
+        log position is stale.
+        """
         for item in writes:
             self._write_positions[item] = max(position, self._write_positions.get(item, position))
             self._latest_position = (

@@ -132,7 +132,7 @@ def poll_until(predicate: Callable[[Any], object], poll: ConformanceCheck) -> Sc
 
 
 def get_view() -> ScenarioCoroutine:
-    """Return the ClusterView that a nemesis would see."""
+    """Fetch the cluster's current state from the driver, such as which nodes are up."""
     return (yield GetView())
 
 
@@ -159,9 +159,10 @@ def restart(node: str) -> ScenarioCoroutine:
 def send_numbers(
     source: str, target: str, numbers: range, *, min_received: int = 0
 ) -> ScenarioCoroutine:
-    """Send numbers from one node to another, and return all that the target has received.
+    """Make node `source` send `numbers` to node `target`, as test messages.
 
-    Waits for `min_received` numbers, and then briefly for any unexpected extra ones.
+    Return every number that `target` has received so far. Before returning, wait until
+    `min_received` numbers have arrived, and then 50 ms longer to catch unexpected extra messages.
     """
     yield from expect_ok("tell", (target, list(numbers)), node=source)
     (third,) = {"n1", "n2", "n3"} - {source, target}
@@ -714,9 +715,10 @@ def check_inapplicable_actions_are_skipped() -> ScenarioCoroutine:
 
 
 def invoke_after_info() -> ScenarioCoroutine:
-    """Make an operation time out, and return the completion of the thread's next operation.
+    """Make one operation time out, then run another and return its completion.
 
-    Asserts that the next operation belongs to a new process.
+    A timeout has an indeterminate (`info`) outcome. Assert that the driver therefore runs the
+    second operation under a new process ID.
     """
     yield from inject(DropLinks("a", ((CLIENTS, "n1"),)))
     timed_out = yield RunOp("echo")

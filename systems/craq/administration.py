@@ -92,9 +92,11 @@ def _remove_node(
 
 
 def _add_node(layout: ClusterLayout, initial_layout: ClusterLayout, node: NodeId) -> AdminDecision:
-    """Decide the next step of adding `node` back: make it a spare, then wait for it to join.
+    """Decide the chain manager's next step for a request to add a removed node back.
 
-    A chain that an earlier removal shortened grows by one, up to its length in `initial_layout`.
+    The first step makes `node` a spare. If an earlier removal shortened a chain, that chain's
+    target length grows by one, up to its length in `initial_layout`. Later calls report whether the
+    node has finished joining.
     """
     chain_id = layout.chain_id_for_node(node)
     if node not in layout.removed:
@@ -123,10 +125,13 @@ def _add_node(layout: ClusterLayout, initial_layout: ClusterLayout, node: NodeId
 
 
 def _begin_move(layout: ClusterLayout, initial_layout: ClusterLayout, value: Any) -> AdminDecision:
-    """Decide the next step of starting to move hash slots to another chain.
+    """Decide the chain manager's next step for a request to start moving hash slots.
 
-    `value` is `[first slot, last slot, target chain]`. One migration covers the first contiguous
-    run of these slots that a single other chain owns. The request is done once it has started.
+    `value` is `[first slot, last slot, target chain]`. The request is done as soon as the migration
+    has started.
+
+    A migration has only one source chain. It therefore covers only the first consecutive slots in
+    the range that belong to one other chain.
     """
     if error := _validate_slot_range(layout, value):
         return AdminDecision(error=error)

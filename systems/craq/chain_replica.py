@@ -72,11 +72,18 @@ class SuccessorLink:
         self._last_rewind_at = 0
 
     def open(self, common_seq: int, now: Nanos) -> None:
-        """Start streaming after `common_seq`, the last entry that the two logs share."""
+        """Allow log entries to be sent to the successor, the next node in the chain.
+
+        `common_seq` is the sequence number of the last entry that both nodes have. Sending starts
+        with the entry after that one.
+        """
         self.next_seq, self.acked_seq, self._last_activity_at = common_seq + 1, common_seq, now
 
     def send_entry(self, entry: ChainEntry) -> list[Effect]:
-        """Send a newly appended entry, if all earlier entries have been sent."""
+        """Return the effect that sends a new log entry to the next node in the chain.
+
+        The list is empty unless `entry` is the next entry due, so that entries are sent in order.
+        """
         if self.next_seq != entry.seq:
             return []
         self.next_seq += 1
@@ -106,10 +113,13 @@ class SuccessorLink:
         return self.send_backlog(log)
 
     def tick(self, log: Sequence[ChainEntry], committed_seq: int, now: Nanos) -> list[Effect]:
-        """Retransmit unacknowledged entries of `log` after a timeout, or probe for a lost Ack.
+        """Return the retransmissions that are due to the next node in the chain.
 
-        `committed_seq` is the last entry that the sender knows to be committed. An open link sends
-        nothing once that is the end of the log.
+        After a timeout, the unacknowledged entries of `log` are sent again. If there are none, or
+        the link is not open yet, an empty update asks the next node for a fresh Ack.
+
+        `committed_seq` is the last entry that this node knows to be committed. Once the whole log
+        is committed, an open link sends nothing.
         """
         if not self.next_seq:
             return [Send(self.successor, Update(self.epoch, ()))]
@@ -176,7 +186,10 @@ class ChainReplica:
         raise NotImplementedError
 
     def _after_commit(self, committed: Sequence[ChainEntry], now: Nanos) -> list[Effect]:
-        """Resume the work that was waiting for the log entries `committed` to commit."""
+        """Return the effects of resuming work that waited for log entries to commit.
+
+        `committed` lists the newly committed entries. Subclasses implement this method.
+        """
         raise NotImplementedError
 
     # -- the head orders updates --
@@ -212,7 +225,11 @@ class ChainReplica:
         outcome: UpdateOutcome,
         txn_phase: TxnPhase | None = None,
     ) -> ChainEntry:
-        """Return the next log entry, which records `outcome` for a client's request."""
+        """Build the log entry for a client's update request, without appending it.
+
+        `outcome` holds the writes to apply and the reply to send. `txn_phase` is set only for a
+        step of a transaction that spans several chains.
+        """
         return ChainEntry(
             self.store.last_seq + 1,
             self.epoch,
@@ -248,7 +265,12 @@ class ChainReplica:
         return version, versions.dirty[version] if versions.dirty else versions.value
 
     def _check_cas(self, versions: KeyVersions, expected: Any) -> tuple[Any, int, str] | None:
-        """Return `(value, version, error)` if a compare-and-set must be rejected, or else None."""
+        """Return the rejection of a compare-and-set, or None if the request may proceed.
+
+        `versions` is the stored state of the key. The rejection is `(value, version, error)`. The
+        error is "busy" if the key has an uncommitted write, or "precondition-failed" if the key's
+        value is not `expected`.
+        """
         if versions.dirty:
             return None, versions.version, "busy"
         if versions.value != expected:
@@ -317,7 +339,11 @@ class ChainReplica:
         return effects + self._after_commit(committed, now)
 
     def _needs_reply(self, entry: ChainEntry) -> bool:
-        """Return whether this chain must send the entry's outcome to a client."""
+        """Return whether this chain must reply to a client when `entry` commits.
+
+        Internal entries have no client. For a transaction that spans several chains, only the
+        coordinating chain replies, and only for the entry that ends the transaction.
+        """
         txn_phase = entry.txn_phase
         if txn_phase is None:
             return bool(entry.client)

@@ -164,9 +164,10 @@ class ChainManager:
     # -- layouts --
 
     def _reconfigure(self, now: Nanos) -> list[Effect]:
-        """Evict failed nodes once their leases have expired, or add a spare to a healthy chain.
+        """Remove failed nodes from a chain, or add a spare node to a healthy chain.
 
-        The leases of failed nodes are no longer renewed. Each call publishes at most one layout.
+        A failed node gets no new leases, and is removed once its last lease has expired. Each call
+        changes at most one chain. Return the effects that publish the new layout, if any.
         """
         layout = self.layout
         survivors_by_chain = [self._select_survivors(config, now) for config in layout.chains]
@@ -184,10 +185,11 @@ class ChainManager:
     def _next_layout(
         self, chain_id: int, survivors: tuple[NodeId, ...], now: Nanos
     ) -> ClusterLayout | None:
-        """Return a layout that shrinks a chain to `survivors`, or admits a spare if none failed.
+        """Return the cluster layout after the next change to one chain, or None.
 
-        `survivors` are the members that stay in the chain. Return None if no change is needed, or
-        if an evicted node's lease may still be valid.
+        `survivors` are the chain's members that should stay. If all members stay, the change is to
+        add a spare node, if one is needed and ready. Otherwise the change is to remove the other
+        members, but only after their leases have expired.
         """
         config = self.layout.chains[chain_id]
         if survivors == config.nodes:
@@ -202,11 +204,14 @@ class ChainManager:
         )
 
     def _select_survivors(self, config: ChainConfig, now: Nanos) -> tuple[NodeId, ...]:
-        """Return the members that stay in a chain, in chain order.
+        """Return the members that should stay in the chain `config`, in chain order.
 
-        They are the largest healthy, fully connected subset that contains a synced node. Removed
-        nodes are excluded unless the chain cannot continue without them. If no such subset exists,
-        all members stay.
+        The result is the largest group of healthy members that can all reach each other. The group
+        must include a member that has all committed entries. If there is no such group, all members
+        stay.
+
+        Members that an administrator has removed stay only if the chain cannot continue without
+        them.
         """
         healthy = tuple(node for node in config.nodes if self._is_healthy(node, now))
         staying = tuple(node for node in healthy if node not in self.layout.removed)
@@ -219,9 +224,10 @@ class ChainManager:
     def _largest_connected_subset(
         self, nodes: Sequence[NodeId], config: ChainConfig
     ) -> tuple[NodeId, ...]:
-        """Return the largest subset of `nodes` that can all reach each other, or () if none.
+        """Return the largest subset of `nodes` that can all reach each other, or ().
 
-        The chain's joining node alone does not count, because it may lack committed entries.
+        `config` describes the nodes' chain. A node that is still joining that chain cannot be the
+        subset's only member, because such a node may lack committed entries.
         """
         for size in range(len(nodes), 0, -1):
             for subset in combinations(nodes, size):
@@ -251,7 +257,11 @@ class ChainManager:
         return True
 
     def _admit_spare(self, chain_id: int, now: Nanos) -> ClusterLayout | None:
-        """Return a layout in which a caught-up spare joins the chain, or None if none can join."""
+        """Return a new cluster layout that adds a spare node to a chain that is too short.
+
+        The spare must be healthy and must have caught up with the chain's log. Return None if there
+        is no such spare, if the chain is long enough, or if another node is still joining.
+        """
         config = self.layout.chains[chain_id]
         if config.joining or not self.layout.is_under_replicated(chain_id):
             return None
@@ -279,7 +289,11 @@ class ChainManager:
         self.evicting = self.evicting.intersection(layout.members())
 
     def _announce(self, role: str = "manager") -> list[Effect]:
-        """Report `role` to the harness and, if it is "manager", send the layout to all nodes."""
+        """Return the effects that report this manager's `role` to the test harness.
+
+        The role "manager" means that this manager is the active one. The active manager also
+        reports the cluster's members, and sends the current layout to all nodes.
+        """
         version = self.layout.version
         # Includes spares.
         members = [node for node in self.nodes if node not in self.layout.removed]

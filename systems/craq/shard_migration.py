@@ -96,10 +96,10 @@ class SlotMigrator:
         )
 
     def redirect(self, request: Request) -> Send:
-        """Redirect the client to the owner of the request's first key, or reply NotReady.
+        """Return the reply to a client request that this chain cannot serve.
 
-        NotReady means that the layout assigns the key to this chain, but a migration is in
-        progress.
+        If another chain owns the request's first key, the reply is a Redirect with the current
+        layout. Otherwise the key is being migrated, and the reply is NotReady.
         """
         node, client = self.node, request.client
         key = request_keys(request.f, request.key, request.value)[0]
@@ -135,7 +135,10 @@ class SlotMigrator:
         return self._on_migration_ack(migration, message, now)
 
     def finished_migration_id(self) -> int:
-        """Return the active migration's ID if its last chunk is committed here, or else 0."""
+        """Return the ID of the current migration if this chain has received all its data.
+
+        The data must be committed. Return 0 if it is not, or if no migration targets this chain.
+        """
         entry = self.final_takeover_entry()
         if entry is None or entry.seq > self.node.store.committed_seq:
             return 0
@@ -143,7 +146,10 @@ class SlotMigrator:
         return entry.migration.migration_id
 
     def final_takeover_entry(self) -> ChainEntry | None:
-        """Return the entry with the active migration's last chunk, if this chain has logged it."""
+        """Return the log entry that holds the last piece of data migrating to this chain.
+
+        Return None if no migration targets this chain, or if the last piece has not arrived.
+        """
         migration = self.node.layout.migration
         if migration is None or migration.target != self.node.log_chain_id:
             return None
@@ -154,10 +160,11 @@ class SlotMigrator:
     # -- the source's head --
 
     def _hand_over(self, migration: SlotMigration, now: Nanos) -> list[Effect]:
-        """As the source chain's head, take the next step of giving the migrating slots away.
+        """Take the next step of moving hash slots from this chain to another chain.
 
-        First log the handover. Once that is committed, send the keys to the target chain, one chunk
-        at a time. The last chunk is resent until the manager finishes the migration.
+        Only the head of the source chain calls this method. The first step logs that the chain
+        gives up the slots. Once that entry is committed, each call sends the next chunk of keys to
+        the target chain. The last chunk is resent until the manager finishes the migration.
         """
         node = self.node
         if migration.id not in node.store.handovers:
@@ -178,20 +185,28 @@ class SlotMigrator:
         return not any(migration.includes_slot(key_to_slot(key)) for key in self.node.store.locks)
 
     def _committed_handover(self, migration: SlotMigration) -> HandoverState | None:
-        """Return the keys and requests to migrate, or None until the handover entry commits."""
+        """Return the data that `migration` must send from this chain to the target chain.
+
+        The data consists of keys and completed requests. Return None until this chain has committed
+        the log entry that gives up the migrating slots.
+        """
         state = self.node.store.handovers.get(migration.id)
         return state if state is not None and state.seq <= self.node.store.committed_seq else None
 
     def _count_chunks(self, state: HandoverState) -> int:
-        """Return how many chunks are needed to send the migrating data; at least one."""
+        """Return the number of messages needed to send migrating data to another chain.
+
+        `state` holds the keys and completed requests to send. The result is at least 1.
+        """
         return max(1, -(-(len(state.writes) + len(state.completed_requests)) // self.chunk_size))
 
     def make_chunk(
         self, migration: SlotMigration, state: HandoverState, chunk_number: int
     ) -> MigrationChunk:
-        """Build one message of the keys and completed requests (`state`) that a migration moves.
+        """Build the message that carries one chunk of migrating data to the target chain.
 
-        Chunks are numbered from 1. The keys come before the requests.
+        `state` holds all the data: first the keys, and then the completed client requests.
+        `chunk_number` counts from 1.
         """
         start, end, num_keys = (
             (chunk_number - 1) * self.chunk_size,

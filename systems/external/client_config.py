@@ -71,7 +71,11 @@ class ClientOptions(Options):
             yield OptionError(("operations",), message, OptionCode.MISSING_KEY)
 
     def check_placeholders(self) -> Iterator[OptionError]:
-        """Yield an error for each placeholder that is unknown in the request that uses it."""
+        """Yield an error for each unknown placeholder in the client's request templates.
+
+        A placeholder is a name in braces, such as `{key}`. Options that affect only later requests
+        are also reported if they appear on an operation's last request.
+        """
         for f, http in (self.http or {}).items():
             yield from check_http_requests(("http", f), http, example_placeholders(f))
             path, last = pair_with_paths(("http", f), http)[-1]

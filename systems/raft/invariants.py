@@ -171,10 +171,11 @@ class RaftInvariants:
             self._committed_config = config
 
     def _check_committed_entry(self, node: NodeId, replica: ReplicatedService, index: int) -> None:
-        """Check that a node's committed entry `index` has the same term and result everywhere.
+        """Check that `node` agrees with all other nodes on the committed entry `index`.
 
-        The result is the digest of the state after the entry. The entry may be the last one of the
-        node's snapshot.
+        Both the entry's term and the digest of the state after applying the entry must match.
+        `replica` is the node's state machine. `index` may be the last index that the node's
+        snapshot covers.
         """
         term, digest = replica.raft.log.term_at(index), replica.digest_at(index)
         if digest is None:
@@ -221,10 +222,10 @@ class RaftInvariants:
                 )
 
     def _check_vote_durability(self, node: NodeId, raft: RaftNode[object]) -> None:
-        """Check that a node remembers a counted vote for the whole term, even after a restart.
+        """Check that a node never forgets its vote within a term, even after a restart.
 
-        A node that lost its disk is exempt, so the check applies only if the node's disk ID was
-        observed before the term began.
+        A node that has lost its disk may forget. The check therefore applies only if the node
+        already had its current disk before the term began.
         """
         disk_id, term_when_first_seen = self._disk_ids.get(node, (None, 0))
         if disk_id != raft.identity.disk_id:

@@ -112,7 +112,11 @@ class LeaderLease:
         self._round_starts: dict[int, Nanos] = {}
 
     def start_round(self, round_: int, now: Nanos) -> None:
-        """Record when a heartbeat round began, and forget rounds too old to give a lease."""
+        """Record that the leader sends its heartbeat number `round_` at time `now`.
+
+        A lease runs from the time at which a heartbeat was sent. Heartbeats that are older than the
+        lease duration are forgotten.
+        """
         if not self.duration:
             return
         for expired_round in [
@@ -122,13 +126,17 @@ class LeaderLease:
         self._round_starts[round_] = now
 
     def round_start_time(self, round_: int, now: Nanos) -> Nanos:
-        """Return when heartbeat round `round_` began, or 0 if it is too old to give a lease."""
+        """Return the time at which the leader sent its heartbeat number `round_`.
+
+        Return 0 if that time has been forgotten, because a lease based on it would have expired.
+        """
         return self._round_starts.get(round_, 0)
 
     def is_valid(self, sent_at: Nanos, now: Nanos) -> bool:
-        """Return whether the lease still holds for a round that began at `sent_at`.
+        """Return whether the leader's lease is still valid at `now`.
 
-        A majority must have acknowledged that round.
+        `sent_at` is the time at which the leader sent a heartbeat that a majority acknowledged. The
+        lease runs from that time.
         """
         return now < sent_at + self.duration
 
@@ -170,10 +178,13 @@ class FollowerProgress:
         self.last_reply = (-1, 0)  # The last (round, step) that `accept_if_newer` accepted.
 
     def accept_if_newer(self, round_: int, step: int) -> bool:
-        """Return whether a follower's reply is newer than all earlier ones, and record it if so.
+        """Record a follower's reply and return True, unless it is a duplicate or outdated.
 
-        Replies are ordered by heartbeat round, and then by `step`, the progress within that round.
-        Duplicates must not trigger new messages, or duplication would multiply them forever.
+        `round_` numbers the leader's heartbeat that the reply answers. `step` orders the replies
+        within one round; an example is the number of snapshot chunks received.
+
+        The leader must not answer duplicates, or a duplicating network would multiply messages
+        forever.
         """
         if (round_, step) <= self.last_reply:
             return False
@@ -181,9 +192,11 @@ class FollowerProgress:
         return True
 
     def reset_inflight_if_stalled(self) -> None:
-        """Treat in-flight appends as lost if there was no progress since the last heartbeat.
+        """Assume that unacknowledged appends were lost if the follower has stalled.
 
-        The follower rejects the next AppendEntries, which causes a retransmission.
+        The follower has stalled if it made no progress since the previous heartbeat. Resetting the
+        count of in-flight appends lets the leader send again. If entries were really lost, the
+        follower rejects the next AppendEntries, which causes a retransmission.
         """
         if not self.has_advanced:
             self.inflight = 0
@@ -213,9 +226,11 @@ class ReadIndexQueue:
         return deferred
 
     def enqueue(self, read: PendingReadIndex, position: int) -> bool:
-        """Queue a read for the next heartbeat round; return whether to start that round now.
+        """Queue a read until the next heartbeat confirms that this node is the leader.
 
-        `position` is the read index: the leader's commit position when the read arrived.
+        `position` is the read index: the leader's commit position when the read arrived. Return
+        True if the caller should send that heartbeat now, because no earlier reads are waiting for
+        one.
         """
         self._queued.append((read, position))
         return not self._in_flight
@@ -228,9 +243,11 @@ class ReadIndexQueue:
             self._queued = []
 
     def take_confirmed(self, confirmed_round: int) -> list[tuple[NodeId | None, int, int]]:
-        """Remove and return the reads that heartbeat rounds up to `confirmed_round` confirm.
+        """Remove and return the waiting reads that the leader may now answer.
 
-        Each is `(requesting node or None for this one, request token, read index as a position)`.
+        `confirmed_round` is the number of the latest heartbeat that a majority has acknowledged.
+        Each read is returned as `(requester, token, read index)`. The requester is None for a read
+        on the leader itself.
         """
         reads: list[tuple[NodeId | None, int, int]] = []
         while self._in_flight and self._in_flight[0][0] <= confirmed_round:
@@ -240,7 +257,10 @@ class ReadIndexQueue:
 
     @property
     def needs_round(self) -> bool:
-        """Whether a heartbeat round should start, because reads wait and none are in flight."""
+        """Whether the leader should send a heartbeat now, to confirm the queued reads.
+
+        This is false while earlier reads are still waiting for their heartbeat's acknowledgments.
+        """
         return bool(self._queued) and not self._in_flight
 
 
@@ -278,10 +298,11 @@ class RaftIdentity:
     """
 
     def __init__(self, raft: RaftNode[Any], initial_members: Sequence[NodeId], rng: Random) -> None:
-        """Create the disk identity of the node `raft`; `load` or `start` assigns its ID.
+        """Create the state with which the node `raft` detects that it has lost its disk.
 
-        `initial_members` are the cluster's original voters, which must confirm a new ID. `rng`
-        generates the ID.
+        Each empty disk gets a random ID from `rng`, which the node announces to its peers.
+        `initial_members` are the cluster's original voters, which must confirm that ID. The ID is
+        assigned later, by `load` or `start`.
         """
         self._raft = raft
         self._other_founders = tuple(node for node in initial_members if node != raft.node_id)
@@ -294,10 +315,11 @@ class RaftIdentity:
 
     @property
     def claimed_disk_id(self) -> int:
-        """The disk ID under which this node's votes and acknowledgments count.
+        """The ID that this node puts in its messages, so that peers detect a lost disk.
 
-        It is 0 for an initial member with its original disk, `disk_id` for a node that joined
-        later, and UNKNOWN_DISK_ID until the node knows which of these it is.
+        Votes and acknowledgments count only if this ID matches the one in the cluster
+        configuration. The ID is 0 for an initial member that has its original disk, and `disk_id`
+        for a node that joined later. It is UNKNOWN_DISK_ID until the node knows which case applies.
         """
         if self.kind == FOUNDER:
             return 0
@@ -305,7 +327,7 @@ class RaftIdentity:
 
     @property
     def record(self) -> IdentityRecord:
-        """The persistent form of this identity."""
+        """The record that stores this node's disk ID and membership status on disk."""
         return IdentityRecord(self.disk_id, self.kind)
 
     def load(self, record: WalRecord) -> None:
@@ -319,9 +341,10 @@ class RaftIdentity:
             self.peer_disk_ids = dict(record.peer_disk_ids)
 
     def start(self, now: Nanos) -> None:
-        """Generate a random ID for an empty disk, and announce it to the initial members.
+        """Give an empty disk a random ID, and announce the ID to the initial members.
 
-        The announcement is needed only until this node knows whether it has lost an earlier disk.
+        Their replies tell this node whether it is starting for the first time or has lost an
+        earlier disk. A node that already knows the answer sends no announcement.
         """
         if not self.disk_id:
             self.disk_id = 1 + self._rng.getrandbits(44) + now
@@ -346,9 +369,13 @@ class RaftIdentity:
                 self._raft.send(node, Enroll(self.disk_id))
 
     def on_enroll(self, source: NodeId, message: Enroll, now: Nanos) -> None:
-        """Reply to a node's disk ID announcement with the first ID that it ever announced.
+        """Answer a peer that has announced the random ID of its disk.
 
-        The first ID is persisted. A different ID tells the sender that it has lost its disk.
+        The reply holds the first ID that the peer ever announced, which this node stores durably.
+        If the reply differs from the peer's current ID, the peer learns that it must rejoin as a
+        new member.
+
+        A node that itself joined later cannot vouch for any ID, and replies with 0.
         """
         if source not in self.peer_disk_ids:
             self.peer_disk_ids[source] = message.disk_id
@@ -357,10 +384,11 @@ class RaftIdentity:
         self._raft.send(source, EnrollReply(disk_id))
 
     def on_enroll_reply(self, source: NodeId, message: EnrollReply, now: Nanos) -> None:
-        """Learn from a peer's reply whether this node still has its original disk.
+        """Handle a peer's answer to this node's announcement of its disk ID.
 
-        If the peer does not confirm the disk ID, this node must rejoin as a new member (JOINER).
-        Once all initial members have confirmed it, this node counts as one of them (FOUNDER).
+        If the answer holds a different ID, this node cannot prove that it has its original disk.
+        The node must then rejoin as a new member (JOINER). Once all other initial members have
+        confirmed the ID, the node counts as an initial member (FOUNDER).
         """
         if self.kind != UNENROLLED or source not in self._other_founders:
             return
@@ -400,7 +428,8 @@ class RaftElection:
     def reset_timer(self, now: Nanos) -> None:
         """Restart the election timer with a new random timeout.
 
-        Until this node's disk ID is confirmed, the timer instead paces the retries of its
+        A node that started with an empty disk must first announce its disk ID to its peers. Until
+        the peers answer, the timer is set to the heartbeat interval, and triggers a repeat of the
         announcement.
         """
         raft = self.raft
@@ -414,9 +443,12 @@ class RaftElection:
         raft.effects.append(SetTimer(ELECTION_TIMER, delay))
 
     def on_timer(self, now: Nanos) -> None:
-        """Start a pre-vote if the election timeout has elapsed, or else set the timer again.
+        """Handle the election timer: start a pre-vote if the leader has been silent.
 
-        A node whose disk ID is not yet confirmed announces it again instead.
+        If the election timeout has not elapsed yet, set the timer again.
+
+        A node that started with an empty disk cannot run for election until its peers have answered
+        the announcement of its disk ID. Such a node repeats the announcement instead.
         """
         raft = self.raft
         remaining = self._last_contact + self._randomized_timeout - now
@@ -547,14 +579,20 @@ class RaftElection:
         return RequestVoteReply(request.term if granted else raft.term, granted, True)
 
     def is_leader_sticky(self, now: Nanos) -> bool:
-        """Return whether this node must deny votes because a leader's lease may rely on it."""
+        """Return whether this node must deny votes because it heard from a leader recently.
+
+        The leader's lease relies on followers not electing another leader during that time.
+        """
         return self.raft.is_in_lease_window(now)
 
     def _can_vote_for(self, request: RequestVote) -> bool:
-        """Return whether the candidate has an up-to-date log and knows this node's disk ID.
+        """Return whether the candidate that sent `request` qualifies for this node's vote.
 
-        This node's own configuration is not consulted, because its vote may be needed before it
-        learns that it is a voter.
+        The candidate's log must be up to date. The request must also carry this node's current disk
+        ID, which prevents a node from voting after it has lost its disk.
+
+        This node need not know that it is a voter, because its vote may be needed before it learns
+        that.
         """
         return request.disk_id == self.raft.identity.claimed_disk_id and self.is_log_up_to_date(
             request
@@ -707,9 +745,10 @@ class RaftFollower(Generic[CommandT]):
         )
 
     def _store_chunk(self, message: InstallSnapshot) -> int:
-        """Store the next chunk, install the snapshot if complete, and return the chunk count.
+        """Store one chunk of the leader's snapshot, and return how many have arrived.
 
-        Chunks from different leaders are never mixed, because their boundaries may differ.
+        The last chunk causes the snapshot to be installed. A chunk from a new leader discards the
+        earlier chunks, because leaders may split a snapshot differently.
         """
         snapshot_id = (message.term, message.last_included_index)
         incoming_id, chunks = self._incoming_snapshot
@@ -792,9 +831,10 @@ class RaftReconfigurator:
         )
 
     def _add_node(self, node: NodeId, now: Nanos) -> bool:
-        """Propose `node` as a learner if it is no member; return whether it is a voter yet.
+        """Take the next step of adding `node` to the cluster, and return whether it is done.
 
-        True requires that the configuration is committed.
+        A new node is first proposed as a learner (a non-voting member). The addition is done once a
+        committed configuration lists the node as a voter.
         """
         config = self._config
         if node not in config.voters and node not in config.learners:
@@ -823,10 +863,11 @@ class RaftReconfigurator:
         return self._leader.raft.log.last_index + 1
 
     def on_follower_reply(self, node: NodeId, progress: FollowerProgress, now: Nanos) -> None:
-        """Take the step that a follower's progress allows in a membership or leader change.
+        """Advance a membership change or leadership transfer after a reply from `node`.
 
-        Hand leadership to it if it is the transfer's target and has the whole log, promote it if it
-        is a learner that has caught up, or make it a learner if it has lost its disk.
+        `progress` is the replication state of that follower. If the follower is the chosen next
+        leader and has the whole log, it is told to start an election. A learner that has caught up
+        becomes a voter. A voter that has lost its disk becomes a learner.
         """
         raft, disk_id = self._leader.raft, progress.disk_id
         if node == self._transferee and progress.match_index == raft.log.last_index:
@@ -848,10 +889,10 @@ class RaftReconfigurator:
             self._leader.propose_config(with_learner(config, node, self._next_index()), now)
 
     def on_heartbeat(self, now: Nanos) -> None:
-        """Advance a leadership transfer, or abandon it after its deadline.
+        """Advance a leadership transfer, if one is needed, at each heartbeat.
 
-        A leader whose removal is committed transfers leadership and steps down. A leader that is
-        still a voter resumes if the transfer times out.
+        A leader that has been removed from the cluster starts a transfer by itself. If a transfer
+        times out, a removed leader steps down, and any other leader resumes serving requests.
         """
         raft = self._leader.raft
         if raft.node_id not in self._config.voters and self._is_config_committed():
@@ -887,7 +928,10 @@ class RaftReconfigurator:
         return False
 
     def _transfer_if_caught_up(self) -> None:
-        """Send TimeoutNow to the target of the transfer if it has the whole log."""
+        """Tell the chosen next leader to start an election, once it has the whole log.
+
+        The message is TimeoutNow. Do nothing if no leadership transfer is in progress.
+        """
         if self._transferee is not None:
             progress = self._leader.progress.get(self._transferee)
             if progress is not None and progress.match_index == self._leader.raft.log.last_index:
@@ -917,12 +961,19 @@ class RaftLeader(Generic[CommandT]):
         self._sync_progress(now)
 
     def start(self, now: Nanos) -> None:
-        """Start heartbeats, and append a no-op whose commit also commits earlier terms."""
+        """Begin acting as leader: start the heartbeat timer, and append a no-op entry.
+
+        Committing the no-op also commits any entries that remain from earlier terms.
+        """
         self.raft.effects.append(SetTimer(HEARTBEAT_TIMER, self.raft.timeouts.heartbeat))
         self.propose("", 0, None, now // MS)
 
     def _sync_progress(self, now: Nanos) -> None:
-        """Update `progress` to cover exactly the peers in the current configuration."""
+        """Update the leader's per-follower replication state after a membership change.
+
+        New peers get a fresh entry in `self.progress`. Peers that left the configuration lose their
+        entry.
+        """
         raft, old_progress = self.raft, self.progress
         peers = raft.config.peers(raft.node_id)
         self._removed_nodes += [node for node in old_progress if node not in peers]
@@ -951,10 +1002,11 @@ class RaftLeader(Generic[CommandT]):
     def _append_entry(
         self, entry: RaftEntry[CommandT], new_progress: dict[NodeId, FollowerProgress] | None = None
     ) -> int:
-        """Append, replicate and persist `entry`, and return its index.
+        """Append `entry` to the log, send it to followers, persist it, and return its index.
 
-        For a configuration entry, `new_progress` is the replication state of the new set of
-        followers. It takes effect after the entry has been sent.
+        `new_progress` is given only for an entry that changes the membership. It maps the new
+        followers to their replication state, and replaces `self.progress` after the entry has been
+        sent.
         """
         raft = self.raft
         index = raft.log.append(entry)
@@ -1047,9 +1099,10 @@ class RaftLeader(Generic[CommandT]):
         message: AppendAccepted | AppendRejected | InstallSnapshotReply,
         now: Nanos,
     ) -> FollowerProgress | None:
-        """Record a reply's time and round; return the sender's progress, or None if removed.
+        """Record that the follower `source` replied, and return its replication state.
 
-        A follower's progress is reset if its disk ID has changed.
+        Return None if `source` is no longer in the cluster. If the reply has a new disk ID, the
+        follower has lost its data, so its replication state starts afresh.
         """
         progress = self.progress.get(source)
         if progress is None:
@@ -1161,9 +1214,10 @@ class RaftLeader(Generic[CommandT]):
     # --- majorities
 
     def _voter_progress(self) -> list[FollowerProgress | None]:
-        """Return the progress of each voter, with None for this node.
+        """Return the replication state of each voter, with None for the leader itself.
 
-        A voter that replies under the wrong disk ID gets an empty progress, so it does not count.
+        A voter that has lost its disk gets a blank state, so that it does not count toward a
+        majority. The loss shows as a disk ID that differs from the one in the configuration.
         """
         raft = self.raft
         voter_progress: list[FollowerProgress | None] = []
@@ -1216,15 +1270,22 @@ class RaftLeader(Generic[CommandT]):
     # --- reads
 
     def has_committed_in_term(self) -> bool:
-        """Return whether an entry of this term is committed, so the commit index is current."""
+        """Return whether this leader has committed an entry in its current term.
+
+        Until then, the leader's commit index may be out of date.
+        """
         return self.raft.log.term_at(self.raft.commit_index) == self.raft.term
 
     def read_index(self, requester: NodeId | None, token: int, now: Nanos | None = None) -> None:
-        """Obtain a read index (the log position that a linearizable read must wait for).
+        """Handle a request for a read index: the log position that a read must wait for.
 
-        It is delivered with `token` to `requester`, or to this node if that is None: immediately
-        under a lease, or else after the next heartbeat round. If `now` is None, the lease is not
-        used.
+        With a valid lease, the leader answers at once. Otherwise it answers after a majority has
+        acknowledged the next heartbeat.
+
+        Args:
+            requester: The node to answer, or None for this node.
+            token: Identifies the read in the answer.
+            now: The current time, or None to ignore the lease.
         """
         raft = self.raft
         if not self.has_committed_in_term():
@@ -1243,12 +1304,20 @@ class RaftLeader(Generic[CommandT]):
         return self._lease.is_valid(round_starts[len(round_starts) - self.quorum_size()], now)
 
     def _advance_round(self) -> None:
-        """Start the next heartbeat round for queued reads and the lease, without sending it."""
+        """Assign the next heartbeat its round number, without sending the heartbeat.
+
+        Queued reads will be confirmed when a majority acknowledges this round. The round's start
+        time is recorded for the leader's lease.
+        """
         self._reads.start_round()
         self._lease.start_round(self._reads.round, self._now)
 
     def _broadcast_round(self) -> None:
-        """Start a heartbeat round and send it to all followers, to confirm the queued reads."""
+        """Send a new numbered heartbeat to all followers.
+
+        Once a majority acknowledges the heartbeat, this node is known to be the leader still, and
+        the queued reads can be served.
+        """
         self._advance_round()
         for node, progress in self.progress.items():
             self._send_append_entries(
@@ -1258,9 +1327,10 @@ class RaftLeader(Generic[CommandT]):
             self._confirm_ready_reads()
 
     def _confirm_ready_reads(self) -> None:
-        """Release the reads whose heartbeat round a majority has acknowledged.
+        """Send the read index to each waiting read for which leadership is now confirmed.
 
-        If more reads are queued, start another round.
+        Leadership is confirmed once a majority acknowledges a heartbeat that was sent after the
+        read arrived. If newer reads are waiting, send another heartbeat.
         """
         for requester, token, position in self._reads.take_confirmed(self.quorum_round()):
             self._confirm_read(requester, token, position)
@@ -1491,7 +1561,10 @@ class RaftNode(Generic[CommandT]):
         self._is_hard_state_dirty = False
 
     def _make_snapshot_record(self, chunks: tuple[bytes, ...]) -> SnapshotRecord[CommandT]:
-        """Adopt `chunks` as the current snapshot; return a record of all persistent state."""
+        """Return a record of this node's persistent state, with `chunks` as its snapshot.
+
+        `chunks` is the serialized state machine. It is also stored as the node's current snapshot.
+        """
         log, peer_disk_ids = self.log, dict(self.identity.peer_disk_ids)
         self.snapshot_chunks = chunks
         config, identity = self.config_log.config_at(log.snapshot_index), self.identity.record
@@ -1589,7 +1662,11 @@ class RaftNode(Generic[CommandT]):
         message: AppendAccepted | AppendRejected | InstallSnapshotReply,
         now: Nanos,
     ) -> None:
-        """Pass a follower's reply to the leader logic, or step down if it has a higher term."""
+        """Handle a follower's reply to an AppendEntries or InstallSnapshot message.
+
+        A reply with a higher term makes this node step down. Otherwise the reply is ignored unless
+        this node is the leader of the reply's term.
+        """
         if message.term > self.term:
             self.become_follower(message.term, None, now)
         elif message.term == self.term and self._leader_state is not None:

@@ -232,7 +232,11 @@ WATCHES_BY_EVENT: dict[str, tuple[str, ...]] = {
 
 
 def watch_for_query(query: Any, result: ZkSuccess) -> WatchKey:
-    """Return the watch that a query sets, given its result."""
+    """Return the `(kind, path)` of the watch that the read request `query` registers.
+
+    `getChildren` sets a child watch. Other reads set a data watch, or an existence watch if
+    `result` shows that the znode is missing.
+    """
     if isinstance(query, GetChildren):
         return CHILD_WATCH, query.path
     return EXIST_WATCH if result.value is None else DATA_WATCH, query.path

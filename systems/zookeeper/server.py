@@ -137,10 +137,13 @@ class ClientConnection:
         return enqueued
 
     def take_writes_to_forward(self, *, resend: bool = False) -> Iterable[ForwardedWrite]:
-        """Yield the writes to forward to the leader, in order, and mark them as forwarded.
+        """Yield the client's queued writes that should now be sent to the leader.
 
-        Writes that follow a pending sync are held back, so that reads between the two do not see
-        them. With `resend`, writes that were already forwarded are included.
+        The writes are yielded in order and marked as forwarded. With `resend`, writes that were
+        forwarded before are yielded again.
+
+        Iteration stops at a pending `sync` request. Otherwise a read that is queued after the
+        `sync` could see a write that the client sent later.
         """
         for queued in self.queue:
             if isinstance(queued.request.body, Sync):
@@ -259,7 +262,11 @@ class LeaderSessionTracker:
     # --- sessions
 
     def propose_connect(self, server: str, request: ForwardedConnect, now: Nanos) -> None:
-        """Propose to open a session at `server`, or to move it there. Ignore duplicates."""
+        """Append a Raft log entry that connects a client to the server named `server`.
+
+        The entry opens a new session, or moves the client's existing session to that server. A
+        duplicate `request` is ignored.
+        """
         key = (request.client, request.session, request.connection_id)
         if key in self._proposed_connects:
             return
@@ -278,7 +285,11 @@ class LeaderSessionTracker:
             self._last_heard_at[session_id] = max(now, self._last_heard_at.get(session_id, 0))
 
     def reset_deadlines(self, now: Nanos) -> None:
-        """Restart every session's timeout, because this leader was paused."""
+        """Restart the timeout of every client session from `now`.
+
+        The leader calls this method after it was paused, because it could not hear from clients
+        during the pause.
+        """
         self._started_at = now
         self._last_heard_at.clear()
 
@@ -379,7 +390,11 @@ class ZooKeeperServer(ReplicatedService):
     def _find_existing_connection(
         self, source: NodeId, request: ConnectRequest
     ) -> ClientConnection | None:
-        """Return the connection that makes a connect request a duplicate or outdated, if any."""
+        """Return the client connection that `request` asks for again, or a newer one.
+
+        A result means that the request is a duplicate or is outdated. None means that the request
+        is new.
+        """
         if not request.session:
             candidates = (c for c in self.connections.values() if c.client == source)
             return next((c for c in candidates if c.connection_id == request.connection_id), None)
@@ -391,7 +406,11 @@ class ZooKeeperServer(ReplicatedService):
         )
 
     def _rejection_reason(self, request: ConnectRequest) -> str | None:
-        """Return "behind" or "expired" if the session cannot attach here, or else None."""
+        """Return why a client cannot resume its session on this server, or None if it can.
+
+        "behind" means that this server has not yet applied everything that the client has seen.
+        "expired" means that the session no longer exists.
+        """
         if self.applied_position < max(request.last_seen_zxid, request.min_zxid):
             return "behind"
         return None if request.session in self.machine.sessions else "expired"
@@ -420,7 +439,11 @@ class ZooKeeperServer(ReplicatedService):
     def restore_watch(
         self, connection: ClientConnection, watch: WatchKey, last_seen_zxid: int
     ) -> None:
-        """Fire a watch whose znode changed after `last_seen_zxid`, or else register it again."""
+        """Restore a watch for a client that has just reconnected.
+
+        `last_seen_zxid` is the last transaction that the client has seen. If the watched znode has
+        changed since then, notify the client at once. Otherwise register the watch on this server.
+        """
         event_kind = find_missed_event(
             watch, self.machine.tree.znodes.get(watch[1]), last_seen_zxid
         )
@@ -495,9 +518,10 @@ class ZooKeeperServer(ReplicatedService):
         return connection
 
     def _retransmit(self, connection: ClientConnection) -> None:
-        """Resend all that may have been lost for a client that has repeated a request.
+        """Resend a client's outstanding messages, because some may have been lost.
 
-        Unacknowledged messages go to the client, and pending syncs and writes go to the leader.
+        The server calls this method when the client repeats a request. Unacknowledged replies and
+        notifications go to the client again. Pending syncs and writes go to the leader again.
         """
         for item in connection.unacked_items():
             self.send(connection.client, item)
@@ -512,7 +536,11 @@ class ZooKeeperServer(ReplicatedService):
     def _request_sync_indexes(
         self, connection: ClientConnection, requests: Iterable[QueuedZkRequest]
     ) -> None:
-        """Request a read index for each unconfirmed sync among `requests`."""
+        """Ask the leader for its commit position on behalf of each `sync` in `requests`.
+
+        A `sync` is answered once this server has applied the log up to that position. Requests that
+        already have a position are skipped.
+        """
         for queued in requests:
             if isinstance(queued.request.body, Sync) and queued.sync_zxid is None:
                 self._syncs_awaiting_index[self.request_read_index()] = (
@@ -555,7 +583,11 @@ class ZooKeeperServer(ReplicatedService):
         return SessionReply(request.seq, self.applied_position, result)
 
     def _find_applied_write(self, connection: ClientConnection, seq: int) -> AppliedWrite | None:
-        """Return the cached result of a write, which may predate this connection, or None."""
+        """Return the saved result of the client's write number `seq`, or None.
+
+        Results are saved per session, so the write may have arrived on an earlier connection. None
+        means that the write has not been applied, or that its result is no longer saved.
+        """
         session = self.machine.sessions.get(connection.session)
         return None if session is None or seq > session.last_write_seq else session.find_write(seq)
 
@@ -632,7 +664,11 @@ class ZooKeeperServer(ReplicatedService):
     def _on_session_opened(
         self, entry: RaftEntry[ZkCommand], command: OpenSession, result: AppliedWrite
     ) -> None:
-        """Start a new session's timeout, and attach its client if it connected to this server."""
+        """Handle a committed log entry that opens a client session.
+
+        The leader starts the session's timeout. The server that the client contacted completes the
+        client's connection.
+        """
         assert isinstance(result.result, ZkSuccess)
         session = result.result.value
         if self.session_tracker is not None:
@@ -739,7 +775,11 @@ class ZooKeeperServer(ReplicatedService):
             self.send(connection.client, SessionRejected(connection.connection_id, "moved"))
 
     def on_service_timer(self, name: str) -> None:
-        """Drop idle connections, and report live sessions or, as leader, expire silent ones."""
+        """Do the periodic upkeep of client sessions, if `name` is the session timer.
+
+        Every server drops its idle connections. A follower tells the leader which clients it has
+        heard from. The leader expires the sessions of clients that have been silent for too long.
+        """
         if name != SESSION_TIMER:
             return
         was_paused = self.now - self._last_tick_at > 2 * self.tick

@@ -151,7 +151,11 @@ class BarrierParticipant(WatchingLockClient):
                 return fail(last, "timeout")
 
     def ready_czxid(self, response: Op) -> int | None:
-        """Return the creation zxid of the barrier's `ready` znode from `response`, or None."""
+        """Return the zxid that created the `ready` znode, which opens the barrier.
+
+        `response` is the result of an `exists` request for that znode. Return None if the response
+        has no metadata.
+        """
         return response.value["czxid"] if isinstance(response.value, dict) else None
 
     # --- compute
@@ -183,10 +187,11 @@ class BarrierParticipant(WatchingLockClient):
     # --- leave
 
     def leave(self, op: Op, deadline: int) -> RecipeCoroutine:
-        """Delete the participant's znode, and wait until all other participants have left.
+        """Leave the barrier, and wait until all other participants have left too.
 
-        The completion's value holds the zxid of the delete. Its position is the zxid at which the
-        round was found empty.
+        Leaving deletes this participant's znode. On success, the completion's value is `{"deleted":
+        zxid of that delete}`. The completion's `position` is the zxid at which no participants
+        remained.
         """
         round_path, own_path = self.round_paths(op)
         deleted: Op = yield SubOp("delete", [own_path, ANY_VERSION])
@@ -235,7 +240,11 @@ class BarrierParticipant(WatchingLockClient):
     def wait_for_participant(
         self, round_path: str, others: list[str], deadline: int
     ) -> RecipeSubroutine:
-        """Wait until the first of the remaining participants, `others`, has left."""
+        """Wait until the participant `others[0]` has left the barrier, or until `deadline`.
+
+        `others` names the remaining participants. Each has a znode under `round_path`, which is
+        deleted when the participant leaves.
+        """
         return (yield from self.wait_for_deletion(f"{round_path}/{others[0]}", deadline))
 
     def round_paths(self, op: Op) -> tuple[str, str]:

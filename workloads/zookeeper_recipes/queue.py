@@ -99,9 +99,10 @@ class QueueRecipeClient(RecipeClient):
     # --- producers
 
     def put(self, op: Op, deadline: Nanos) -> RecipeCoroutine:
-        """Add an item to the queue, and complete with `[sequence_number, value]`.
+        """Add `op.value` to the queue, retrying until `deadline`, and return the result.
 
-        The completion's position is the zxid at which the item's znode was created.
+        On success, the result's value is `[sequence_number, value]`. Its `position` field is the
+        zxid (ZooKeeper transaction ID) that created the item.
         """
         created = yield from self.create_item(op)
         while created.type != OK and self.now < deadline:
@@ -124,9 +125,13 @@ class QueueRecipeClient(RecipeClient):
     # --- consumers
 
     def take(self, op: Op, deadline: Nanos) -> RecipeCoroutine:
-        """Take the first item, and complete with `[sequence_number, value]` at the delete's zxid.
+        """Remove the first item from the queue, and return the completion of `op`.
 
-        Fail with `no-node` if the queue is still empty after a wait and a sync.
+        On success, the completion's value is `[sequence_number, value]`. Its `position` is the zxid
+        that deleted the item.
+
+        If the queue is empty, wait briefly for an item, and then sync to rule out a stale view. If
+        the queue is still empty, fail with `no-node`.
         """
         wait_until = self.now + self.settings.empty_wait
         while self.now < deadline:

@@ -101,7 +101,10 @@ OTHER_STATE = _OtherValue()  # Represents all values that no operation observes.
 
 
 def observed_values(op: Operation) -> list[Any]:
-    """Return the values that a register or key-value operation compared with or read."""
+    """Return the values that `op` read, or expected to find in a compare-and-set.
+
+    `op` is an operation on a register or a key-value store. The list is empty for a plain write.
+    """
     compared = [op.value[0]] if op.f in ("cas", "refused") else []
     return [*compared, op.result] if op.f in (*READ_OPS, "refused") else compared
 

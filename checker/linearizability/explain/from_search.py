@@ -98,10 +98,11 @@ def explain_search_violation(
 def _counterexample_from_ids(
     cuts: HistoryCuts, required_ids: set[int], nearby_ops: Sequence[Operation]
 ) -> Counterexample:
-    """Build a counterexample from those operations of `cuts.ops` whose IDs are in `required_ids`.
+    """Build a counterexample around the operations whose IDs are in `required_ids`.
 
-    State-changing operations from `nearby_ops` are added as optional, up to a total of
-    MAX_LISTED_OPS.
+    `cuts` supplies the model and the key's operations. Writes from `nearby_ops` are added for
+    context, and are marked as optional: they may or may not take effect. Writes are added only up
+    to a total of MAX_LISTED_OPS operations.
     """
     others = [
         make_optional(op)
@@ -120,11 +121,14 @@ def _counterexample_from_ids(
 
 
 def _expand_for_linearization(cuts: HistoryCuts, example: Counterexample) -> Counterexample | None:
-    """Add back the state-changing operations that minimization removed from a counterexample.
+    """Return `example` with the writes restored that minimization removed from it.
 
-    Without them, a partial linearization shown to the user could get stuck for a false reason, such
-    as a missing lock release. A register needs only the writes that can be observed. Returns None
-    if the result would amount to linearizing the whole history up to the violation.
+    Reports show how far a counterexample can be linearized. Without those writes, the linearization
+    could get stuck for a false reason, such as a missing lock release. For a register, only the
+    writes that some operation could observe are restored.
+
+    `cuts` supplies the key's operations. Return None if the result would cover the whole history up
+    to the violation.
     """
     expanded = cuts.with_all_updates(example)
     original_ids = {op.op_id for op in example.ops}
@@ -138,10 +142,10 @@ def _expand_for_linearization(cuts: HistoryCuts, example: Counterexample) -> Cou
 
 
 def verify_counterexample(model: Model, example: Counterexample) -> bool | None:
-    """Return whether a counterexample is non-linearizable in isolation, or None if undecided.
+    """Return whether the operations of `example` alone violate linearizability.
 
-    A brute-force search is tried first. If it takes too long, a faster, more permissive search may
-    still confirm the violation.
+    None means undecided. A brute-force search is tried first. If that search takes too long, a
+    faster approximation is used, which can confirm a violation but cannot rule one out.
     """
     verdict = verify.is_nonlinearizable(
         model, example.ops, example.start_states, example.optional_ids
@@ -160,10 +164,11 @@ def verify_counterexample(model: Model, example: Counterexample) -> bool | None:
 def find_possible_states(
     model: Model, example: Counterexample, last_op: Operation, budget: CheckBudget
 ) -> list[Any]:
-    """List the states in which `last_op` could have found the object.
+    """List the states that the tested object could have had while `last_op` ran.
 
-    A state is possible if some linearization of the other operations in `example` reaches it while
-    `last_op` is pending. Returns an empty list if this takes too long to determine.
+    The object is the register, queue or other data type that `model` describes. A state is listed
+    if some linearization of the other operations in `example` reaches that state while `last_op` is
+    pending. The list is empty if the search takes too long.
     """
     if len(example.ops) > verify.MAX_OPS:
         return []
@@ -197,14 +202,19 @@ class StateProbeModel(ModelWrapper):
     """Adds PROBE_OP to a model. It is legal only in the state with the given `strict_key`."""
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """Apply an operation; a probe is legal only if `value` is the `strict_key` of `state`.
+        """Return the state after an operation, or None if the operation is illegal.
 
-        Returns the next state, or None if the operation is illegal.
+        The wrapped model handles all real operations. A probe (PROBE_OP) is an artificial read that
+        tests for one specific state. The probe is legal only if `value == strict_key(state)`.
         """
         if f == PROBE_OP:
             return state if strict_key(state) == value else None
         return self.model.step(state, f, value, result)
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Classify an operation as the wrapped model does; a probe is read-only (OBSERVER)."""
+        """Return the category of an operation, such as read-only (OBSERVER).
+
+        The wrapped model classifies all real operations. A probe (PROBE_OP) is an artificial read
+        that tests for one specific state, so a probe is read-only.
+        """
         return OBSERVER if f == PROBE_OP else self.model.kind(f, value, result)

@@ -537,11 +537,11 @@ def _format_common_settings(runs: Sequence[RandomizedSettings]) -> str:
 def _excuse_rejected_settings(
     plan: Plan, settings: RandomizedSettings, outcome: RunResult
 ) -> RunResult:
-    """Change an error result to unknown if the program under test rejected random settings.
+    """Return `outcome`, with an error changed to unknown if random settings caused it.
 
-    A program may fail to start or to serve requests with unusual settings. That is not a bug: the
-    runs with the base plan's values show whether the program works at all. Any other result is
-    returned unchanged.
+    `settings` are the values that the fuzzer chose for an external program's settings. A program
+    that fails to start or to serve requests with unusual settings does not have a bug. Runs with
+    the base plan's values show whether the program works at all.
     """
     if (
         outcome.error is None

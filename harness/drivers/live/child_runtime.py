@@ -46,9 +46,10 @@ def run_child_process(
 async def _serve_control_channel(
     create_server: Callable[[], tuple[ControlChannel, Awaitable[None] | None]], control_fd: int
 ) -> None:
-    """Create the child's server, connect its channel to `control_fd`, and await its main task.
+    """Serve the controller's requests in a child process, over the socket `control_fd`.
 
-    Without a main task, wait forever.
+    `create_server` returns the channel that handles those requests, and the process's main task or
+    None. Return when the main task ends. Without a main task, never return.
     """
     channel, main_task = create_server()
     loop = asyncio.get_running_loop()

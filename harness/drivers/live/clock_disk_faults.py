@@ -101,7 +101,11 @@ def _make_offset_evidence(key: str, offset: Nanos) -> dict[str, int]:
 
 
 async def _sample_max_offset(read_clock: ClockReader, period: Nanos) -> Nanos:
-    """Sample a strobing clock over about two periods, and return the largest offset seen."""
+    """Return the largest offset, in nanoseconds, seen on a clock that is strobing.
+
+    A strobing clock jumps back and forth every `period`. Sampling stops at the first offset of at
+    least 1 ms, or after about two periods.
+    """
     offsets = []
     for _ in range(MAX_STROBE_SAMPLES):
         offsets.append(_compute_offset(await read_clock()))

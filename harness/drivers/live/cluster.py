@@ -178,10 +178,10 @@ class LiveCluster(ABC):
         )
 
     async def collect_final_states(self) -> dict[NodeId, NodeState]:
-        """Return the final state of each node that is up, resuming those that are paused.
+        """Return the state of each running node at the end of the run.
 
-        The nodes are queried one after another while some may still be working: managers are, and
-        so are the servers that they write to. Replicas that differ are therefore queried again.
+        Paused nodes are resumed first. The nodes are queried one at a time, and background work may
+        change their state in between. Replicas whose states differ are therefore queried again.
         """
 
         async def collect(nodes: Iterable[NodeId]) -> dict[NodeId, NodeState]:
@@ -293,17 +293,25 @@ class LiveCluster(ABC):
         """Shift or reset a node's clock, or raise InfrastructureError."""
 
     async def run_admin_action(self, action: ExternalSystemAction) -> ActionResult:
-        """Back up, restore or reconfigure a node, or run a command (external programs only)."""
+        """Raise AssertionError, because only external programs support these actions.
+
+        ExternalCluster overrides this method to back up, restore or reconfigure a node, or to run a
+        command.
+        """
         raise AssertionError(f"{action!r} applies only to external programs")
 
     # Attribution
 
     def record_action(self, action: Action) -> None:
-        """Note that a nemesis action was applied."""
+        """Update the record of active clock and disk faults after `action` was applied."""
         self.node_faults.record(action)
 
     async def wait_until_stable(self) -> None:  # noqa: B027
-        """Wait for a verdict on nodes that keep exiting, if the cluster restarts such nodes."""
+        """Do nothing; a hook for waiting until crashed nodes have settled.
+
+        ExternalCluster restarts crashed nodes automatically. It overrides this method to wait until
+        each such node either stays up or is in a crash loop.
+        """
 
     def has_disabling_disk_fault(self, node: NodeId) -> bool:
         """Return whether an injected disk fault explains why a node does not start."""

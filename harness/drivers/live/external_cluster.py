@@ -220,10 +220,13 @@ class ExternalCluster(LiveCluster):
         return bool(self.link_fault_tags) or not all(peer.is_active() for peer in peers)
 
     async def record_node_failure(self, node: NodeId, error: InfrastructureError) -> None:
-        """Record that a node crashed or did not start, or restart it if the plan asks for that.
+        """Handle a node that crashed or did not start, as described by `error`.
 
-        The failure counts as an infrastructure error if another program has taken the node's port,
-        or if other nodes were down or partitioned.
+        If the plan sets `restart_on_exit`, an exited node is restarted. Otherwise the failure is
+        recorded against the node.
+
+        Two cases count as infrastructure errors instead: another program took the node's port, or
+        other nodes were down or partitioned.
         """
         address, member = self.network.addresses[node], self._nodes[node]
         if member.process is None:
@@ -252,7 +255,11 @@ class ExternalCluster(LiveCluster):
             self.infrastructure_errors.append(error.info.with_context(context, peers_down=True))
 
     def _check_crash_loop(self, node: NodeId, error: InfrastructureError) -> None:
-        """Record the exit of a node that will be restarted, and a failure if it keeps exiting."""
+        """Count an exit of `node`, and record a failure if the node is in a crash loop.
+
+        A crash loop is a series of exits that no injected fault explains. `error` describes the
+        latest exit. A loop caused by a port conflict counts as an infrastructure error instead.
+        """
         if self._has_disturbing_fault():
             self._crash_loops.record_fault(time.monotonic())
         if not self._crash_loops.record_exit(node, time.monotonic()):
@@ -267,19 +274,25 @@ class ExternalCluster(LiveCluster):
         self.node_failures.append(ErrorInfo(ErrorCode.CRASH_LOOP, message, error.info.fields))
 
     def _has_disturbing_fault(self) -> bool:
-        """Return whether a fault is active that may make other nodes exit."""
+        """Return whether any active fault could explain why a healthy node exits.
+
+        Network, clock and disk faults count, and so does a paused node. A killed node counts only
+        if it has a port that other nodes may connect to.
+        """
         return bool(self.link_fault_tags or self.node_faults.active) or any(
             member.paused or (member.killed and self._listens(name))
             for name, member in self._nodes.items()
         )
 
     def _listens(self, node: NodeId) -> bool:
+        """Return whether `node` has any network port on which it accepts connections."""
         return bool(self.network.addresses[node].ports)
 
     def record_action(self, action: Action) -> None:
-        """Note that a nemesis action was applied, because it may explain later exits.
+        """Record that a fault action was applied, so that later node exits can be excused.
 
-        Killing a worker explains none: it has no port, so no node depends on it.
+        An exit that follows a fault does not count toward a crash loop. Stopping or starting a node
+        that has no ports excuses nothing, because no other node connects to that node.
         """
         super().record_action(action)
         if not isinstance(action, KillNode | TerminateNode | StartNode) or self._listens(
@@ -370,7 +383,10 @@ class ExternalCluster(LiveCluster):
             raise await self._nodes[node].make_error(ErrorCode.DUMP_FAILED, event) from error
 
     async def _query_node_state(self, node: NodeId, timeout_s: float) -> NodeState | None:
-        """Ask a node for its data through the adapter, or return None if that is not supported."""
+        """Fetch the data that a node stores, waiting at most `timeout_s` seconds.
+
+        Return None if the system under test offers no way to fetch that data.
+        """
         async with asyncio.timeout(timeout_s):
             state = await fetch_state(self.system, self.network.addresses[node])
         return None if state is None else make_node_state([], state)

@@ -98,7 +98,10 @@ class ExternalLauncher:
         return running
 
     async def launch_job(self, job: ClusterMember) -> ProcessHandle:
-        """Start a one-off command, such as a migration, and give it the clients' node addresses."""
+        """Start a one-off command, such as a schema migration, and return its process.
+
+        The command reaches the nodes at the same addresses as clients do.
+        """
         port_names, address = (
             self._system.service_of(job.name).node_settings.ports,
             job.host.address,

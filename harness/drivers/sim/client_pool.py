@@ -90,7 +90,11 @@ class SimClientPool:
         )
 
     def on_complete(self, client: SimClient, op: Op) -> None:
-        """Handle a client's report that `op` has completed, delaying it if it took no time."""
+        """Handle a client's report that `op` has completed.
+
+        If no simulated time has passed since the invocation, the completion is delayed by
+        MIN_LATENCY. The completion of an admin operation is always delayed in this way.
+        """
         assert op.process in client.pending_ops, (
             f"{client.name} completed an operation that is not pending: {op!r}"
         )
@@ -108,9 +112,11 @@ class SimClientPool:
             self._on_observed(op)
 
     def _assign_client(self, thread: int, process: Any) -> SimClient:
-        """Return the simulated client that a new logical process on `thread` will use.
+        """Return the simulated client that will run the operations of a new `process`.
 
-        With pipelining, a group of threads shares one client. Otherwise the client is new.
+        `process` is a Jepsen-style logical process, and `thread` is the index of its thread.
+        Normally each process gets a new client. If the `pipeline` setting is above 1, that many
+        consecutive threads share one client.
         """
         pipeline, system = self._config.pipeline, self._config.system
         group = thread - thread % pipeline
@@ -156,7 +162,11 @@ class SimClientPool:
         self._on_admin_completed(op)
 
     def _retire(self, client: SimClient, process: Any) -> None:
-        """Retire a process after an indeterminate result, and its client unless that is shared."""
+        """Stop using the logical process `process`, whose last outcome is unknown.
+
+        As in Jepsen, such a process runs no more operations. Its `client` is disconnected too,
+        unless several processes share each client.
+        """
         del self._by_process[process]
         if self._config.pipeline == 1:
             self._disconnect(client)

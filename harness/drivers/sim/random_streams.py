@@ -19,8 +19,8 @@ class RandomStreams:
     def create(self, owner: str, name: str = "") -> Random:
         """Return a new seeded random generator for `owner`, such as a node or the network.
 
-        Its seed is derived from `name`, which defaults to `owner`. `reseed` affects only the latest
-        generator of each owner.
+        The seed is derived from the run's seed and from `name`, which defaults to `owner`. If
+        `owner` already had a generator, later calls to `reseed` affect only the new one.
         """
         name = name or owner
         rng = random_stream(self._seed, name)

@@ -23,10 +23,12 @@ EffectRoundTrip = Callable[[NodeId, Iterable[Effect] | None], Iterable[Effect]]
 
 
 def make_effect_round_trip(system: StateMachineSystem) -> EffectRoundTrip | None:
-    """Return a function that validates a node's effects and copies their payloads.
+    """Return a function that validates a simulated node's output, or None if unneeded.
 
-    Bundled systems get None: their effects are known to be valid, and they run a sixth faster
-    without this.
+    The output is a list of effects, such as messages to send and records to persist. The function
+    encodes and decodes each message and record, as a real network or disk would.
+
+    Systems that ship with Weaklink need no validation, and run a sixth faster without it.
     """
     if system.is_bundled:
         return None

@@ -236,7 +236,11 @@ class EdnReader:
         return value
 
     def _read_atom(self, atom: str) -> Any:
-        """Parse an EDN keyword, number, symbol or literal. Skip over a tag or metadata."""
+        """Convert `atom`, one EDN token such as a keyword or a number, to a Python value.
+
+        If the token is a tag (`#name`) or metadata (`^`), discard it and return the value that
+        follows.
+        """
         first = atom[0]
         if first == ":":
             if len(atom) == 1:

@@ -102,15 +102,16 @@ class DeclaredOutcome(Enum):
 def classify_response(
     request: HttpRequest, response: ServiceResponse, *, is_success: bool
 ) -> DeclaredOutcome | None:
-    """Apply a request's conditions, such as `fail_if`, to its response.
+    """Classify a response by the conditions that the plan sets, such as `fail_if`.
 
     Args:
-        request: The request as the plan has it.
-        response: Its response.
-        is_success: Whether the protocol's own rules make the response a success.
+        request: The request as written in the plan, with its conditions.
+        response: The response to that request.
+        is_success: Whether the protocol itself reports success, as with HTTP status 200.
 
     Returns:
-        The outcome, or None if the protocol's rules for an unsuccessful response apply.
+        OK or NOT_FOUND. None means that the response is unsuccessful and no condition matches, so
+            the caller must classify the error.
 
     Raises:
         DefiniteFailureError: If the plan says that the response is a rejection.
@@ -157,7 +158,12 @@ def complete_with_captures(
 def check_paths(
     path: OptionPath, request: HttpRequest, known_names: Collection[str]
 ) -> Iterator[OptionError]:
-    """Yield an error for each invalid path into a request's response."""
+    """Yield an error for each malformed JSON path in the options of `request`.
+
+    Options such as `value_path` and `capture` use these paths to select values from the response.
+    `path` is the location of the request in the plan. `known_names` are the placeholders that the
+    JSON paths may use.
+    """
     templates: dict[OptionPath, str] = {("value_path",): request.value_path}
     templates |= {("capture", name): template for name, template in request.capture.items()}
     for key, template in templates.items():

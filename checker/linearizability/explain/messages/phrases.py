@@ -93,7 +93,11 @@ def format_future_read(history: History, reader: Operation, writer: Operation) -
 def evidence_suffix(
     history: History, last_op: Operation, mentioned: Iterable[Operation | None]
 ) -> str:
-    """Return ", as <last_op> shows", or "" if `last_op` is already among `mentioned`."""
+    """Return a clause that cites `last_op` as evidence, to end an error message.
+
+    The clause has the form ", as <description of last_op> shows". `mentioned` lists the operations
+    that the message already names. Return "" if `last_op` is one of them.
+    """
     is_mentioned = any(op is not None and op.op_id == last_op.op_id for op in mentioned)
     return "" if is_mentioned else f", as {describe_op(history, last_op).full_text} shows"
 

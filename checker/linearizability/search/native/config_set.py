@@ -29,16 +29,22 @@ _LOW_HALF_MASK = 0xFFFFFFFF
 
 
 def copy_row(source: Any, j: int, target: Any, i: int) -> None:
-    """Copy `source[j]` to `target[i]`, except for the hash chain link."""
+    """Copy row `j` of the 2-D array `source` to row `i` of `target`.
+
+    The last column is not copied. That column links a row to the next row in its hash bucket.
+    """
     for w in range(source.shape[1] - 1):
         target[i, w] = source[j, w]
 
 
 def _find_bucket(rows: Any, j: int, heads: Any, generation: int) -> tuple[Any, Any]:
-    """Return the hash bucket of `rows[j]`, and the 1-based index of the first row stored there.
+    """Look up row `j` of `rows` in the hash table `heads`.
 
-    The index is 0 if the bucket is empty, or was last written in an older `generation` of the table
-    `heads`.
+    Return `(bucket index, first row in the bucket)`. Rows are numbered from 1 in the result, and 0
+    means an empty bucket.
+
+    Each table entry is stamped with a generation number. An entry whose stamp is not `generation`
+    counts as empty, so the table can be cleared without being rewritten.
     """
     h = rows[j, STATE] * HASH_GOLDEN
     for w in range(rows.shape[1] // 3):
@@ -49,11 +55,15 @@ def _find_bucket(rows: Any, j: int, heads: Any, generation: int) -> tuple[Any, A
 
 
 def insert_row(rows: Any, heads: Any, n: int, generation: int) -> int:
-    """Add the search state `rows[n]` to a hash set, unless a stored row makes it redundant.
+    """Add the search state `rows[n]` to the hash table `heads`, unless it is redundant.
 
-    Stored rows that it makes redundant are marked as deleted. Returns the number of rows compared
-    plus one, negated if the row was not added. `heads` is the hash table, and `generation` marks
-    its live entries.
+    A state is redundant if a stored state allows everything that it allows. Stored states that
+    become redundant are marked as deleted. Only table entries stamped with the number `generation`
+    count as occupied.
+
+    Returns:
+        A positive number if the row was added, and a negative one otherwise. The absolute value
+            measures the work done: the number of rows compared, plus one.
     """
     visited, width = 1, rows.shape[1] // 3
     bucket, first = _find_bucket(rows, n, heads, generation)
@@ -80,11 +90,14 @@ def insert_row(rows: Any, heads: Any, n: int, generation: int) -> int:
 
 
 def merge_similar_rows(rows: Any, heads: Any, n: int, max_distance: int, generation: int) -> int:
-    """Merge similar search states among `rows[:n]` in place, and return how many remain.
+    """Merge similar rows among `rows[:n]` in place, and return how many rows remain.
 
-    Two rows merge if they have the same model state and finished updates, and differ in at most
-    `max_distance` other bits. The merged row allows everything that either did. `generation` must
-    not have been used with the hash table `heads` before.
+    Each row encodes one state of the linearizability search. Two rows can merge only if they have
+    the same model state and the same linearized writes. Their remaining bits may differ in at most
+    `max_distance` places. The merged row allows everything that either row allowed.
+
+    `heads` is a scratch hash table. `generation` must be a number not yet used with that table,
+    which makes the table count as empty.
     """
     kept, width = 0, rows.shape[1] // 3
     for j in range(n):

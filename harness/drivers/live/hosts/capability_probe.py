@@ -287,10 +287,11 @@ def _probe_root() -> ProbeResult:
 
 
 def _namespaces_probe(*args: str) -> Callable[[], ProbeResult]:
-    """Return a function that checks whether each node can have its own network namespace.
+    """Return a function that tests whether network namespaces work on this host.
 
-    The check runs in a subprocess, because it enters a user namespace. If `args` is not empty, it
-    also tests the NAT rules that let such nodes reach each other at 127.0.0.1.
+    The test runs a helper module in a subprocess, because the test must enter a user namespace.
+    `args` are the helper's command-line arguments. With arguments, the helper also tests the NAT
+    rules that let nodes in separate namespaces reach each other at 127.0.0.1.
     """
 
     def run_probe() -> ProbeResult:

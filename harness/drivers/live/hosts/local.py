@@ -418,10 +418,12 @@ class ReaperProcess:
     """
 
     def __init__(self, *, removes_shared_memory: bool = False) -> None:
-        """Start the reaper process, and a thread that restarts it if it dies.
+        """Start the reaper, a helper process that cleans up if the controller dies.
 
-        With `removes_shared_memory`, the reaper also removes leaked shared memory segments, except
-        those that already exist now.
+        A background thread restarts the reaper whenever the reaper exits.
+
+        With `removes_shared_memory`, the cleanup includes leaked shared memory segments. Segments
+        that exist before this call are left alone.
         """
         self.mark = uuid.uuid4().hex
         self._flags = ["--shared-memory"] if removes_shared_memory else []
@@ -522,9 +524,11 @@ class RunReaper(ReaperProcess):
     """
 
     def __init__(self) -> None:
-        """Create the scratch directory, set the run's variables, and start the reaper.
+        """Start the helper process that cleans up after a run, even if the harness dies.
 
-        The variables apply to all child processes that this thread starts afterwards.
+        Also create the run's scratch directory, and set the environment variables for the child
+        processes that this thread starts later. The variables give those processes a private home
+        directory, and mark them as belonging to the run.
         """
         self._scratch = ScratchDirectory()
         token = os.environ.get(RUN_TOKEN_VARIABLE) or uuid.uuid4().hex

@@ -46,7 +46,11 @@ _control_files: "list[ctypes.Array[ctypes.c_int64]]" = []  # References that kee
 
 
 def initialize(now_ns: int) -> None:
-    """Set the clock to `now_ns`, and seed the random generators from the settings."""
+    """Set up the simulated clock and seeded randomness in a simulated process.
+
+    The clock starts at `now_ns`. The seed and the wall-clock time come from the settings that the
+    simulator passed to the process.
+    """
     control = map_control_file("clock", APPLIED_OFFSET + 1)
     if has_shim:
         enter_turn()
@@ -57,13 +61,14 @@ def initialize(now_ns: int) -> None:
 
 
 def map_control_file(name: str, word_count: int) -> "ctypes.Array[ctypes.c_int64] | None":
-    """Memory-map the file `name` in the node's directory, which controls clock or disk faults.
+    """Memory-map a file through which the harness injects clock or disk faults.
 
-    The mapping is also passed to the libc shim.
+    `name` is the file's name in the node's directory. If the simulator's preloaded C library (the
+    libc shim) is present, that library gets the same mapping.
 
     Returns:
-        The file's first `word_count` 64-bit integers, which other processes also write. None if the
-            process does not belong to a node, or the file does not exist.
+        The file's first `word_count` 64-bit integers, which other processes also write. None if
+            this process does not belong to a node, or the file does not exist.
     """
     path = os.path.join(channel.settings["folder"], name)
     if not channel.settings["folder"] or not os.path.exists(path):
@@ -156,7 +161,11 @@ def _seed_random(
     version: int = 2,
     _seed: "Callable[[random.Random, Any, int], None]" = random.Random.seed,
 ) -> None:
-    """Replace `random.Random.seed`, taking the default seed from `system_rng`."""
+    """Seed a `random.Random` instance reproducibly, in place of `Random.seed`.
+
+    If the seed `a` is None, a seed is drawn from the simulation's generator instead of from the
+    operating system. `_seed` is the original method.
+    """
     _seed(self, system_rng.getrandbits(256) if a is None else a, version)
 
 
