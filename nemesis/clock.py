@@ -67,7 +67,11 @@ class ClockNemesis(NodeFaultNemesis):
         self._change = change
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
-        """Change each target's clock independently, or reset the clocks this fault changed."""
+        """Return the actions that start or end this clock fault, as `op` requests.
+
+        To start the fault, each target node's clock is changed independently. To end the fault, the
+        changed clocks are reset.
+        """
         if op.f != self._start_f:
             return [ResetClock(node) for node in self._affected]
         skewed = {node for node, fault in view.node_faults if fault == CLOCK_SKEWED}

@@ -148,9 +148,10 @@ class EtcdModel:
 
 
 def hash_if_long(value: ValueOrHash) -> ValueOrHash:
-    """Replace a long value with its FNV-1a hash.
+    """Return the FNV-1a hash of a long value, or a short value unchanged.
 
-    Reports hash all long values that are read, but not all that are put.
+    The reports of etcd's robustness tests hash every long value that is read, but not every long
+    value that is written. Hashing both makes them comparable.
 
     >>> hash_if_long(ValueOrHash("short")).hash
     0

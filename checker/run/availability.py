@@ -63,16 +63,18 @@ class AvailabilityChecker:
         self._allow_late_recovery = allow_late_recovery
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the history, and measure its outages.
+        """Check that the system recovered from faults, and that no outage was too long.
 
-        The result's `data` has these keys, with times in nanoseconds:
+        An outage is a period without a successful operation. The result's `data` has these keys,
+        with times in nanoseconds:
 
         - `longest_ns`, `longest_from_ns`: the length and start of the longest outage.
         - `recovery`: for each fault, the time from its start and from its end to the next ok
-          operation (None if there was none), and for each `f` the longest outage around both.
+          operation (None if there was none). It also has the longest outage of each operation type
+          around those two times.
         - `without_ok`: the median and longest outage for each kind of fault and target.
         - `recovery_ns`: the time from the end of the last fault until the system had recovered.
-        - `evidence`, `warning`: a line for people about that time.
+        - `evidence`, `warning`: human-readable remarks about the recovery time.
         """
         ok_times = sorted(call.end_time for call in history.calls if call.is_ok)
         if not ok_times:
@@ -121,7 +123,14 @@ class AvailabilityChecker:
     def _check_recovery(
         self, history: History, faults: Sequence[FaultInterval], data: dict[str, Any]
     ) -> Violation | Finding | None:
-        """Return a violation, a reason for an unknown verdict, or None. Add evidence to `data`."""
+        """Check that the system resumed serving requests after the last fault ended.
+
+        The recovery time, or the reason why it was not measured, is added to `data`.
+
+        Returns:
+            A Violation if the system did not recover as required, a Finding if the history cannot
+                tell, or None if the check passed or does not apply.
+        """
         limit = self._recovery_time
         if limit is None or not all(fault.ended for fault in faults):
             reason = "the faults may stop the system" if limit is None else "a fault never ended"
@@ -161,7 +170,11 @@ class AvailabilityChecker:
 
 
 def _end_killed_pauses(faults: Sequence[FaultInterval]) -> list[FaultInterval]:
-    """End each pause whose nodes were killed and restarted, which left nothing to resume."""
+    """Return `faults` with an end time for each pause that a kill cut short.
+
+    A paused node that is killed is never resumed, so the pause has no recorded end. Such a pause
+    gets the end of the kill fault, which is when the node restarted.
+    """
     ended = []
     for fault in faults:
         kills = [
@@ -175,7 +188,10 @@ def _end_killed_pauses(faults: Sequence[FaultInterval]) -> list[FaultInterval]:
 
 
 def _describe_disruption(found: Disruption) -> str:
-    """Describe which requests were not served, and since when."""
+    """Describe a loss of service, as in "no write succeeded after 3 s".
+
+    `found` identifies the affected requests, and when they were last served.
+    """
     group = found.group
     since = f"after {format_duration(found.last_served)}" if found.last_served else "at any time"
     if found.served:
@@ -192,9 +208,11 @@ def _describe_disruption(found: Disruption) -> str:
 def _explain_permanent_disruption(
     disruptions: Sequence[Disruption], faults_end: Nanos
 ) -> Violation:
-    """Build the violation for the most severe of the disruptions that never ended.
+    """Return the violation to report when the system permanently stopped serving.
 
-    `faults_end` is when the last fault ended, or 0 if there were no faults.
+    Each of `disruptions` describes a group of requests that was never served normally again. The
+    violation reports the most severe one. `faults_end` is when the last fault ended, or 0 if there
+    were no faults.
     """
     found = min(disruptions, key=lambda d: 1 if d.served else 2 if d.group.key else 0)
     group = found.group
@@ -234,7 +252,11 @@ def _explain_permanent_disruption(
 
 
 def _explain_undecided_disruption(found: Disruption) -> Finding:
-    """Build the finding for a disruption that lasted to the end, but proves no violation."""
+    """Return the finding for a loss of service that may or may not be permanent.
+
+    `found` describes requests that were still failing when the run ended. The run has too few
+    requests to prove a violation.
+    """
     return FindingCode.RECOVERY_NOT_OBSERVED.finding(
         f"{_describe_disruption(found)}, but the run has too few requests to tell whether that is "
         "permanent. Leave more time before the first fault and after the last, or increase `rate`",
@@ -246,9 +268,10 @@ def _explain_undecided_disruption(found: Disruption) -> Finding:
 
 
 def _recovery_metrics(stall: FaultImpact, ok_times: Sequence[Nanos]) -> dict[str, Any]:
-    """Return one fault's times and the outages around its start and end, as JSON data.
+    """Return JSON-compatible metrics of how one fault affected availability.
 
-    `ok_times` has the sorted completion times of all successful operations.
+    `stall` holds the fault, and the outages around the fault's start and end. `ok_times` has the
+    sorted completion times of all successful operations.
     """
     fault = stall.fault
     return {
@@ -264,15 +287,20 @@ def _recovery_metrics(stall: FaultImpact, ok_times: Sequence[Nanos]) -> dict[str
 
 
 def _outage_durations(outages: Mapping[str, Outage]) -> dict[str, Nanos]:
-    """Map "<operation>_ns" to the length of that operation's outage, in nanoseconds."""
+    """Return the length of each outage in nanoseconds, keyed like "read_ns".
+
+    `outages` maps each operation name, such as "read", to a period in which no such operation
+    succeeded.
+    """
     return {f"{f}_ns": outage.length for f, outage in outages.items()}
 
 
 def _summarize_stalls(fault_stalls: Sequence[FaultImpact]) -> dict[str, Any]:
-    """Summarize the outages that began when the given faults started.
+    """Summarize the outages at the start of several faults.
 
-    The result has the number of faults (`times`), and the median and longest outage of each
-    operation type, in nanoseconds.
+    Each item of `fault_stalls` holds one fault and its outages. The result has the number of faults
+    under the key `times`. It also has the median and longest outage of each operation type, in
+    nanoseconds.
     """
     metrics: dict[str, Any] = {"times": len(fault_stalls)}
     for f in fault_stalls[0].at_start:

@@ -66,7 +66,11 @@ class EvidenceChecker:
         self._nodes, self._has_checks = nodes, has_checks
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the history. An unknown result has a finding for each thing to change."""
+        """Check that the run did enough successful work for its verdict to be meaningful.
+
+        If it did not, the verdict is unknown. Each finding in the result then describes one
+        shortfall and its remedy.
+        """
         findings = (
             *self._check_operations(history),
             *self._check_reads(history),
@@ -83,7 +87,11 @@ class EvidenceChecker:
         return CheckResult(Verdict.UNKNOWN, "; ".join(map(str, findings)), findings=findings)
 
     def _check_operations(self, history: History) -> Iterator[Finding]:
-        """Yield a finding for each operation that succeeded too rarely, causes before effects."""
+        """Yield a finding for each type of operation that succeeded too few times.
+
+        Operations that were invoked come first. Their failures often explain why dependent
+        operations were never invoked.
+        """
         calls = group_by(history.calls, lambda call: call.invoke.f)
         succeeded = Counter(call.invoke.f for call in history.calls if call.is_ok)
         default = 1 if self._thresholds.min_ok_ops is UNSET else self._thresholds.min_ok_ops

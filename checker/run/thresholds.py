@@ -35,7 +35,11 @@ def _describe_timeouts(history: History) -> list[str]:
 
 
 def _describe_shortfall(counts: Sequence[str], key: str, minimum: int, remedy: str) -> list[str]:
-    """Return one clause for the `counts` that miss the threshold `key`, or `[]` if none do."""
+    """Format the message that says a run missed the threshold named `key`.
+
+    `counts` are phrases that state the counts below `minimum`. `remedy` tells the user what to
+    change. Return a list with the one message, or an empty list if `counts` is empty.
+    """
     if not counts:
         return []
     return [

@@ -226,6 +226,7 @@ def _summarize_errors(errors: Sequence[BadBankRead]) -> dict[str, Any]:
 
 
 def _serialize_error(error: BadBankRead) -> dict[str, Any]:
+    """Convert an invalid read of the account balances to a JSON-compatible dictionary."""
     return {
         "type": error.type,
         ERROR_LABELS[error.type][1]: error.detail,

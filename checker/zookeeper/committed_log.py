@@ -118,19 +118,27 @@ class CommittedLog:
         self._span_starts = [first for first, _ in self.spans]
 
     def order_index(self, position: int) -> int:
-        """Return a sort key for a zxid: its log index, or the zxid itself if there is no log.
+        """Return a number by which to sort the zxid `position` in commit order.
 
-        Apache ZooKeeper reports no log, and its counter restarts at 1 in each epoch.
+        If the nodes reported their logs, the number is the log index, which is the counter part of
+        the zxid. Otherwise the number is the whole zxid. Apache ZooKeeper needs the latter: it
+        reports no log, and restarts the counter at 1 in each epoch.
         """
         return position & ZXID_INDEX_MASK if self.entries else position
 
     def last_gap(self, index: int) -> int:
-        """Return the highest index up to `index` that no node held, or 0 if there is none."""
+        """Return the last missing log index at or before `index`, or 0 if none is missing.
+
+        An index is missing if no node's log had an entry for it.
+        """
         i = bisect_right(self._span_starts, index) - 1
         return index if i < 0 or index > self.spans[i][1] else self._span_starts[i] - 1
 
     def covers(self, position: int) -> bool:
-        """Return whether some node held an entry at the index of the zxid `position`."""
+        """Return whether the log has an entry at the same index as the zxid `position`.
+
+        The index is the counter part of the zxid. The entry may be from another epoch.
+        """
         return position & ZXID_INDEX_MASK in self._by_index
 
     def has_prefix_through(self, position: int) -> bool:
@@ -169,7 +177,11 @@ class CommittedLog:
         return entry if entry is not None and entry.position == position else None
 
     def is_superseded(self, position: int) -> bool:
-        """Return whether a later epoch continued the log without this zxid, which is then lost."""
+        """Return whether the write with the zxid `position` was lost in a leader change.
+
+        The write was lost if the log has a different entry at its index. It was also lost if the
+        log ends before that index with an entry from a later epoch.
+        """
         if not self.entries or position & ZXID_INDEX_MASK <= 0:
             return False
         if self.covers(position):

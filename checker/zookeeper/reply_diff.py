@@ -230,9 +230,11 @@ def _diff_stat(path: str, actual: Any, expected: Mapping[str, Any]) -> Iterator[
 
 
 def _stat_field_matches(name: str, actual: Any, expected: Any) -> bool:
-    """Return whether a field of a Stat is consistent with the model.
+    """Return whether a znode's Stat field `name` in a reply agrees with the model.
 
-    The model has None for an unknown time, and a tuple for an owner whose session is unknown.
+    `actual` is the value in the reply, and `expected` is the model's value. The model uses None for
+    an unknown timestamp, which matches any time. It uses a tuple for an unknown owner session,
+    which matches any session.
     """
     if name != "ephemeralOwner":
         return actual == expected or (expected is None and name in ("ctime", "mtime"))

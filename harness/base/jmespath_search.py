@@ -77,7 +77,8 @@ def search(path: str, document: Any) -> Any:
     """Evaluate the JMESPath expression `path` against the parsed JSON `document`.
 
     Raises:
-        LookupError: If the result is empty or zero, and a required key exists nowhere.
+        LookupError: If the result is falsy and the expression needs a key that was never found in
+            `document`. This distinguishes a misspelled key from an empty result.
         ValueError: If the expression is invalid, or a function gets an argument of the wrong type.
     """
     tree, interpreter = _parse(path), _RecordingInterpreter()
@@ -128,11 +129,11 @@ def _walk(node: Node) -> Iterator[Node]:
 
 
 def _required_nodes(node: Node, *, is_condition: bool = False) -> Iterator[Node]:
-    """Yield the nodes of a JMESPath syntax tree that must find data in a document.
+    """Yield the nodes of a JMESPath syntax tree for which missing data is an error.
 
-    A key may be missing if the expression tests for it, as in `[?error]` and `[?error != null]`, or
-    provides a default with `||` or `not_null`. `is_condition` means that `node` is part of such a
-    test.
+    Missing data is allowed where the expression tests for a key, as in `[?error]` and `[?error !=
+    null]`. It is also allowed where `||` or `not_null` provides a default. `is_condition` says
+    whether `node` is inside such a test.
     """
     kind, children = node["type"], [it for it in node["children"] if isinstance(it, dict)]
     if is_condition and kind in ("field", "subexpression"):

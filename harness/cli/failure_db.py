@@ -98,9 +98,11 @@ def _load_example_plan(path: Path) -> Plan | None:
 def is_covered_by(plan: Plan, plans: Sequence[Plan]) -> bool:
     """Return whether `plans` test the same system and guarantees as `plan`.
 
-    If they do not, a failure of `plan` is irrelevant to them: it may come from a seeded bug or an
-    outdated expectation. Each system option may match a different plan, because `fuzz` mixes the
-    options of its base plans.
+    This decides whether an earlier failure of `plan` is relevant to `plans`. An irrelevant failure
+    may come from a seeded bug or an outdated expectation.
+
+    Each system option of `plan` must have the same value in at least one of `plans`. Different
+    options may match different plans, because `fuzz` mixes the options of its base plans.
     """
     system = effective_system(plan)
     same_system = [other for other in plans if effective_system(other).name == system.name]
@@ -202,10 +204,13 @@ def _updated_record(
 def _updated_examples(
     failed_runs: FailedRuns, examples: list[FailureExample], results_dir: Path, *, is_resolved: bool
 ) -> list[FailureExample]:
-    """Return the saved plans that reproduce a failure, possibly with one from `failed_runs` added.
+    """Return a failure's list of saved example plans, updated after new failed runs.
 
-    A plan is added if shrinking produced it, if `examples` no longer fail (`is_resolved`), or if
-    none of them tests the same system and guarantees as the new runs.
+    A plan from `failed_runs` is added to `examples` in any of these cases:
+
+    - Shrinking produced the plan.
+    - The existing examples no longer fail, which `is_resolved` indicates.
+    - No existing example tests the same system and guarantees as the new runs.
     """
     first = failed_runs.runs[0]
     # Use the shrunk plan only if it reproduced the failure in a new process.
@@ -260,12 +265,16 @@ def _has_applicable_example(
 def format_failure_groups(
     triage: TriageReport, failures: Mapping[str, FailedRuns], retried: Collection[str]
 ) -> list[str]:
-    """Format a paragraph for each distinct failure, for the final summary of `fuzz` or `chaos`.
+    """Format a paragraph for each distinct failure, for the summary of a campaign.
 
-    A failure is included if it has just occurred (`failures`), if its saved plans were rerun
-    (`retried`), or if its status has just changed. The order and wording match the triage page.
-    The campaign has already printed the first run of each failure, so that run's paths and command
-    are not repeated.
+    A campaign is one invocation of `fuzz` or `chaos`. A failure is included if it has just
+    occurred, if its saved plans were rerun, or if its status has just changed. The paths and
+    command of a failure's first run are omitted, because the campaign has already printed them.
+
+    Args:
+        triage: All known failures. The paragraphs follow the order and wording of the triage page.
+        failures: The failed runs of this campaign, by failure signature.
+        retried: The signatures of the failures whose saved plans were rerun.
     """
     paragraphs = []
     for group in triage.groups:
@@ -293,11 +302,13 @@ def format_failure_groups(
 
 
 def prune_old_results(results_dir: Path, now: datetime) -> None:
-    """Delete old results of campaigns, so that the results directory does not grow forever.
+    """Delete old results of campaigns (`fuzz` and `chaos`) from the results directory.
 
-    A campaign's runs are deleted after RUN_RETENTION, except those that represent a failure group,
-    contain a saved example, or are named in a group's reproduction command. Failure records and
-    statistics expire after RETENTION_PERIOD. Runs from other commands are never deleted.
+    A campaign's runs are deleted after RUN_RETENTION. A run is kept if a known failure still needs
+    it: as the representative run, for its saved plan, or in its reproduction command.
+
+    Failure records and statistics are deleted after RETENTION_PERIOD. Runs from other commands are
+    never deleted.
     """
     try:
         ensure_inside(results_dir, *campaign_stats.list_tally_directories(results_dir))

@@ -25,7 +25,10 @@ class LinkFault:
         self.dropped = self.delayed = self.lost = self.duplicated = self.reordered = 0
 
     def evidence(self) -> dict[str, int]:
-        """Return the nonzero message counts, by name."""
+        """Return how many messages this fault affected, such as `{"dropped": 3}`.
+
+        Effects with a count of zero are omitted.
+        """
         names = ("dropped", "delayed", "lost", "duplicated", "reordered")
         return {name: getattr(self, name) for name in names if getattr(self, name)}
 
@@ -41,7 +44,10 @@ class LinkRules:
         self.shaping_faults: list[LinkFault] = []
 
     def count_dropped(self, count: int = 1) -> None:
-        """Add `count` dropped messages to every drop fault on this link."""
+        """Record that `count` messages were dropped on this link.
+
+        The count is added to the counter of every active fault that blocks the link.
+        """
         for fault in self.drop_faults:
             fault.dropped += count
 

@@ -261,10 +261,11 @@ def impossible_trigger_reason(trigger: str, system: System) -> str:
 
 
 def candidate_triggers(system: System) -> list[Any]:
-    """Return the `trigger` values that the fuzzer samples from for `system`.
+    """Return the list from which the fuzzer samples a fault's `trigger` for `system`.
 
-    Entries of small groups are repeated, so that the few roles are sampled about as often as the
-    many message types.
+    A trigger is an event that starts a fault, such as a node becoming leader or sending a message.
+    The list contains duplicates, so that each category of trigger is about equally likely.
+    Otherwise the many message types would crowd out the few roles.
     """
     groups: list[Sequence[Any]] = [
         sorted(_changeable_roles(system)),
@@ -286,7 +287,12 @@ def candidate_triggers(system: System) -> list[Any]:
 
 
 def rare_triggers(system: System) -> list[Any]:
-    """Return the values of a fault's `trigger` option that fire on rare messages or records."""
+    """Return the fault triggers that fire on rare events, such as `{"sends": "rare"}`.
+
+    A `rare` trigger fires on a few early occurrences of each message or record type, so it favors
+    uncommon types. The result has one trigger for each verb (sends, receives, persists) that
+    `system` supports.
+    """
     names = _type_names_by_verb(system)
     return [{verb: RARE} for verb, types in names.items() if types]
 
@@ -306,7 +312,10 @@ def _type_names_by_verb(system: System) -> dict[str, list[str]]:
 
 
 def _changeable_roles(system: System) -> set[str]:
-    """Return the roles that nodes can acquire, ignoring services that have a single node."""
+    """Return the roles, such as leader, that a node can take on during a run.
+
+    In a system with several services, only services with more than one node contribute their roles.
+    """
     if not (isinstance(system, ExternalSystem) and system.services):
         return {*system.roles}
     replicated = [nodes[0] for nodes in system.services.values() if len(nodes) > 1]
@@ -341,17 +350,22 @@ class TriggerSet:
         return any(trigger_verb(trigger) in verbs for trigger in self._triggers)
 
     def on_membership_change(self, node: NodeId, change: str) -> None:
-        """Fire the trigger for `change` (MEMBER_ADDED or MEMBER_REMOVED), if a fault awaits it."""
+        """Notify the faults that wait for a cluster membership change, if there are any.
+
+        `change` says what happened to `node`: MEMBER_ADDED or MEMBER_REMOVED.
+        """
         if change in self._triggers:
             self._on_trigger(node, change, f"is {change.removeprefix('member-')} as a member")
 
     def on_typed_event(self, node: NodeId, verb: str, type_name: str) -> None:
-        """Fire the triggers that match a node sending, receiving or persisting a `type_name`.
+        """Fire the fault triggers that match a node's message or disk write.
 
-        For `rare` triggers, records are counted separately for each type of preceding message. A
-        snapshot received from another node is therefore rare even if local snapshots are common.
-        `verb` is "sends", "receives" or "persists", and `type_name` is the class of the message or
-        record.
+        `verb` is "sends", "receives" or "persists". `type_name` is the class name of the message or
+        of the persisted record.
+
+        A `rare` trigger fires on a few early occurrences of each type. Persisted records are
+        counted separately for each type of message that the node last received. A snapshot from
+        another node is therefore rare even if local snapshots are common.
         """
         if verb == RECEIVES:
             self._last_received[node] = type_name
@@ -364,7 +378,11 @@ class TriggerSet:
                 self._on_trigger(node, rare, f"{verb} {type_name}")
 
     def on_effect(self, node: NodeId, effect: Effect) -> None:
-        """Match an effect of a state machine against the `sends` and `persists` triggers."""
+        """Fire the fault triggers that match an action of a node's state machine.
+
+        An `effect` that sends a message can fire `sends` triggers. An `effect` that writes to disk
+        can fire `persists` triggers.
+        """
         if isinstance(effect, Send):
             self.on_typed_event(node, SENDS, type(effect.message).__name__)
         elif isinstance(effect, Persist | PersistSnapshot | CompactWal):

@@ -133,7 +133,11 @@ class AnyGenerator(CompositeGenerator, frozen=True):
         return Pending(wake_at, is_firm), (self if is_unchanged else AnyGenerator(inner, idle))
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        """Pass a history event to each child generator, and poll again those that it changes."""
+        """Pass a history event to each child generator, and return the updated generator.
+
+        An idle child whose state changes is no longer treated as idle, so it is asked for an op
+        again.
+        """
         inner, idle = self.inner, self.idle_until
         for i, g in enumerate(self.inner):
             if g.wants_events and (changed := g.update(ctx, event)) is not g:
@@ -157,7 +161,10 @@ class EachThread(Struct, frozen=True):
 
     @property
     def wants_events(self) -> bool:
-        """Whether any thread's copy of the generator needs `update` calls."""
+        """Whether any thread's copy of the generator needs to receive history events.
+
+        Events are delivered through the `update` method.
+        """
         return self.template.wants_events or any(g.wants_events for g in self.copies.values() if g)
 
     def op(self, ctx: Context) -> GeneratorStep:
@@ -181,7 +188,11 @@ class EachThread(Struct, frozen=True):
         return Pending(wake_at), EachThread(self.template, self.by_process, copies)
 
     def _copy_key(self, bit: int, ctx: Context) -> Any:
-        """Return the key in `copies` of the thread at index `bit`: its process, or `bit`."""
+        """Return the dictionary key under which a thread's generator copy is stored.
+
+        `bit` is the index of the thread. The key is the thread's current process if each process
+        has its own copy, and otherwise `bit`.
+        """
         return ctx.processes[bit] if self.by_process else bit
 
     def update(self, ctx: Context, event: Op) -> Generator:
@@ -196,7 +207,10 @@ class EachThread(Struct, frozen=True):
 
 
 def _rotate(bits: list[int], ctx: Context) -> list[int]:
-    """Rotate a list of thread indexes by a deterministic amount, so that none is favored."""
+    """Rotate the list of thread indexes `bits`, so that no thread is always first.
+
+    The generator context `ctx` chooses the new first element deterministically.
+    """
     if not bits:
         return bits
     start = ctx.pick_index(len(bits))

@@ -155,9 +155,10 @@ def build_system(spec: SystemSpec, *, is_trusted: bool = False) -> System:
 
 
 def bind_workload(system: System, spec: SystemSpec) -> System:
-    """Pass the workload's options to a system that executes plan-defined operations.
+    """Give `system` the workload options in `spec`, and return `system`.
 
-    Return the same system. Other kinds of system are left unchanged.
+    Only a system whose operations are defined in the plan needs these options. Any other system is
+    returned unchanged.
     """
     if isinstance(system, SupportsCustomOperations):
         system.bind_workload(spec.workload_options)
@@ -209,8 +210,9 @@ def _contract_violations(system: object) -> Iterator[str]:
 def system_spec(plan: Plan, workload: Workload | None = None) -> SystemSpec:
     """Return the name, node count and final options with which to construct a plan's system.
 
-    The plan's `overrides` take precedence over its system options, and those over the options that
-    the workload requests. If the plan has `overrides`, this imports a user-defined system.
+    The options come from three sources. In increasing order of precedence, these are `workload`,
+    the plan's system options, and the plan's `overrides`. Applying `overrides` to a user-defined
+    system imports that system's code.
     """
     system = effective_system(plan)
     options = {**(workload.system_options if workload else {}), **system.options}

@@ -102,10 +102,14 @@ def delete_former_failure_report(run_dir: Path) -> None:
 def check_replaceable(
     path: Path, signature: re.Pattern[bytes], head_bytes: int = HEAD_BYTES
 ) -> None:
-    """Raise ForeignFileError unless `path` is absent, empty or a file that Weaklink wrote.
+    """Check that writing to `path` would not overwrite a file of the user's.
 
-    Weaklink's files are recognized by `signature`, a pattern within their first `head_bytes`.
-    Directories and unreadable files also pass, because writing to them reports an error.
+    A missing file, an empty file and a file that Weaklink wrote may be replaced. A file counts as
+    Weaklink's if the pattern `signature` occurs in its first `head_bytes` bytes. Directories and
+    unreadable files also pass, because the write itself then reports an error.
+
+    Raises:
+        ForeignFileError: If `path` is any other file, or a dangling symbolic link.
     """
     try:
         if path.is_symlink() and not path.exists():

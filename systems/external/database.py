@@ -48,10 +48,11 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
     plan_section = ""  # The section of the plan's `settings`.
 
     def __init__(self, nodes: int | Sequence[NodeId], options: OptionsT) -> None:
-        """Store the options. `nodes` is the number of servers, or their names.
+        """Configure a database cluster. `nodes` is the number of servers, or their names.
 
         Raises:
-            OptionErrors: If `settings` has one that Weaklink assigns, such as the port.
+            OptionErrors: If `options.settings` includes a setting that Weaklink must assign itself,
+                such as the port.
         """
         super().__init__(nodes)
         self.options = options
@@ -64,16 +65,29 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
     def adapter_settings(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str
     ) -> Iterable[ServerSetting]:
-        """Yield the settings of `node`, except for the plan's `settings`. See `launch`."""
+        """Yield the server settings that Weaklink itself chooses for `node`.
+
+        The settings from the plan's `settings` option are not included. `addresses` has the
+        addresses of all nodes, and `directory` is the node's working directory.
+        """
 
     def plan_settings(self, node: NodeId) -> Iterable[ServerSetting]:
-        """Yield those of the plan's `settings` that apply to `node`."""
+        """Return the server settings for `node` that the plan's `settings` option specifies."""
         return make_settings(SettingReason.PLAN, self.options.settings, self.plan_section)
 
     def option_setting(
         self, option: str, name: str, value: Any, *, stock: Any, section: str = ""
     ) -> Iterator[ServerSetting]:
-        """Yield the setting `name` that `option` controls, unless `value` is the `stock` value."""
+        """Yield the server setting `name`, unless `value` is the server's own default.
+
+        Args:
+            option: The Weaklink option from which `value` is derived. The setting is attributed to
+                the plan if the plan changed this option.
+            name: The name of the setting in the server's configuration.
+            value: The value to give to the server.
+            stock: The default value in an unconfigured server.
+            section: The section of the configuration that the setting belongs to.
+        """
         if value != stock:
             is_default = getattr(self.options, option) == getattr(type(self.options)(), option)
             reason = SettingReason.TEST if is_default else SettingReason.PLAN
@@ -82,7 +96,10 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
     def resolve_settings(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str
     ) -> list[ServerSetting]:
-        """Return the settings that `node` is given. Of two with one name, the later one applies."""
+        """Return all server settings for `node`: Weaklink's own, merged with the plan's.
+
+        If both have a setting with the same name and section, the plan's value applies.
+        """
         settings = (
             *self.adapter_settings(node, addresses, directory),
             *self.plan_settings(node.name),
@@ -95,7 +112,11 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
         return [*by_name.values()]
 
     def changed_settings(self) -> Sequence[DatabaseSettings]:
-        """Return the settings of all nodes, without addresses, paths and passwords."""
+        """Return the server settings that Weaklink or the plan configures, for the report.
+
+        The settings of all nodes are merged. Addresses, paths and passwords are listed without
+        their values.
+        """
         addresses = self._example_addresses()
         settings = {
             (setting.section, setting.name): replace(setting, value=_reported_value(setting))
@@ -105,11 +126,16 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
         return [DatabaseSettings(self.name, tuple(settings.values()))]
 
     def _example_addresses(self) -> NodeAddresses:
+        """Return dummy addresses for all nodes, to compute settings without a real cluster."""
         ports = self.node_settings.ports
         return {name: NodeAddress(name, "127.0.0.1", ports) for name in all_node_ids(self)}
 
     def _find_assigned_settings(self) -> Iterator[OptionError]:
-        """Yield an error for each of the plan's `settings` that would replace an assigned one."""
+        """Yield an error for each server setting in the plan that Weaklink must control.
+
+        Weaklink assigns some settings to each node itself, such as the address and the data
+        directory. The plan's `settings` option must not override them.
+        """
         addresses = self._example_addresses()
         for setting in self.adapter_settings(addresses[self.nodes[0]], addresses, ""):
             is_in_plan = (
@@ -121,6 +147,10 @@ class BuiltInDatabase(ExternalSystem, Generic[OptionsT]):
 
 
 def _reported_value(setting: ServerSetting) -> Any:
+    """Return a server setting's value for display in a report, with secrets redacted.
+
+    Return None for a value that Weaklink assigns to each node, such as an address or a path.
+    """
     if setting.reason.is_assigned:
         return None
     return redact(setting.value) if isinstance(setting.value, str) else setting.value
@@ -129,7 +159,11 @@ def _reported_value(setting: ServerSetting) -> Any:
 def make_settings(
     reason: SettingReason, values: Mapping[str, Any], section: str = ""
 ) -> list[ServerSetting]:
-    """Return a setting for each of `values`, all with the same reason and section."""
+    """Convert each name and value in `values` to a ServerSetting.
+
+    `reason` says why the settings differ from the server's defaults. `section` is the part of the
+    server's configuration that they belong to.
+    """
     return [ServerSetting(name, value, reason, section) for name, value in values.items()]
 
 
@@ -140,9 +174,10 @@ def format_section(
     true: str = "true",
     false: str = "false",
 ) -> dict[str, str]:
-    """Return the values of one section as text, by name.
+    """Return the settings in one configuration `section`, as a map from name to text.
 
-    `true` and `false` are the server's words for booleans, which YAML parses from on and yes too.
+    `true` and `false` are the server's spellings of boolean values. They are needed because YAML
+    parses words such as `on` and `yes` into booleans.
 
     >>> format_section(make_settings(SettingReason.PLAN, {"fsync": False, "n": 1}), false="off")
     {'fsync': 'off', 'n': '1'}

@@ -172,7 +172,11 @@ class EtcdSystem(BuiltInDatabase[EtcdOptions]):
     def adapter_settings(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str
     ) -> Iterator[ServerSetting]:
-        """Yield the flags of a member."""
+        """Yield the command-line flags that Weaklink chooses for the etcd member `node`.
+
+        `addresses` has the addresses of all members, and `directory` is the node's working
+        directory.
+        """
         cluster_flags = _initial_cluster_flags(node, addresses)
         yield from make_settings(
             SettingReason.ADDRESS,
@@ -287,7 +291,11 @@ class EtcdClient:
         self._keepalive_tasks: dict[Any, asyncio.Task[None]] = {}
 
     async def invoke(self, op: Op) -> Op:
-        """Perform an operation, and classify errors as in docs/reference/databases.md."""
+        """Perform an operation on etcd, and return its ok, fail or info completion.
+
+        An error gives `fail` if the operation is a read or certainly had no effect, and `info`
+        otherwise. See docs/reference/databases.md.
+        """
         handler = getattr(self, f"_{op.f.replace('-', '_')}")
         is_read = op.f in EtcdSystem.client_settings.read_operations
         try:
@@ -616,7 +624,11 @@ def _ok_with_output(op: Op, response: Mapping[str, Any], **fields: Any) -> Op:
 
 
 def _ok_if_compacted(op: Op, error: EtcdServerError) -> Op:
-    """Return an ok completion for a "revision compacted" error, and raise any other error."""
+    """Complete `op` as ok if etcd's `error` says that the revision was compacted.
+
+    That error is a valid answer, and is recorded in the completion's value. Any other `error` is
+    raised.
+    """
     if report.COMPACTED_ERROR not in str(error):
         raise error
     return ok(op, to_builtins(report.EtcdResponse(client_error=report.COMPACTED_ERROR)))

@@ -134,7 +134,11 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
     def adapter_settings(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str
     ) -> Iterator[ServerSetting]:
-        """Yield the settings of my.cnf and of the Galera provider, and the tables."""
+        """Yield the server settings that Weaklink chooses for the MariaDB server `node`.
+
+        These are the entries of my.cnf, the Galera provider options, and the database and table
+        definitions. `directory` is the node's working directory.
+        """
         members = ",".join(member.endpoint("group") for member in addresses.values())
         if len(addresses) == 1:
             members = ""  # A single node has no peer to wait for, so it founds the cluster.
@@ -184,7 +188,11 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
         yield from self.table_settings()
 
     def plan_settings(self, node: NodeId) -> Iterator[ServerSetting]:
-        """Yield the plan's `settings`, with each part of `wsrep_provider_options` as one."""
+        """Yield the server settings that the plan's `settings` option specifies.
+
+        The value of `wsrep_provider_options` is a semicolon-separated list. Each item of that list
+        is yielded as a separate setting.
+        """
         for setting in super().plan_settings(node):
             if setting.name != PROVIDER:
                 yield setting
@@ -199,10 +207,13 @@ class GaleraSystem(sql.SqlDatabase[GaleraOptions]):
         return f"mysql://weaklink:{self._password}@{node.endpoint('client')}/weaklink"
 
     def _first_start_files(self, name: NodeId, clauses: str) -> dict[str, str]:
-        """Return the contents, by path, of the files for the first start of the node `name`.
+        """Return the files that the node `name` needs on its first start, as text by path.
 
-        They create the database, with `clauses`, and its user. They also imitate the state after a
-        cluster-wide power loss, so that the cluster forms without a bootstrap node.
+        One file is a SQL script that creates the database and its user. `clauses` is appended to
+        the script's CREATE DATABASE statement.
+
+        The other files imitate Galera's state after a cluster-wide power loss, so that the cluster
+        forms without a bootstrap node.
         """
         ids = {node: f"{i:08x}-0000-11f0-8000-{i:012x}" for i, node in enumerate(self.nodes, 1)}
         members = "".join(f"member: {member} 0\n" for member in ids.values())

@@ -136,10 +136,11 @@ class ProgramSystem(ExternalSystem):
         self._declare_settings(ports, connects=is_worker and uses_services)
 
     def _declare_settings(self, ports: Mapping[str, int], *, connects: bool) -> None:
-        """Set `capabilities`, `node_settings` and `client_settings` from the plan's options.
+        """Derive from the plan's options how the harness must run and contact the program.
 
-        `connects` says whether the program is a worker that uses another service.
-        `ports` maps the name of each port that a node listens on to its default number.
+        This sets the attributes `capabilities`, `node_settings` and `client_settings`. `ports` maps
+        the name of each port that a node listens on to its default number. `connects` says whether
+        the program is a worker that uses another service.
         """
         options = self._options
         # Nodes can be identified by address only if each is given the address that its peers use.
@@ -434,10 +435,10 @@ class ProgramSystem(ExternalSystem):
 
 
 def _check_standalone(options: ProgramOptions, *, listens: bool) -> Iterator[OptionError]:
-    """Yield an error if a program has no `client` option, or is not given a port to listen on.
+    """Yield the option errors of a program that is tested alone, without other services.
 
-    `listens` is whether its command, files or environment contain a port placeholder. These rules
-    apply only to a program that is tested alone, and not as one of several services.
+    Such a program needs a `client` option, and must be told which port to listen on. `listens` says
+    whether the program's command, files or environment contain a port placeholder.
     """
     if options.client is None:
         message = "required, but missing; it describes the requests of the workload's operations"

@@ -233,9 +233,10 @@ def _common_http_candidates() -> Iterator[tuple[Sequence[str], Mapping[str, Any]
 
 
 def _make_request_spec(method: str, path: str, body: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Build the plan options of an HTTP request, such as `{"put": path, "json": ...}`.
+    """Describe an HTTP request in the format of a plan, such as `{"put": path, ...}`.
 
-    A "query" entry in `body` is appended to the path.
+    `body` has the request's other options, such as "json", which are copied to the result. The
+    exception is a "query" entry, which is appended to `path`.
     """
     fields = {name: value for name, value in body.items() if name != "query"}
     return {method: path + body.get("query", ""), **fields}

@@ -84,7 +84,11 @@ class RequestTarget(Struct, frozen=True):
 
 
 def check_request(request: ServiceRequest, known_names: Collection[str]) -> Iterator[OptionError]:
-    """Yield the errors in a request's placeholders and paths, relative to the request."""
+    """Yield an error for each invalid placeholder or response path in a plan's request.
+
+    `known_names` are the placeholders that the request may use. Each error's location is given
+    relative to the request.
+    """
     if request.kind is RequestKind.HTTP:
         yield from check_http_requests((), request, known_names)
     else:
@@ -125,6 +129,11 @@ async def send_query(
 async def _send_http_query(
     query: ServiceRequest, target: RequestTarget, placeholders: Mapping[str, Any], path: str
 ) -> QueryResult:
+    """Send an HTTP query to `target`, and return the selected part of the response.
+
+    `placeholders` has the values to substitute into the query. `path` selects a header or a part of
+    the body.
+    """
     response = await fetch_pages(query, target.node, placeholders)
     if response is None:
         return QueryResult(None, not_found=True)
@@ -146,7 +155,11 @@ async def _send_http_query(
 async def _send_other_query(
     query: ServiceRequest, target: RequestTarget, placeholders: Mapping[str, Any], path: str
 ) -> QueryResult:
-    """Send a query that is SQL, a Redis command or a local command."""
+    """Execute a non-HTTP query on `target`: SQL, a Redis command or a local command.
+
+    `placeholders` has the values to substitute into the query. `path` selects the part of the
+    response to return, and "" selects the whole response.
+    """
     if query.kind is RequestKind.RUN:
         result = await target.run_command(render_value(query.run, placeholders))
         response = _parse_output(result)
@@ -184,6 +197,7 @@ async def _send_other_query(
 
 
 def _parse_output(result: CommandResult) -> ServiceResponse:
+    """Convert a command's standard output and exit status to a ServiceResponse."""
     return ServiceResponse(*parse_body(result.stdout), status=result.exit_status)
 
 
@@ -202,6 +216,12 @@ class ServiceClient:
         targets: Mapping[str, RequestTarget],
         placeholders: Mapping[str, Any],
     ) -> None:
+        """Create a client that sends the requests that a plan defines for its operations.
+
+        `requests` and `targets` map each operation name to its request and to the node that
+        receives the request. `placeholders` has the values of placeholders that all requests share,
+        such as service URLs.
+        """
         self._requests, self._targets, self._placeholders = requests, targets, placeholders
         # The connections, by operation name.
         self._http: dict[str, HttpTemplateClient] = {}
@@ -258,7 +278,14 @@ class ServiceClient:
 def _confirm_success(
     request: ServiceRequest, response: ServiceResponse, *, is_success: bool
 ) -> bool:
-    """Return whether an operation succeeded, or raise the error that its conditions declare."""
+    """Return whether `response` counts as a success under the plan's rules.
+
+    `request` may declare conditions, such as `fail_if`, that override the protocol's own result.
+    `is_success` is that result, such as whether a command exited with 0.
+
+    Raises:
+        DefiniteFailureError: If the conditions classify the response as a rejection or "not found".
+    """
     outcome = classify_response(request, response, is_success=is_success)
     if outcome is DeclaredOutcome.NOT_FOUND:
         raise DefiniteFailureError(NOT_FOUND_CODE)
@@ -268,9 +295,14 @@ def _confirm_success(
 async def _run_command(
     request: ServiceRequest, target: RequestTarget, placeholders: Mapping[str, Any]
 ) -> ServiceResponse:
-    """Run a command as an operation, and return its response if it succeeded.
+    """Run the command of `request` on `target`, and return its output as a response.
 
-    A nonzero exit status is indeterminate, because the command may have done part of its work.
+    `placeholders` has the values to substitute into the command.
+
+    Raises:
+        DefiniteFailureError: If the program is missing, or the plan declares the result a failure.
+        IndeterminateError: If the command fails otherwise, such as with a nonzero exit status. The
+            command may have done part of its work.
     """
     try:
         result = await target.run_command(render_value(request.run, placeholders))

@@ -143,7 +143,11 @@ class SqlDialect(Struct, frozen=True):
 
 
 def _micro_ops(op: Op) -> Sequence[Any]:
-    """Return an operation's `[f, key, value]` steps: those of a txn, or else just one."""
+    """Return an operation as a list of `[f, key, value]` micro-operations.
+
+    A transaction already holds such a list as its value. Any other operation becomes a list with
+    one item.
+    """
     return op.value if op.f == "txn" else [[op.f, op.key, op.value]]
 
 
@@ -211,7 +215,11 @@ class SqlSession(Protocol):
 
 
 def make_setup_error(message: str, *, is_permanent: bool) -> InfrastructureError:
-    """Return the error for a failed setup request, with a hint if an extension is missing."""
+    """Build the error for a failed request that was meant to set up a database.
+
+    `is_permanent` means that a retry cannot succeed, and selects the error code. If `message`
+    reports a missing database extension, the error gets a hint.
+    """
     code = ErrorCode.SETUP_REJECTED if is_permanent else ErrorCode.SETUP_REQUEST_FAILED
     error = InfrastructureError(message, code=code, output=message)
     is_extension = re.search(r"extension \S+ is not available|extension control file", message)
@@ -250,13 +258,19 @@ class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
         self._bootstrap_tasks = BootstrapTasks()
 
     def table_settings(self) -> list[ServerSetting]:
-        """Return the tables of the built-in operations, each with the statement that creates it."""
+        """Return the tables that the built-in workloads need, as ServerSetting objects.
+
+        Each setting's name is a table name, and its value is the SQL statement that creates the
+        table.
+        """
         return make_settings(SettingReason.WORKLOAD, self.dialect.table_statements(), OBJECTS)
 
     async def poll_setup(self, node: NodeAddress, session: SqlSession) -> bool:
-        """Create the tables, and return whether the plan's `setup` statements have run on `node`.
+        """Advance the database's setup on `node`, and return whether it has finished.
 
-        Those run in the background, because they may take longer than a readiness check.
+        Each call creates the built-in workloads' tables through `session`, if they are needed. The
+        plan's `setup` statements run in a background task, because they may take longer than one
+        readiness check.
 
         Raises:
             InfrastructureError: If a `setup` statement fails.
@@ -281,7 +295,14 @@ class SqlDatabase(BuiltInDatabase[SqlOptionsT]):
             del self._setup[0]
 
     async def has_tables(self, session: SqlSession) -> bool:
-        """Return True if the session's node has the tables, or else raise SqlStatementError."""
+        """Check that the built-in workloads' tables exist on the server of `session`.
+
+        Return True on success. If this database does not serve a built-in workload, only check that
+        the server answers a query.
+
+        Raises:
+            SqlStatementError: If the tables are missing or the query fails.
+        """
         await session.execute(
             "select 1 from element limit 1" if self.serves_workload else "select 1"
         )
@@ -311,7 +332,11 @@ class SqlPreconditionError(Exception):
     """
 
     def __init__(self, error: Any, **op_fields: Any) -> None:
-        """Store the `error` and the other fields (`op_fields`) of the failed operation."""
+        """Create the exception for an operation whose precondition does not hold.
+
+        An example is a compare-and-set that finds another value. `error` and `op_fields` become
+        fields of the operation's `fail` completion.
+        """
         super().__init__(error)
         self.error, self.op_fields = error, op_fields
 
@@ -360,7 +385,11 @@ class SqlClient:
         self._lock = asyncio.Lock()  # An operation that timed out may still be using the session.
 
     async def invoke(self, op: Op) -> Op:
-        """Perform an operation, and classify errors as in docs/reference/databases.md."""
+        """Perform an operation on the database, and return its completion.
+
+        An error gives `info` if a write may have been committed, and `fail` otherwise. See
+        docs/reference/databases.md.
+        """
         async with self._lock:
             return replace(await self._invoke(op), node=self._node)
 
@@ -410,7 +439,9 @@ def _encode_json(value: Any) -> str:
 
 
 def _decode_value(rows: Sequence[Sequence[str]]) -> Any:
-    """Decode a key's value from the rows of a query, or return None if there are none.
+    """Decode the JSON value in the first row of a query result, or return None if empty.
+
+    A list is stored as its items, each preceded by a comma.
 
     >>> _decode_value([["5"]]), _decode_value([[",5,6"]]), _decode_value([])
     (5, [5, 6], None)

@@ -123,7 +123,11 @@ class ConfigurationLog:
         return self._configs[max(0, len(self._configs) - 2)]
 
     def replace_suffix(self, first_index: int, entries: Iterable[RaftEntry[Any]]) -> None:
-        """Replace the configurations from `first_index` onward with those in `entries`."""
+        """Update the known configurations after the end of the Raft log was overwritten.
+
+        The configurations at `first_index` and later are discarded. Any configurations in the new
+        log `entries` are appended.
+        """
         while self._configs[-1].index >= first_index:
             self._configs.pop()
         self._configs += [entry.config for entry in entries if entry.config is not None]

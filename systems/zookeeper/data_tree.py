@@ -207,7 +207,11 @@ class DataTree:
         return None
 
     def _set_data(self, path: str, znode: Znode, data: Any, zxid: int, time_ms: int) -> ZkResult:
-        """Replace a znode's data, and return its new stat, or a failure if it does not fit."""
+        """Replace a znode's data, and return its new Stat (metadata).
+
+        Return a failure if the data exceeds the size limit of a znode or of the whole tree. `zxid`
+        and `time_ms` are the ID and timestamp of the write.
+        """
         length = data_length(data)
         if length > MAX_DATA_BYTES:
             return TOO_LARGE

@@ -69,8 +69,8 @@ class LockHolderSettings(Struct, frozen=True):
 def holder_settings_kwargs(options: HolderOptions, margin: Nanos = 30 * SECOND) -> dict[str, Any]:
     """Convert a workload's options to keyword arguments for `LockHolderSettings`.
 
-    Client pauses are made longer than the session timeout. An operation's time limit is its retry
-    timeout, plus one pause, plus `margin`.
+    A simulated client pause is set to outlast the session timeout, so that the client loses its
+    lock. The timeout of an operation is the sum of the retry timeout, one pause and `margin`.
     """
     pause_duration = options.session * 3 // 2 + SECOND
     return {
@@ -111,7 +111,11 @@ class LockHolderClient(RecipeClient):
         self.session = None
 
     def discard_watch_events(self) -> None:
-        """Discard all pending events except the end of the session that owns the lock znode."""
+        """Discard the ZooKeeper events that this client has received but not yet handled.
+
+        An event that reports the end of the lock's session is kept, because it means that the lock
+        is lost.
+        """
         self.mailbox = deque(event for event in self.mailbox if self._is_own_session_end(event))
 
     @property
@@ -205,7 +209,11 @@ class LockHolderClient(RecipeClient):
         return complete_ok(op, [self.token, op.value], last_result)
 
     def _complete_interrupted_write(self, op: Op, parts_written: int) -> Op:
-        """Complete a write whose session ended: fail if no znode was written, otherwise info."""
+        """Return the completion of a write that was interrupted by the end of its session.
+
+        A write updates several znodes in turn, and `parts_written` counts those already updated.
+        The completion is `fail` if that count is 0, and otherwise `info` (indeterminate).
+        """
         if not parts_written:
             return fail(op, ["unavailable", "the session had ended, so the lock was lost"])
         return info(
@@ -307,9 +315,10 @@ def is_session_end(event: Op) -> bool:
 
 
 def complete_ok(op: Op, value: Any, last_result: Op) -> Op:
-    """Complete `op` as ok with `value`, and the node, session and position of `last_result`.
+    """Return an ok completion of `op` with the result `value`.
 
-    `last_result` is the response to the last request that `op` needed.
+    `last_result` is the response to the last ZooKeeper request that `op` needed. The completion
+    copies that response's node, session and position (zxid).
     """
     return ok(
         op, value, node=last_result.node, session=last_result.session, position=last_result.position
@@ -317,9 +326,11 @@ def complete_ok(op: Op, value: Any, last_result: Op) -> Op:
 
 
 def propagate_failure(op: Op, last_result: Op) -> Op:
-    """Complete `op` as fail or info, like `last_result`, its request that did not succeed.
+    """Return a fail or info completion of `op`, after one of its requests failed.
 
-    The completion gets that response's error, node, session and position.
+    `last_result` is the response to that ZooKeeper request. The completion is `info` if the
+    response is `info`, and otherwise `fail`. It copies the response's error, node, session and
+    position (zxid).
     """
     finish = info if last_result.type == INFO else fail
     return finish(
@@ -353,10 +364,10 @@ class OpAdapter(RecipeClient):
     def __init__(
         self, inner: ClientStateMachine, client_id: NodeId, rng: Random, settings: Any = None
     ) -> None:
-        """Wrap `inner`, the system's client, which performs the translated operations.
+        """Create a client that translates each operation and delegates to `inner`.
 
-        `settings` is whatever configuration the subclass needs, and is stored unchanged. `rng` is
-        unused.
+        `inner` is the client of the system under test. `settings` is any configuration that the
+        subclass needs, and is stored unchanged. `rng` is unused.
         """
         super().__init__(inner, 60 * SECOND)  # The inner client times out first.
         self.client_id = client_id
@@ -408,7 +419,11 @@ class LockOpGenerator:
         return invoke(self.acquire_f, process=process, key=key)
 
     def next_op_for(self, process: Any) -> Op | None:
-        """Return the next operation of `process` on its current lock, or None if it has none."""
+        """Return the next operation in the critical section of the client `process`.
+
+        A process acquires a lock, does some work, and releases the lock. Return None if `process`
+        has no step of that sequence left.
+        """
         if not self._remaining_ops.get(process):
             return None
         f = self._remaining_ops[process][0]
@@ -433,14 +448,20 @@ class LockOpGenerator:
             self._remaining_ops[process] = self._remaining_ops[process][1:]
 
     def abandon_cycle(self, process: Any) -> None:
-        """Drop the remaining operations of `process` on its lock, so that it acquires again."""
+        """Cancel the remaining steps of the critical section of the client `process`.
+
+        The next operation of that process will be a new acquire.
+        """
         self._remaining_ops.pop(process, None)
 
     def next_final_release(self, ctx: gen.Context) -> Op | None:
-        """Return a release for a free process that may still hold a lock, or None if none does.
+        """Return an operation that releases a lock at the end of the run, or None.
 
-        Completions after the time limit are not reported to this generator, so the process may not
-        actually hold the lock.
+        The operation is for an idle process that has not finished its critical section. The result
+        is None if there is no such process.
+
+        The process may not actually hold the lock, because completions after the time limit are not
+        reported to this generator.
         """
         for bit in bit_indices(ctx.free & ~NEMESIS_BIT):
             process = ctx.processes[bit]
@@ -456,12 +477,18 @@ class FinalLockOpGenerator:
     """
 
     def __init__(self, lock_ops: LockOpGenerator, keys: Sequence[Any]) -> None:
-        """Prepare one last use of each lock in `keys`, with the main generator `lock_ops`."""
+        """Create a generator that acquires each lock in `keys` once more, at the end of a run.
+
+        `lock_ops` is the workload's main generator, which supplies the operations.
+        """
         self._lock_ops = lock_ops
         self._pending_keys = [key for key in keys for _ in range(FINAL_ACQUIRE_ATTEMPTS)]
 
     def __call__(self, ctx: gen.Context) -> Op | None:
-        """Return the next operation of the final use of each lock, or None when all are done."""
+        """Return the next operation of the run's final phase, or None when it is over.
+
+        In the final phase, each lock is acquired, used and released once more.
+        """
         process = next(ctx.processes[bit] for bit in bit_indices(ctx.free))
         if (op := self._lock_ops.next_op_for(process)) is not None:
             return op
@@ -470,7 +497,11 @@ class FinalLockOpGenerator:
         return self._lock_ops.start_acquire(process, self._pending_keys.pop(0))
 
     def on_event(self, event: Op) -> None:
-        """Track a completed lock operation, and stop retrying a lock once it is acquired."""
+        """Update the generator's state when a lock operation completes.
+
+        Each lock has several acquire attempts queued. A successful acquire cancels the remaining
+        attempts for that lock.
+        """
         self._lock_ops.on_event(event)
         if event.f == self._lock_ops.acquire_f and event.type == OK:
             self._pending_keys = [key for key in self._pending_keys if key != event.key]

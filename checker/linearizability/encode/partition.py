@@ -168,11 +168,13 @@ class PartitionResult(NamedTuple):
 def partition_by_key(
     lines: EventColumns, semantics: OpSemantics, order: list[int]
 ) -> PartitionResult:
-    """Group the integer-encoded events of a history (`lines`) into the operations of each key.
+    """Split an integer-encoded history into the operations of each key.
 
-    `semantics` says how the model treats each operation name and error. Each key's events are
-    numbered in history order, except that the events at the positions listed in `order` are
-    rearranged among themselves to follow that list.
+    Args:
+        lines: The history's events.
+        semantics: How the model treats each operation name and error.
+        order: The positions of any events that must be reordered, listed in the desired order.
+            These events swap places among themselves. All other events stay in history order.
     """
     size, max_ops = len(lines.type), bytes(lines.type).count(TYPE_INVOKE)
     backend = KernelBackend(classify_events, EVENT_COST_US * size)
@@ -215,14 +217,18 @@ def partition_by_key(
 def classify_events(
     lines: EventColumns, semantics: OpSemantics, classified: OpClassification
 ) -> tuple[int, ...]:
-    """Assign each operation the IDs of its key and of its distinct `(f, argument, result)`.
+    """Group a history's operations by key, and identical operations into classes.
 
-    `lines` has the history's integer-encoded events, and `semantics` says how the model treats each
-    operation name and error. The IDs are written to `classified`.
+    Operations are in the same class if they have the same key, function, argument and result.
+
+    Args:
+        lines: The history's integer-encoded events.
+        semantics: How the model treats each operation name and error.
+        classified: The output arrays, which receive the class and key IDs.
 
     Returns:
-        The numbers of invocations, ok completions, retained operations, distinct tuples and keys,
-            and a flag that is 1 if some operation may be malformed.
+        Six integers. The first five count the invocations, ok completions, operations to check,
+            classes and keys. The last is 1 if some operation may be malformed, and otherwise 0.
     """
     types, f_of, error_of, process_of, key_of, value0, value1, observed0, observed1, partner = lines
     op_info, error_info, cas_id, takes_process, is_split = semantics
@@ -287,11 +293,20 @@ def classify_events(
 def _looks_malformed(
     result_mode: int, string_count: int, arg0: int, arg1: int, result0: int, result1: int
 ) -> bool:
-    """Return whether an integer-encoded operation may be malformed and needs full validation.
+    """Return whether an operation may be malformed, judging by its integer codes.
 
-    That is so if its argument is not the `string_count` strings that the model expects, or if
-    `result_mode` requires its result to repeat its argument and they differ. The argument and the
-    result each have two codes; the second is ABSENT unless the value is a pair.
+    This is a quick test that decides whether full validation is needed. An operation is suspect if
+    its argument is not the expected number of strings. It is also suspect if its result should
+    repeat its argument but differs.
+
+    Args:
+        result_mode: How the model relates the result to the argument.
+        string_count: The number of strings that the argument must consist of, or 0 for any
+            argument.
+        arg0: The code of the argument, or of its first item if it is a pair.
+        arg1: The code of the argument's second item, or ABSENT if it is not a pair.
+        result0: Like `arg0`, for the result.
+        result1: Like `arg1`, for the result.
     """
     if string_count > 0 and (
         arg0 >= ABSENT or (arg1 >= ABSENT if string_count == 2 else arg1 != ABSENT)
@@ -317,11 +332,18 @@ def assign_ranks(
     op_by_line: IntColumn,
     out: PartitionedColumns,
 ) -> None:
-    """Write each key's operations to `out`, numbering their calls and returns in time order.
+    """Fill `out` with each key's operations and the ranks of their calls and returns.
 
-    Events are visited in history order, except that the one at position `order[m]` takes the place
-    of the one at `moved[m]`. `moved` is ascending and ends with a sentinel past the last event.
-    `op_by_line` is scratch space with one entry per event.
+    A rank is the position of an event among the events of the same key.
+
+    Args:
+        lines: The history's integer-encoded events.
+        moved: The ascending positions at which another event is visited instead of the one in the
+            history. The last entry is a sentinel past the last event.
+        order: For each position in `moved`, the position of the event to visit instead.
+        classified: The key and class of each operation, from `classify_events`.
+        op_by_line: Scratch space with one entry per event.
+        out: The preallocated output columns.
     """
     types, partner, table = lines.type, lines.partner, classified.classes.rows
     _, _, class_by_line, key_by_class, local_ids, class_counts, op_counts = classified

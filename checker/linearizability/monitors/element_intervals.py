@@ -123,11 +123,17 @@ def group_by_element(model: Any, ops: Sequence[Operation]) -> CollectionOps:
 def presence_intervals(
     elements: Sequence[ElementOps], end: int, assignment: dict[ElementOps, int] | None
 ) -> list[PresenceInterval]:
-    """Compute when each value may and must have been in a queue or stack, up to event `end`.
+    """Compute the period during which each value was in a queue or stack.
 
-    No value may be removed twice, or without being inserted. `assignment` maps values to the call
-    positions of the indeterminate operations that removed them. If it is None, values that were not
-    definitely removed are omitted.
+    Each result bounds when the value may have been present, and when it must have been present.
+
+    Args:
+        elements: Each value's insertion and removal. No value may be removed twice, or without
+            being inserted.
+        end: The position of the last event to consider.
+        assignment: For a value that an indeterminate operation is assumed to have removed, the
+            position of that operation's call. None omits all values that were not definitely
+            removed.
     """
     intervals = []
     for element in elements:
@@ -167,15 +173,19 @@ class IntervalUnion:
             self._lows[first:last], self._highs[first:last] = [low], [high]
 
     def span_containing(self, rank: int) -> tuple[int, int]:
-        """Return the bounds of the interval that contains `rank`, or else `(rank, rank)`."""
+        """Return `(low, high)` of the interval that contains the event position `rank`.
+
+        Return `(rank, rank)` if no interval contains it.
+        """
         i = bisect_left(self._lows, rank) - 1
         return (self._lows[i], self._highs[i]) if i >= 0 and rank < self._highs[i] else (rank, rank)
 
     def first_covered(self, empty_takes: Sequence[Operation]) -> Operation | None:
-        """Return the first of `empty_takes` that ran entirely within one of the intervals.
+        """Return the first operation that both starts and ends within one interval, or None.
 
-        Such a removal reported an empty collection while a value was present. Returns None if there
-        is none.
+        The intervals are the periods in which a queue or stack certainly held a value.
+        `empty_takes` are removals that reported an empty collection, so the returned operation is a
+        violation.
         """
         return next((op for op in empty_takes if self.span_containing(op.call)[1] > op.ret), None)
 
@@ -198,10 +208,14 @@ def check_empty_takes(
 def minimal_cover(
     intervals: Sequence[PresenceInterval], low: int, high: int
 ) -> list[PresenceInterval]:
-    """Choose the fewest values such that one is certainly present from event `low` to `high`.
+    """Find the fewest values that prove a collection was never empty during a period.
 
-    Returns their presence intervals. Both bounds are inclusive, and such a choice must exist. In
-    the result, each interval's `put_ret` precedes the previous interval's `take_call`.
+    The period runs from event `low` to event `high`, inclusive. Each of `intervals` says when one
+    value was certainly in the collection, and together they must cover the period.
+
+    Returns:
+        The chosen intervals in time order. Each interval's `put_ret` precedes the previous
+            interval's `take_call`, so the intervals overlap.
     """
     overlapping = [
         i

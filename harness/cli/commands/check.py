@@ -200,10 +200,11 @@ def parse_check_options(
 def _resolve_model_options(
     model: str, initial_value: str | None, allowed_anomalies: str
 ) -> tuple[str, dict[str, Any]]:
-    """Apply `--initial-value` and `--allow-anomalies` to the value of `--model`.
+    """Return the model name and checker arguments that the command-line flags select.
 
-    Return the model name and keyword arguments for its checker. The initial value is appended to
-    the model name after a colon, except for rw-register, which takes it as a keyword argument.
+    The parameters are the values of `--model`, `--initial-value` and `--allow-anomalies`. An
+    initial value is appended to the model name, as in "cas-register:0". Only rw-register takes the
+    initial value as a keyword argument instead.
 
     Raises:
         UserError: If a flag does not apply to the model.
@@ -358,9 +359,10 @@ def reject_without_model(options: Mapping[str, object]) -> None:
 def check_directories(
     names: Sequence[str], time_limit: str, memory_limit: str | None, *, as_json: bool
 ) -> int:
-    """Check saved runs and etcd robustness reports, and return the combined exit code.
+    """Check saved runs or reports of etcd's robustness tests, and return the exit code.
 
-    A run is checked according to its plan, and a report against etcd's guarantees.
+    `names` identifies the runs and reports. A saved run is checked according to its plan. An etcd
+    report is checked against etcd's guarantees.
 
     `time_limit` and `memory_limit` are the unparsed values of `--timeout` and `--memory-limit`.
 

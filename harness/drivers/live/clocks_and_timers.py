@@ -113,8 +113,8 @@ class SkewedNodeClock(MonotonicClock):
 def write_clock_fault(path: str, offset: Nanos, delta: Nanos, period: Nanos) -> None:
     """Write a clock fault to the control file at `path`, from which a node reads its skew.
 
-    The clock is shifted by `offset`, and by a further `delta` during every second `period`. A
-    `period` of 0 disables this strobing.
+    The node's clock is shifted by `offset`. If `period` is not 0, the clock also strobes: the shift
+    alternates between `offset` and `offset + delta`, and changes once per `period`.
     """
     write_slots(
         path,
@@ -190,7 +190,11 @@ class NamedTimers:
         timer.handle = self._loop.call_later(delay / SECOND, self._on_wakeup, name, timer)
 
     def _on_wakeup(self, name: str, timer: _TimerState) -> None:
-        """Fire a timer if it is due, reschedule it if not, or forget it if it was cancelled."""
+        """Handle the event loop's callback for the timer `name`.
+
+        The timer fires if its deadline has passed. A timer that is not due yet is scheduled again.
+        A cancelled timer is removed.
+        """
         timer.armed_deadline, timer.handle = -1, None
         if timer.deadline < 0:
             del self._timers[name]

@@ -124,7 +124,10 @@ class ExternalNetwork:
         return replace(address, address=LOOPBACK) if self._uses_loopback else address
 
     def get_advertised_addresses(self, name: NodeId) -> NodeAddresses:
-        """Return the address of each node as `name`, a node or CLIENTS, must use it to connect."""
+        """Return the addresses that the caller `name` must use to connect to each node.
+
+        `name` is a node, or the constant CLIENTS for the workload's clients.
+        """
         return {
             node: self.to_advertised_address(address) for node, address in self.routes[name].items()
         }
@@ -148,11 +151,11 @@ class ExternalNetwork:
     # Port reservations
 
     def hand_over_ports(self, node: NodeId, environment: dict[str, str]) -> dict[str, str]:
-        """Let a starting node bind the ports that are reserved for it.
+        """Allow a node that is about to start to bind the ports that Weaklink reserved.
 
         Returns:
-            `environment`, plus the variables that preload the port-sharing library if ports are
-                reserved.
+            The environment for the node's process. If any ports are reserved, `environment` is
+                extended to preload a library that lets the node share them.
         """
         if node in self._reservations:
             self._reservations[node].set_bindable(True)
@@ -168,7 +171,11 @@ class ExternalNetwork:
             self._reservations[node].set_bindable(False)
 
     def share_ports(self) -> None:
-        """Keep each node's ports reserved across restarts, if its program sets SO_REUSEPORT."""
+        """Keep the nodes' ports reserved while the nodes run and restart, where possible.
+
+        Other programs then cannot take the ports. This works only for a node whose program sets
+        SO_REUSEPORT, because the node shares each port with the socket that reserves it.
+        """
         for reservation in self._reservations.values():
             reservation.enable_sharing()
 
@@ -224,9 +231,10 @@ class ExternalNetwork:
     # Loopback NAT
 
     async def route_new_ports(self, member: ClusterMember) -> None:
-        """Add NAT rules so that others can reach ports that a node opened beyond its assigned ones.
+        """Make any additional ports that the node `member` opened reachable through NAT.
 
-        A port on which several nodes listen gets no rule, so it stays private to each of them.
+        Additional ports are those that Weaklink did not assign to the node. A port on which several
+        nodes listen gets no NAT rule, so it stays private to each node.
 
         Raises:
             InfrastructureError: If nft fails.
@@ -298,10 +306,11 @@ class ExternalNetwork:
             await _run_nft(host, loopback_nat.build_install_command(host.address), table)
 
     def _build_nat_targets(self, source: NodeId) -> loopback_nat.PortMap:
-        """Return where `source`'s connections to each port on 127.0.0.1 must be redirected.
+        """Return the NAT table for connections that the node `source` makes to 127.0.0.1.
 
-        The map covers the other nodes' real ports, which they may announce to peers, and the ports
-        of the TCP relays in front of them.
+        The table maps a port to the `(address, port)` at which `source` reaches another node. It
+        includes the other nodes' real ports, which they may announce to peers. It also includes the
+        ports of the TCP relays in front of those nodes.
         """
         return {
             port: (route.address, route.ports[name])
@@ -312,7 +321,11 @@ class ExternalNetwork:
         }
 
     def _get_host(self, name: NodeId) -> Host:
-        """Return the host of a node, or the controller's host if `name` is CLIENTS."""
+        """Return the host on which the node `name` runs.
+
+        The special name CLIENTS stands for the workload's clients, which run on the controller's
+        host.
+        """
         return self._hosts.controller_host if name == CLIENTS else self._hosts.by_node[name]
 
 

@@ -74,7 +74,11 @@ class PropertyPoller:
         ]
 
     async def query_baselines(self) -> None:
-        """Run each counting query before the workload starts. `poll_during` records the results."""
+        """Query the initial value of each property that counts operations.
+
+        Call this before the workload starts. Later results are compared with these baselines, which
+        `poll_during` records in the history.
+        """
 
         async def query_baseline(prop: QueryProperty) -> None:
             answer = await self._run_query(prop, {})
@@ -87,9 +91,11 @@ class PropertyPoller:
         await asyncio.gather(*(query_baseline(p) for p in self._properties if p.counted_operation))
 
     async def poll_during(self, run_workload: Callable[[], Awaitable[None]]) -> None:
-        """Poll the properties while the workload runs, and afterwards until each is decided.
+        """Run the workload, and evaluate the plan's properties during and after it.
 
-        `always` properties are evaluated last, because a recovering system often repeats work.
+        `always` properties are polled throughout. After the workload, each `eventually` property is
+        polled until it passes or fails. The `always` properties are then evaluated once more,
+        because a recovering system often repeats work.
         """
         for prop in self._properties:
             if answer := self._baselines.get(prop.name):
@@ -111,19 +117,31 @@ class PropertyPoller:
                 task.cancel()
 
     async def _keep_clock_running(self) -> None:
-        """Read the run's clock regularly, so that it does not treat idle time as a stall."""
+        """Read the controller's clock at regular intervals until this task is cancelled.
+
+        The clock treats a long gap between readings as a stall of the controller, and does not
+        count that time. Regular readings prevent this while the run is merely idle.
+        """
         while True:
             self._clock.now()
             await asyncio.sleep(_RETRY_INTERVAL_S)
 
     async def _poll_always(self, prop: QueryProperty, monitor: AlwaysMonitor) -> None:
+        """Evaluate an `always` property at regular intervals until this task is cancelled.
+
+        `monitor` accumulates the evaluations and decides whether the property holds.
+        """
         task = asyncio.current_task()
         while task and not task.cancelling():  # A client library may swallow a cancellation.
             await self._evaluate(prop, monitor)
             await asyncio.sleep(prop.every / SECOND)
 
     async def _evaluate_finally(self, prop: QueryProperty, monitor: AlwaysMonitor) -> None:
-        """Evaluate an `always` property for the last time, and retry for `within` if that fails."""
+        """Evaluate an `always` property one last time, at the end of the run.
+
+        A failed evaluation is retried until the duration `prop.within` has passed. `monitor`
+        receives every evaluation, but only the last one is recorded in the history.
+        """
         deadline = self._clock.now() + prop.within
         while True:
             evaluation = await self._run_queries(prop, EvaluationPhase.FINAL)
@@ -135,6 +153,7 @@ class PropertyPoller:
             await asyncio.sleep(_RETRY_INTERVAL_S)
 
     async def _poll_eventually(self, prop: QueryProperty) -> None:
+        """Evaluate an `eventually` property repeatedly, until it has passed or failed."""
         monitor = EventuallyMonitor(prop)
         await self._evaluate(prop, monitor)
         while monitor.conclusion is None:
@@ -142,22 +161,35 @@ class PropertyPoller:
             await self._evaluate(prop, monitor)
 
     async def _evaluate(self, prop: QueryProperty, monitor: PropertyMonitor) -> None:
-        """Poll a property once, and record the evaluation if the verdict may depend on it."""
+        """Query a property once, and pass the result to `monitor`, which decides the verdict.
+
+        The evaluation is recorded in the history only if the verdict may depend on it.
+        """
         evaluation = await self._run_queries(prop, EvaluationPhase.POLL)
         if monitor.add(evaluation, self._assess(prop, evaluation)):
             self._record(prop, monitor, evaluation)
 
     def _assess(self, prop: QueryProperty, evaluation: Evaluation) -> Assessment:
+        """Compare the query results in `evaluation` with what the property expects."""
         return assess_evaluation(prop, evaluation, self.operations, self._baselines.get(prop.name))
 
     def _record(
         self, prop: QueryProperty, monitor: PropertyMonitor, evaluation: Evaluation
     ) -> None:
+        """Record one evaluation of a property in the run's history.
+
+        The entry includes the total and failed evaluation counts that `monitor` has accumulated.
+        """
         counted = replace(evaluation, evaluated=monitor.evaluated, failed=monitor.failed)
         self._on_observation(encode_evaluation(prop, counted))
 
     async def _run_queries(self, prop: QueryProperty, phase: EvaluationPhase) -> Evaluation:
-        """Run a property's query once, or for a lookup once per acknowledged operation."""
+        """Query the system for a property, and return the answers with their timing.
+
+        Most properties need one query. A property with `for_each` needs one query for each
+        successful operation of that name. `phase` is the stage of the run, and is stored in the
+        result.
+        """
         asked = self._clock.now()
         if not prop.for_each:
             answer = await self._run_query(prop, {})
@@ -181,6 +213,11 @@ class PropertyPoller:
         return Evaluation(phase, asked, self._clock.now(), lookups=tuple(lookups))
 
     async def _run_query(self, prop: QueryProperty, fields: Mapping[str, Any]) -> QueryAnswer:
+        """Send a property's query to the system once, and return the answer.
+
+        `fields` has the values for the query's placeholders. An error or a timeout is returned as
+        part of the answer, and is not raised.
+        """
         try:
             async with asyncio.timeout(QUERY_TIMEOUT_S):
                 result = await self._system.run_query(prop.query, self._addresses, fields)

@@ -186,9 +186,10 @@ class SimRun:
         return DriverResult(self._final_dumps, violation, metrics)
 
     def check_invariants(self) -> None:
-        """Check the invariants over all nodes that are up and not waiting for their disks.
+        """Check the system's invariants against the current state of the running nodes.
 
-        The state of a waiting node may be lost in a crash, and no other node has seen it yet.
+        A node that is waiting for a disk write is skipped. Its new state may still be lost in a
+        crash, and no other node has seen that state yet.
         """
         self._invariant_checks += 1
         self._invariants.check(
@@ -211,7 +212,10 @@ class SimRun:
         return None
 
     def _loop(self, on_status: Callable[[DriverStatus], None]) -> None:
-        """Process events and commands until the run ends, checking invariants periodically.
+        """Run the simulator's main loop until the test ends.
+
+        The loop processes simulated events, and executes the commands that start operations and
+        faults. It periodically checks the invariants and reports progress to `on_status`.
 
         Raises:
             InvariantViolationError: If an invariant fails, or simulated time stops advancing.
@@ -281,19 +285,20 @@ class SimRun:
             self._commands.extend(self._interpreter.on_wake(self.time()))
 
     def _reseed(self, _a: None, _b: None) -> None:
-        """Reseed all random streams, and schedule the next reseeding (the `reseed` option).
+        """Reseed all random number generators of the simulation, and schedule a repeat.
 
-        The unused parameters exist because the simulator passes two arguments to every event
-        callback.
+        The driver option `reseed` sets the interval. The unused parameters exist because the
+        simulator passes two arguments to every event callback.
         """
         self._streams.reseed(self._sim.now)
         self._sim.schedule(self._sim.now + self._options.reseed, self._reseed)
 
     def _finish(self, retries: int, _b: None) -> None:
-        """Collect the final node states and end the run, or try again later if replicas differ.
+        """Collect the final state of each node, and end the run.
 
-        Replicas may differ briefly because managers keep writing to them. `retries` is the number
-        of further attempts.
+        If the replicas' states differ, try again a little later, up to `retries` more times.
+        Replicas may differ briefly because the cluster's manager nodes keep writing to them. `_b`
+        is an unused argument of the simulator's event callback.
         """
         self._final_dumps = self.cluster.node_states()
         if retries and find_diverged_nodes(self._final_dumps):
@@ -324,9 +329,11 @@ class SimRun:
         self._continue_injection(None)
 
     def _continue_injection(self, outcomes: list[ActionResult] | None) -> None:
-        """Apply the next actions of the current nemesis operation, until one has to be awaited.
+        """Continue injecting or healing a fault, by applying the nemesis's next actions.
 
-        `outcomes` are the results of its previous actions, or None at the start.
+        This returns when the nemesis operation is complete, or when an action's result will only
+        arrive later. `outcomes` has the results of the previous actions, or is None on the first
+        call.
         """
         assert self._injection is not None
         try:

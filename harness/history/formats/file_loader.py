@@ -162,9 +162,11 @@ def load_file(
 
 
 def _extract_details(history: History, rows: Sequence[EventRow]) -> dict[int, dict[str, Any]]:
-    """Return the extra Jepsen fields in `rows`, such as `link`, by the index of their op.
+    """Collect the optional Jepsen fields, such as `link`, of each op in a history.
 
-    If the loader had to synthesize the invocations, `rows` correspond to the completions.
+    `rows` are the parsed rows from which `history` was built. The result maps an op's index to its
+    fields. If the file had only completions, the fields belong to those and not to the synthesized
+    invocations.
     """
     indices: Sequence[int] = range(len(rows))
     if len(history) > len(rows):
@@ -628,11 +630,13 @@ class _LogMessageFilter:
 
 @lru_cache(10_000)
 def _parse_op(type_: str, f: str, rest: str, split_key: bool) -> Op | None:
-    """Parse a client op from the type, function and remaining text of a log line.
+    """Parse a client op from the fields of a Jepsen log line, and cache the result.
 
-    The result is cached and shared. It is None if parsing fails, or if the op has nested mutable
-    values that must not be shared. With `split_key`, a `[key value]` value is split into the op's
-    key and value.
+    `type_` and `f` are the op's type and function, and `rest` is the remaining text. With
+    `split_key`, a `[key value]` value is split into the op's key and value.
+
+    Return None if parsing fails. Also return None if the op has nested mutable values, because
+    identical lines share the cached op.
     """
     try:
         row = _parse_log_fields(("0", type_, f, rest), "", 0)
@@ -668,12 +672,16 @@ def _parse_log_fields(groups: tuple[str, ...], source: str, line_number: int) ->
 
 
 def infer_missing_fields(rows: list[EventRow]) -> tuple[list[EventRow], tuple[str, ...]]:
-    """Fill in the fields and events that Elle's histories may omit.
+    """Fill in the fields and events that histories written for Elle may omit.
 
-    A transaction without `f` gets "txn". If no operation has a process, a sequential history gets a
-    single process. Otherwise each operation gets a separate one, provided that its completion can
-    be identified. If there are only completions, each invocation is placed as early as possible: at
-    the start, or after the previous completion of its process.
+    A transaction without `f` gets the function "txn".
+
+    If no operation has a process, processes are assigned. A sequential history gets a single
+    process. In any other history, each operation whose completion can be identified gets its own
+    process.
+
+    If there are only completions, invocations are inserted as early as possible. That is at the
+    start of the history, or after the previous completion of the same process.
 
     Returns:
         The completed rows, and a sentence for each assumption that was made.
@@ -707,9 +715,11 @@ def infer_missing_fields(rows: list[EventRow]) -> tuple[list[EventRow], tuple[st
 
 
 def _assign_processes(clients: Sequence[dict[str, Any]]) -> None:
-    """Assign a new process to each invocation, and the same one to its completion.
+    """Add a `process` field to each client event in `clients`, in place.
 
-    Completions are matched by `f` and value. One without a unique match gets no process.
+    Each invocation gets a new process number. A completion gets the number of the pending
+    invocation with the same `f`, preferring one with the same value. A completion without a unique
+    match gets no process.
     """
     pending: list[dict[str, Any]] = []
     for index, fields in enumerate(clients):
@@ -797,8 +807,15 @@ def normalize_op(
 ) -> Op:
     """Convert an imported client op to Weaklink's conventions.
 
-    The key is removed from a `[key value]` value if either flag is set, and a keyword that explains
-    a failure is moved from `value` to `error`. `fields` is the row from which `op` was built.
+    A keyword that explains a failure, such as `:timed-out`, is moved from `value` to `error`.
+
+    Args:
+        op: The op as it was parsed.
+        fields: The row from which `op` was built.
+        location: The row's file and line, for error messages.
+        values_include_keys: Whether an op with a key repeats the key in a `[key value]` value. The
+            repeated key is removed.
+        split_key: Whether to split a `[key value]` value if the op has no key.
     """
     if not isinstance(op.process, int):
         return op

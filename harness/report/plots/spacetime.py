@@ -68,11 +68,13 @@ class MessageSelection(Struct, frozen=True):
 def select_messages(
     read_log: Callable[[], Iterable[LoggedMessage]], counterexample: Sequence[Call], key: Any = None
 ) -> MessageSelection:
-    """Select the messages that are relevant to a counterexample.
+    """Select the logged messages to draw in the diagram of a counterexample.
 
-    These are its operations' requests and responses, and the messages between nodes that mention
-    `key` (by default, the operations' keys or values). If no message between nodes does, the last
-    ones before the error are used. `read_log` is called twice.
+    The selection has the requests and responses of the counterexample's operations. It also has the
+    messages between nodes that mention `key`, or by default the operations' keys or values. If
+    there are no such messages, the last messages between nodes before the error are used.
+
+    `read_log` returns all messages of the run, and is called twice.
     """
     start, end = (
         min(call.invoke.time for call in counterexample),
@@ -117,10 +119,14 @@ def _limit_messages(
     peer_messages: Sequence[LoggedMessage],
     counterexample: Sequence[Call],
 ) -> list[LoggedMessage]:
-    """Select the client messages, and as many messages between nodes as fit in the plot.
+    """Choose which messages to draw, within the size limits of the plot.
 
-    Messages to or from a node while it served a counterexample operation have priority. Next comes
-    the first message of each type between two nodes, and then those nearest to the error.
+    Client messages are chosen first. Messages between nodes (`peer_messages`) fill the remaining
+    space, in this order:
+
+    1. Messages to or from a node while the node served an operation of the counterexample.
+    2. The first message of each type between two nodes.
+    3. The messages closest to the end of the counterexample.
     """
     end = max(call.end_time for call in counterexample)
     seen_kinds = set()
@@ -179,13 +185,14 @@ def _belongs_to_call(record: LoggedMessage, call: Call) -> bool:
 
 
 def _find_subjects(counterexample: Sequence[Call], key: Any) -> tuple[str, set[Any]]:
-    """Find the keys or values that a message must mention to be relevant to a counterexample.
+    """Return the keys or values that a counterexample is about.
 
-    They are `key` if given, or else the operations' keys (including those in transactions), or else
-    the operations' arguments.
+    The plot shows the messages that mention these subjects. If `key` is given, it is the subject.
+    Otherwise the subjects are the keys of the operations, including keys in transactions. If the
+    operations have no keys, their arguments are used.
 
     Returns:
-        A phrase that names them, for the plot's caption, and the set of them.
+        A phrase that names the subjects in the plot's caption, and the set of subjects.
     """
     keys = [call.invoke.key for call in counterexample if call.invoke.key is not UNSET]
     values = [call.invoke.value for call in counterexample]

@@ -31,7 +31,10 @@ _CODE_BY_KIND = {
 
 
 def format_headline(context: HeadlineContext) -> str | None:
-    """Summarize a versioned register's violation in one line; None if no wording fits."""
+    """Return a one-line summary of a violation in a register with version numbers.
+
+    Return None if this kind of violation has no specific headline.
+    """
     if context.explanation.kind == append_only.OUT_OF_ORDER and context.culprit.f in READ_OPS:
         return f"stale read: {context.serving_node() or 'a read'} returned an old version"
     return {
@@ -44,7 +47,11 @@ def format_headline(context: HeadlineContext) -> str | None:
 def explain_violation(
     history: History, violation: Contradiction, last_op: Operation
 ) -> ViolationExplanation:
-    """Explain a versioned register violation that became evident when `last_op` returned."""
+    """Explain why the history of a register with version numbers is not linearizable.
+
+    `violation` is the contradiction that the checker found. `last_op` is the operation whose return
+    revealed the contradiction.
+    """
     if violation.kind == append_only.OUT_OF_ORDER:
         return counters_and_lists.explain_violation(history, violation, last_op)
     sentence = _describe_violation(history, violation, last_op)

@@ -146,7 +146,10 @@ class NativeDepthFirstSearch:
 
     @property
     def step(self) -> int:
-        """The largest number of returns that any partial linearization has got past so far."""
+        """How far the search has got in the history, as a number of return events.
+
+        This is the furthest position reached so far, so backtracking does not reduce it.
+        """
         return int(max(self._regs[STEP], self._regs[FURTHEST]))
 
     @property
@@ -155,12 +158,14 @@ class NativeDepthFirstSearch:
         return int(self._regs[EXPLORED])
 
     def checkpoints(self) -> list[FrontierCheckpoint]:
-        """Return some of the search's open branching points, from which a beam search can resume.
+        """Return checkpoints of this search from which a beam search can resume.
 
-        They are in history order, about CHECKPOINT_DISTANCE returns before the furthest one
-        reached, twice as far, and so on. If older branching points were forgotten, the oldest
-        remaining return is skipped, because its first choices may be among them and could not be
-        revised.
+        Each checkpoint is a branching point on the search's stack. The checkpoints are spaced
+        exponentially: about 1, 2, 4, ... times CHECKPOINT_DISTANCE return events before the
+        furthest position reached. They are returned in history order.
+
+        If the bounded stack has dropped old branching points, its oldest position is skipped. Some
+        choices at that position may have been dropped, and could not be revised.
         """
         regs, choices = self._regs, self._workspace.choices
         saved = choices[np.arange(regs[BOTTOM], regs[TOP]) & (len(choices) - 1)]
@@ -210,11 +215,12 @@ def _mark_visited(visited: Any, k: int, state: int, linearized: Any, settled: An
     """Record a search state in the hash table `visited`, and return whether it was new.
 
     Args:
-        visited: A fixed-size uint64 array. An evicted state counts as new again.
-        k: The index of the next return.
+        visited: The hash table, a fixed-size uint64 array. An evicted state counts as new again.
+        k: The search's position in the history, as the index of the next return event.
         state: The ID of the model state.
         linearized: The bit mask of the in-progress operations that have taken effect.
-        settled: The bit mask of the in-progress writes that may have been overwritten unobserved.
+        settled: The bit mask of the in-progress writes that another write may have overwritten
+            before any read saw them.
     """
     packed = np.uint64(k + 1) | np.uint64(state) << _STATE_SHIFT
     h = (packed ^ linearized * HASH_GOLDEN ^ (settled + ONE) * HASH_MIX) * HASH_GOLDEN
@@ -225,7 +231,11 @@ def _mark_visited(visited: Any, k: int, state: int, linearized: Any, settled: An
 
 
 def _assign_slot(tables: SearchTables, ws: DepthFirstWorkspace, slot: int, op: Any) -> None:
-    """Assign bit position `slot` to operation `op`, and update the search's bit masks in `ws`."""
+    """Make bit number `slot` of the search's bit masks represent the operation `op`.
+
+    The search tracks the in-progress operations in bit masks, and reuses a bit after its operation
+    returns. This updates the masks and lookup tables in the workspace `ws`.
+    """
     c = tables.class_of[op]
     bit = ONE << np.uint64(slot)
     bits, kind, table = ws.bits, tables.kinds[c], tables.next
@@ -241,10 +251,11 @@ def _assign_slot(tables: SearchTables, ws: DepthFirstWorkspace, slot: int, op: A
 
 
 def _matching_ops(tables: SearchTables, ws: DepthFirstWorkspace, state: Any, ops: Any) -> Any:
-    """Return the operations in the bit mask `ops` that are consistent with model state `state`.
+    """Return the subset of the operations `ops` that agree with the model state `state`.
 
-    These are the reads and conditional updates that are legal in it, and the overwrites that lead
-    to it.
+    `ops` and the result are bit masks. A read or a conditional update agrees if it is legal in
+    `state`. An unconditional write agrees if it produces `state`. `tables` has the model's
+    transitions, and `ws` maps bits to operations.
     """
     if len(tables.next) <= MAX_CACHED_STATES:
         return ws.matches[state] & ops
@@ -268,22 +279,23 @@ def _choose_next_op(
     tried: Any,
     returning_slot: int,
 ) -> Any:
-    """Choose the best operation to linearize next in a depth-first search.
+    """Choose the most promising operation to linearize next in a depth-first search.
 
-    The score rewards satisfying reads and the operation that returns next. Ties go to the operation
-    that returns first. An overwrite that scores nothing is never chosen.
+    Each candidate gets a heuristic score. The score is higher if the candidate makes pending reads
+    legal, or if the candidate is the next operation to return. Ties go to the operation that
+    returns first. An unconditional write with a score of 0 is never chosen.
 
     Args:
         tables: The key's operations and transitions.
         ws: The search's arrays.
         state: The ID of the current model state.
         pending: The bit mask of the in-progress operations that are not linearized yet.
-        settled: The bit mask of the writes that may have been overwritten unobserved.
+        settled: The bit mask of the writes that may have been overwritten before any read saw them.
         tried: The bit mask of the operations already tried from this point.
         returning_slot: The bit position of the operation that returns next.
 
     Returns:
-        `score << 6 | bit position`, or -1 if there is no candidate.
+        The chosen operation, packed as `score << 6 | bit position`, or -1 if there is no candidate.
     """
     observers, blinds = ws.bits[OBSERVERS] & pending, ws.bits[BLIND_WRITES] & pending
     returning_bit = ONE << np.uint64(returning_slot)
@@ -319,12 +331,20 @@ def _choose_next_op(
 def depth_first_kernel(
     limit: int, max_stalled: int, tables: SearchTables, ws: DepthFirstWorkspace
 ) -> int:
-    """Continue the depth-first linearization search in `ws` for up to `limit` branching points.
+    """Continue a depth-first search for a linearization, and return its status.
+
+    A branching point is a state in which the search must choose the next operation.
+
+    Args:
+        limit: The most branching points to visit in this call.
+        max_stalled: The most branching points to visit without getting further in the history.
+        tables: The key's operations and the model's transitions.
+        ws: The state of the search, which is updated in place.
 
     Returns:
-        DONE if a linearization was found, REFUTED if none exists, or PAUSED at `limit`. GAVE_UP
-            after `max_stalled` branching points without progress, or when backtracking reaches one
-            that was forgotten.
+        DONE if a linearization was found, REFUTED if none exists, or PAUSED at `limit`. GAVE_UP at
+            `max_stalled`, or if backtracking needs a branching point that the bounded stack has
+            dropped.
     """
     regs, bits = ws.regs, ws.bits
     choices, slot_op, slot_class = ws.choices, ws.slot_op, ws.slot_class

@@ -13,22 +13,22 @@ EMPTY_FILE = Path(os.devnull)
 def apply_power_loss(
     current_dir: Path, synced_dir: Path, torn: bool = False, fraction: float = 0.0
 ) -> dict[str, int]:
-    """Count what a power failure loses, and optionally tear the files with unsynced writes.
+    """Simulate a power failure on a node's files, and count the data that is lost.
 
-    A file that exists in only one of the two directories counts as empty in the other. Afterwards,
-    `synced_dir` holds the surviving data.
+    Afterwards, `synced_dir` holds the surviving data. A file that exists in only one of the two
+    directories counts as empty in the other.
 
     Args:
         current_dir: The files as the program sees them.
         synced_dir: The same files without their unsynced changes.
-        torn: Whether to copy each file's unsynced changes into `synced_dir` up to a sector boundary
-            that lies inside them.
-        fraction: Selects among these boundaries. In [0, 1).
+        torn: Whether to simulate torn writes. A file's unsynced changes then survive up to a sector
+            boundary inside the changes.
+        fraction: A number in [0, 1) that selects the sector boundary.
 
     Returns:
-        The number of "files" that lose data, and the "bytes" by which they shrink in total. If
-            nonzero, also the number of files that were "torn", and of non-empty files that were
-            fully "synced".
+        Counts by name. "files" counts the files that lose data, and "bytes" is how much they shrink
+            in total. "torn" counts the torn files, and "synced" counts the non-empty files that
+            were fully synced. The last two are omitted if zero.
     """
     lost_files = lost_bytes = torn_files = synced_files = 0
     for name in _list_files(current_dir) | _list_files(synced_dir):

@@ -29,11 +29,14 @@ LIST_ATTEMPTS_COMMAND = ["nft", "--json", "list", "set", "ip", TABLE_NAME, "aske
 
 
 def build_install_command(own_address: str) -> list[str]:
-    """Return the command that enables NAT of 127.0.0.1 in a node's network namespace.
+    """Return the shell command that sets up NAT in a node's network namespace.
 
-    The command reads the nft script from `format_nat_table` on stdin. It also makes every address
-    outside the nodes' network local, so a connection to one is refused immediately and recorded. A
-    program that looks up its machine's address gets `own_address`.
+    The NAT rules redirect connections to 127.0.0.1. The command reads these rules, the output of
+    `format_nat_table`, on stdin.
+
+    The command also routes every address outside the nodes' network to the loopback device. A
+    connection to such an address is then refused immediately and recorded. A program that looks up
+    its machine's address gets `own_address`.
     """
     disable_ipv6 = "/proc/sys/net/ipv6/conf/all/disable_ipv6"
     script = f"""

@@ -70,7 +70,11 @@ class TcpRelay:
         return self._blackhole.dropped
 
     def listen(self, blocked_patterns: Collection[peer_identity.SynPattern] | None) -> None:
-        """Accept connections, but drop SYNs that match `blocked_patterns`, or all if it is None."""
+        """Listen for connections, and silently drop the attempts that are blocked.
+
+        An attempt is blocked if its SYN packet matches one of `blocked_patterns`. If
+        `blocked_patterns` is None, all attempts are blocked.
+        """
         if not self._is_listening:
             self._is_listening = True
             self._listener.listen(LISTEN_BACKLOG)
@@ -314,7 +318,11 @@ class TcpRelayFabric(NetworkFabric):
         return delay / SECOND
 
     def _should_reset(self, link: DirectedLink) -> bool:
-        """Decide at random whether a packet loss fault on `link` resets the connection now."""
+        """Return whether to reset a connection on `link` now, to simulate packet loss.
+
+        Each active loss fault on the link causes a reset with its loss probability, and counts the
+        reset as "lost".
+        """
         for tag, fault in self._active_faults.items():
             if (
                 isinstance(fault, ShapeLinks)

@@ -86,7 +86,11 @@ class GuestThread:
 
 
 def _unset(*_: object) -> "NoReturn":
-    """Fail as the placeholder for a callback that another module has not installed yet."""
+    """Raise AssertionError, because a callback was used before it was installed.
+
+    This function is the initial value of callbacks that other modules replace when they are
+    imported.
+    """
     raise AssertionError("weaklink_guest is not fully imported")
 
 
@@ -204,10 +208,11 @@ def record_spin() -> bool:
 
 
 def record_step() -> None:
-    """Count a call that may be part of a busy wait, and advance time if a turn has too many.
+    """Count a call, such as acquiring a lock, in order to detect busy waiting.
 
-    Unlike an unsuccessful poll, such a call is also frequent in useful work, so the limit is
-    higher. Acquiring a lock is an example.
+    If the process makes too many such calls without yielding to the simulator, the thread sleeps
+    briefly so that simulated time advances. The limit is higher than for unsuccessful polls,
+    because useful work also makes these calls.
     """
     global _steps_this_turn, _step_leap_count
     _steps_this_turn += 1
@@ -234,9 +239,11 @@ def leap_forward() -> None:
 
 
 def _switch_thread(caller: "GuestThread | None") -> None:
-    """Switch to a runnable thread, yielding to the simulator while there is none.
+    """Hand control from the thread `caller` to the next runnable thread.
 
-    This returns when `caller` is scheduled again. An exiting thread passes None, and does not wait.
+    While no thread is runnable, the process waits for the simulator. The call returns when `caller`
+    is scheduled again. An exiting thread passes None as `caller`, and then does not wait to be
+    scheduled.
     """
     global current, _switch_count
     while True:
@@ -287,7 +294,10 @@ def yield_to_simulator(deadline: "int | None" = None) -> None:
 
 
 def begin_turn(now: int) -> None:
-    """Advance the clock to `now`, and reset the busy-wait detection."""
+    """Prepare this process to resume running at the simulated time `now`.
+
+    This advances the process's clock, and resets the call counter that detects busy waiting.
+    """
     global _steps_this_turn
     clock.advance_to(now)
     _steps_this_turn = 0
