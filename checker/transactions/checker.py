@@ -18,11 +18,21 @@ from weaklink.checker.base.violation import (
     result_from_violations,
     with_remaining_count,
 )
+from weaklink.checker.transactions.allowed_anomalies import (
+    TooManyReadsError,
+    copy_interleaved_reads,
+    detach_reads,
+    drop_allowed_elements,
+    ignore_element_order,
+)
 from weaklink.checker.transactions.cycle_proof import CycleProof
 from weaklink.checker.transactions.explanation import AnomalyExplainer
 from weaklink.checker.transactions.isolation_levels import (
     LEVELS,
     LINEARIZABLE_KEYS,
+    READ_COMMITTED,
+    READ_UNCOMMITTED,
+    SESSION_ORDER,
     STRICT_SERIALIZABLE,
     IsolationLevel,
     implied_levels,
@@ -39,7 +49,6 @@ from weaklink.checker.transactions.reads_from import (
     ReadAnomaly,
     ReadsFrom,
     build_reads_from,
-    drop_allowed_elements,
 )
 from weaklink.checker.transactions.solver import LevelResult, check_all_levels, check_level
 from weaklink.harness.base.errors import suggest_spelling
@@ -77,7 +86,8 @@ class TransactionChecker:
     - `strongest`: a level that holds while no stronger one is known to, or "none".
     - `statement`: a one-line summary of the two.
     - `names`: the number of anomalies of each name.
-    - `allowed`: the number of anomalies of each name that `allow` permitted.
+    - `allowed`: the number of anomalies of each name that `allow` permitted. If there are any,
+      `models` and `strongest` describe the history without them (see `allowed_anomalies`).
 
     Args:
         level: The name or alias of a level (see `isolation_levels`), or several separated by
@@ -103,6 +113,7 @@ class TransactionChecker:
         if not isinstance(level, str):
             raise ValueError(f"the isolation level must be a string, not {level!r}")
         self._levels = tuple(dict.fromkeys(map(parse_level, level.split(","))))
+        self._needs_sessions = any(level.order == SESSION_ORDER for level in self._levels)
         self._initial = initial
         names = allow if isinstance(allow, (list, tuple)) else str(allow).split(",")
         self._allowed = {_parse_allowed_anomaly(str(name).strip()) for name in names if name}
@@ -122,6 +133,8 @@ class TransactionChecker:
             return self._check_with_initial_values(replace(txns, is_list_append=False), budget)
         except MalformedHistoryError as error:
             return CheckResult.unknown(error.finding(history))
+        except TooManyReadsError as error:
+            return CheckResult.unknown(FindingCode.SEARCH_LIMIT.finding(str(error)))
 
     def _check_with_initial_values(
         self, txns: TransactionTable, budget: CheckBudget
@@ -167,15 +180,18 @@ class TransactionChecker:
         """
         txns, counts = drop_allowed_elements(txns, self._allowed)
         reads_from = build_reads_from(txns)
-        consistent = _drop_inconsistent_reads(txns, reads_from.anomalies)
-        allowed = [anomaly for anomaly in reads_from.anomalies if anomaly.name in self._allowed]
+        data = _count_transactions(txns, reads_from)
+        txns, reads_from = self._relax_lists(txns, reads_from, counts)
         anomalies = [
             anomaly for anomaly in reads_from.anomalies if anomaly.name not in self._allowed
         ]
-        if allowed:
-            reads_from = replace(
-                build_reads_from(_drop_inconsistent_reads(txns, allowed)), anomalies=anomalies
-            )
+        unrepeatable = self._find_allowed("unrepeatable", reads_from)
+        checked = txns
+        if unrepeatable:
+            checked = detach_reads(txns, unrepeatable, in_session=self._needs_sessions)
+            reads_from = build_reads_from(checked)
+        reads_from = replace(reads_from, anomalies=anomalies)
+        consistent = _drop_inconsistent_reads(checked, anomalies)
         levels = [level for level in self._levels if level != LINEARIZABLE_KEYS]
         weaker = {weaker for level in levels for weaker in implied_levels(level)}
         results = check_all_levels(reads_from, budget, levels)
@@ -188,22 +204,78 @@ class TransactionChecker:
         # An anomalous read must not hide a cycle.
         clean = _reads_from_without_anomalies(consistent) if anomalies else reads_from
         clean_results = check_all_levels(clean, budget, levels) if anomalies else results
-        cycles = _explain_cycles(txns, clean, clean_results, weaker, budget)
+        cycles = _explain_cycles(checked, clean, clean_results, weaker, budget)
         if LINEARIZABLE_KEYS in self._levels:
             per_key, key_cycles = _check_per_key(consistent, clean_results, budget)
             results[LINEARIZABLE_KEYS] = LevelResult(Verdict.INVALID) if anomalies else per_key
             cycles += key_cycles
+        if unrepeatable:  # A detached read no longer orders its transaction after the writer.
+            attached = _reads_from_without_anomalies(_drop_inconsistent_reads(txns, anomalies))
+            violated = _check_information_flow(attached, budget)
+            results |= violated
+            cycles = cycles or _explain_cycles(txns, attached, violated, weaker, budget)
         verdict = worst_verdict(results[level].verdict for level in self._levels)
-        data = _count_transactions(txns, reads_from) | _summarize_levels(results, self._levels)
-        if counts := counts + Counter(anomaly.name for anomaly in allowed):
+        data |= _summarize_levels(results, self._levels)
+        if counts:
             data["allowed"] = dict(counts)
-            data["statement"] += f" (allowed: {', '.join(f'{n:,} {k}' for k, n in counts.items())})"
+            data["statement"] += _format_allowed(counts, data["strongest"] != "none")
         if verdict == Verdict.VALID:
             return CheckResult(Verdict.VALID, None, data)
         if verdict == Verdict.UNKNOWN:
             causes = (results[level].cause for level in self._levels)
             return CheckResult.unknown(next(filter(None, causes)), data)
         return _invalid_result(txns, anomalies, cycles, data)
+
+    def _relax_lists(
+        self, txns: TransactionTable, reads_from: ReadsFrom, counts: Counter[str]
+    ) -> tuple[TransactionTable, ReadsFrom]:
+        """Rewrite the list reads whose order is an allowed anomaly, and rebuild `reads_from`.
+
+        Adds to `counts` the number of reads with each allowed anomaly that remains in `txns`.
+        """
+        if self._find_allowed("internal", reads_from) and txns.is_list_append:
+            txns = copy_interleaved_reads(txns, in_session=self._needs_sessions)
+            reads_from = build_reads_from(txns)
+        if divergent := self._find_allowed("incompatible-order", reads_from):
+            counts["incompatible-order"] = _count_reads(txns, divergent)
+            txns = ignore_element_order(txns, set(txns.key[divergent].tolist()))
+            reads_from = build_reads_from(txns)
+        for name in sorted(self._allowed):
+            if reads := self._find_allowed(name, reads_from):
+                counts[name] = max(counts[name], _count_reads(txns, reads))
+        return txns, reads_from
+
+    def _find_allowed(self, name: str, reads_from: ReadsFrom) -> list[int]:
+        """Return the reads that have the anomaly `name`, or none unless it is allowed."""
+        anomalies = reads_from.anomalies if name in self._allowed else ()
+        return [anomaly.read for anomaly in anomalies if anomaly.name == name]
+
+
+def _count_reads(txns: TransactionTable, reads: Sequence[int]) -> int:
+    """Count the reads of the history that `reads` stand for; several may be copies of one."""
+    return len({(txns.invoke_index[txns.txn[read]], txns.position[read]) for read in reads})
+
+
+def _check_information_flow(
+    reads_from: ReadsFrom, budget: CheckBudget
+) -> dict[IsolationLevel, LevelResult]:
+    """Return the invalid result of each level that a cycle without anti-dependencies violates."""
+    violated: dict[IsolationLevel, LevelResult] = {}
+    for level in LEVELS:
+        if level.isolation in (READ_UNCOMMITTED, READ_COMMITTED) and level not in violated:
+            result = check_level(reads_from, level, budget)
+            if result.verdict == Verdict.INVALID:
+                stronger = [other for other in LEVELS if level in implied_levels(other)]
+                violated = dict.fromkeys(stronger, result) | violated
+    return violated
+
+
+def _format_allowed(counts: Mapping[str, int], claims_level: bool) -> str:
+    """Format the end of the statement for a history with allowed anomalies, counted by name."""
+    condition = " only if the allowed anomalies are ignored" if claims_level else ""
+    listed = ", ".join(f"{count:,} {name}" for name, count in counts.items())
+    unchecked = "; lists with incompatible orders were checked as sets"
+    return f"{condition} (allowed: {listed}){unchecked if 'incompatible-order' in counts else ''}"
 
 
 def _parse_allowed_anomaly(name: str) -> str:
@@ -259,13 +331,14 @@ def _explain_cycles(
     `results` has each level's verdict and cycle, and `reads_from` the writer behind each read. A
     level is skipped if a weaker one is violated too, and each distinct cycle is described once.
     """
+    violated = {level for level, result in results.items() if result.verdict == Verdict.INVALID}
     cycles = [
         AnomalyExplainer(txns).explain_cycle(
             _minimize_proof(reads_from, result.proof, level, budget), level
         )
         for level, result in results.items()
         if level in levels and result.proof
-        if all(results[weaker].verdict != Verdict.INVALID for weaker in implied_levels(level)[1:])
+        if violated.isdisjoint(implied_levels(level)[1:])
     ]
     return list({(cycle.kind, *cycle.edges): cycle for cycle in reversed(cycles)}.values())[::-1]
 

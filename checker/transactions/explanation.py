@@ -173,7 +173,7 @@ class AnomalyExplainer:
         suffix = "-realtime" if "time" in kinds else "-process" if "session" in kinds else ""
         rw_steps = [step for step in steps if step.kind == "rw"]
         if len(steps) == 2 and not suffix and rw_steps and "wr" not in kinds:
-            keys = [step.key for step in rw_steps]
+            keys = [self._txns.parent_key(step.key) for step in rw_steps]
             if all(
                 keys[0] == key and self._written_values(rw_steps[0].source, key) for key in keys
             ):

@@ -66,6 +66,8 @@ class TransactionTable(Struct, frozen=True):
             null.
         element_indices: The index of each entry of `elements` in the original list. None unless
             some elements were dropped.
+        parent_keys: By key, the key of the history that it is a part of. None unless some lists
+            were split into subkeys.
     """
 
     history: History
@@ -88,6 +90,7 @@ class TransactionTable(Struct, frozen=True):
     is_list_append: bool
     initial_values: Sequence[Any] = ()
     element_indices: Column | None = None
+    parent_keys: Column | None = None
 
     def __len__(self) -> int:
         return len(self.invoke_index)
@@ -118,6 +121,10 @@ class TransactionTable(Struct, frozen=True):
             if self.element_indices is None
             else self.element_indices[self.value[read] :][:size].tolist()
         )
+
+    def parent_key(self, key: Any) -> Any:
+        """Return the key of the history for a key or subkey, or for each one in an array."""
+        return key if self.parent_keys is None else self.parent_keys[key]
 
     def without_reads(self, reads: Sequence[int]) -> TransactionTable:
         """Return a copy in which the given reads are not checked."""
@@ -177,9 +184,9 @@ def split_by_key(txns: TransactionTable) -> TransactionTable:
     The result is strict serializable if and only if each key is linearizable (locality; Herlihy and
     Wing 1990).
     """
-    key_count = len(txns.key_names)
-    order = np.lexsort((txns.key, txns.txn))
-    pairs, txn = np.unique((txns.txn * key_count + txns.key)[order], return_inverse=True)
+    key_count, key = len(txns.key_names), txns.parent_key(txns.key)
+    order = np.lexsort((key, txns.txn))
+    pairs, txn = np.unique((txns.txn * key_count + key)[order], return_inverse=True)
     process = (
         np.unique(txns.process, return_inverse=True)[1][pairs // key_count] * key_count
         + pairs % key_count

@@ -12,16 +12,14 @@ on it.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Any
 
 import numpy as np
 from msgspec import Struct
-from msgspec.structs import replace
 
-from weaklink.checker.base.op_queries import MalformedHistoryError, group_by
+from weaklink.checker.base.op_queries import MalformedHistoryError
 from weaklink.checker.transactions.graph_kernels import VersionIndex
 from weaklink.checker.transactions.isolation_levels import (
     MONOTONIC_ATOMIC_VIEW,
@@ -48,8 +46,6 @@ WEAKEST_VIOLATED_LEVEL = {
     "internal": MONOTONIC_ATOMIC_VIEW,
     "unrepeatable": READ_ATOMIC,
 }
-# Anomalies in which a list contains an element that it should not.
-STRAY_ELEMENT_ANOMALIES = frozenset({"phantom", "G1a", "future-read"})
 
 
 class ReadAnomaly(Struct, frozen=True):
@@ -152,53 +148,10 @@ def build_reads_from(txns: TransactionTable) -> ReadsFrom:
         MalformedHistoryError: If a value that was read has several possible writers.
     """
     with gc_paused():
-        return _ReadsFromBuilder(txns).build()
+        return ReadsFromBuilder(txns).build()
 
 
-def drop_allowed_elements(
-    txns: TransactionTable, allowed: Collection[str]
-) -> tuple[TransactionTable, Counter[str]]:
-    """Remove from list reads the elements whose anomaly the user chose to tolerate.
-
-    This applies to elements that were never written, were aborted, or were written later by the
-    reader, if `allowed` names that anomaly. An element that occurs twice in its list is kept,
-    because that is a separate anomaly.
-
-    Returns:
-        The new table, and the number of affected reads for each anomaly name.
-
-    Raises:
-        MalformedHistoryError: If an element has several possible writers.
-    """
-    if not txns.is_list_append or STRAY_ELEMENT_ANOMALIES.isdisjoint(allowed):
-        return txns, Counter()
-    builder = _ReadsFromBuilder(txns)
-    reads, values, index = builder.expand_elements(np.flatnonzero(txns.is_read), txns.size)
-    writes = builder.find_writes(reads, values, index)
-    is_future = (writes > reads) & (txns.txn[writes] == txns.txn[reads])
-    builder.add_anomalies("future-read", is_future, reads, writes, index)
-    offsets = np.searchsorted(reads, np.arange(len(txns.txn))).tolist()
-    strays = (anomaly for anomaly in builder.anomalies if anomaly.name in allowed)
-    groups = group_by(
-        strays,
-        lambda anomaly: (anomaly.read, values[offsets[anomaly.read] + anomaly.element_index]),
-    )
-    anomalies = [anomaly for anomaly, *duplicates in groups.values() if not duplicates]
-    kept = np.delete(
-        np.arange(len(reads)),
-        [offsets[anomaly.read] + anomaly.element_index for anomaly in anomalies],
-    )
-    size = np.bincount(reads[kept], minlength=len(txns.txn))
-    value = np.where(txns.is_write, txns.value, np.cumsum(size) - size)
-    counts = Counter(
-        name for name, _ in group_by(anomalies, lambda anomaly: (anomaly.name, anomaly.read))
-    )
-    return replace(
-        txns, value=value, size=size, elements=values[kept], element_indices=index[kept]
-    ), counts
-
-
-class _ReadsFromBuilder:
+class ReadsFromBuilder:
     """Matches reads with writes, both identified by micro-operation index.
 
     A *version* is an integer that encodes a key and a value.
@@ -360,9 +313,7 @@ class _ReadsFromBuilder:
                 0 if it has none. A read is left out if its transaction's own appends are mixed in
                 among the foreign elements.
         """
-        txns, size = self.txns, self.txns.size.copy()
-        for read in reads[(self.prev_write[reads] >= 0) | (self.next_write[reads] >= 0)].tolist():
-            size[read] = self._count_external_elements(read)
+        txns, size = self.txns, self.external_sizes()
         mixed, reads = reads[size[reads] < 0], reads[size[reads] >= 0]
         order = reads[np.lexsort((size[reads], txns.key[reads]))]
         elements, full_reads = txns.elements.data, dict[int, bool]()
@@ -380,6 +331,17 @@ class _ReadsFromBuilder:
         size, last = size[reads], np.zeros(len(reads), np.int64)
         last[size > 0] = txns.elements[(txns.value[reads] + size - 1)[size > 0]]
         return reads, last
+
+    def external_sizes(self) -> Column:
+        """Return, by list read, the number of leading elements that other transactions appended.
+
+        The number is -1 if they are interleaved with the reader's own appends.
+        """
+        size = self.txns.size.copy()
+        is_writer = (self.prev_write >= 0) | (self.next_write >= 0)
+        for read in np.flatnonzero(self.txns.is_read & is_writer).tolist():
+            size[read] = self._count_external_elements(read)
+        return size
 
     def _count_external_elements(self, read: int) -> int:
         """Count the elements of a list read that were appended by other transactions.
