@@ -152,7 +152,7 @@ class _ReportAnalysis:
         timeline = RevisionTimeline(report, self._tick)
         discrepancies.add([*timeline.discrepancies, *timeline.check_real_time_order()])
         watches = EtcdWatchChecker(report, timeline.writer_of, self._tick)
-        discrepancies.add(watches.check_responses())
+        discrepancies.add(watches.check_responses(timeline.max_compaction))
         if "linearizable" not in discrepancies.earliest:  # Otherwise the timestamps imply nothing.
             discrepancies.add(timeline.resolve_compactions(watches.newest[0]))
         last_revision = min(

@@ -87,6 +87,11 @@ class RevisionTimeline:
         # The time by which each slot was over: the first return in that slot or a later one.
         self.deadline = array("q", np.minimum.accumulate(first_return[::-1])[::-1].tobytes())
 
+    @property
+    def max_compaction(self) -> int:
+        """The highest revision that may have been compacted, or 0 if there is none."""
+        return max(self._compactions, default=(0, 0))[0]
+
     def check_real_time_order(self) -> list[EtcdDiscrepancy]:
         """Find stale operations: those called after another had returned a later store state.
 
@@ -200,16 +205,18 @@ class RevisionTimeline:
         # The request took effect, but its response was lost.
         is_response_lost = output.persisted or output.partial_response
         revision = output.persisted_revision or output.revision
-        is_indeterminate = output.error and not (is_response_lost and revision > 0)
+        rejection = output.rejection
+        error = output.error and not rejection
+        is_indeterminate = error and not (is_response_lost and revision > 0)
         self.call_time.append(op.call)
-        self.return_time.append(INFINITY if output.error or op.returned < op.call else op.returned)
+        self.return_time.append(INFINITY if error or op.returned < op.call else op.returned)
         self.slot.append(0)
         if request is None:
             return
         self.response_count += not is_indeterminate
-        if output.client_error:
+        if rejection:
             if isinstance(request, (RangeRequest, CompactRequest)):
-                self._add_rejected(op_id, request, output.client_error)
+                self._add_rejected(op_id, request, rejection)
             return
         if type(request) is CompactRequest:
             if is_response_lost:  # It may have been rejected.

@@ -19,10 +19,12 @@ from msgspec.structs import replace
 from weaklink.checker.etcd.model import KeyChange, KeyEffect, hash_if_long, kv_matches
 from weaklink.checker.etcd.violation import EtcdDiscrepancy, format_change, format_kv, quote_text
 from weaklink.harness.history.formats.etcd_report import (
+    COMPACTED_ERROR,
     PUT,
     EtcdReport,
     EtcdWatchEvent,
     WatchRequest,
+    WatchResponse,
 )
 
 ChangeLog = Sequence[tuple[KeyChange, ...]]
@@ -65,13 +67,14 @@ class EtcdWatchChecker:
         self._consistent_watches: list[int] = []  # Those that passed `check_responses`.
         self._has_is_create = False
 
-    def check_responses(self) -> Iterator[EtcdDiscrepancy]:
+    def check_responses(self, max_compaction: int) -> Iterator[EtcdDiscrepancy]:
         """Yield each watch's first violation that needs no model of the store to detect.
 
         Examples are events that are out of order, repeated, or outside the watched keys.
+        `max_compaction` is the highest revision that may have been compacted.
         """
         for watch_id in range(len(self._report.watches)):
-            if discrepancy := self._check_watch(watch_id):
+            if discrepancy := self._check_watch(watch_id, max_compaction):
                 yield discrepancy
             else:
                 self._consistent_watches.append(watch_id)
@@ -86,7 +89,7 @@ class EtcdWatchChecker:
             None, (self._compare_watch(watch_id, log) for watch_id in self._consistent_watches)
         )
 
-    def _check_watch(self, watch_id: int) -> EtcdDiscrepancy | None:
+    def _check_watch(self, watch_id: int, max_compaction: int) -> EtcdDiscrepancy | None:
         """Check that one watch's events are in order, unique, and within the watched keys.
 
         Returns the first discrepancy, or None. If there is none, events that no answered request
@@ -117,7 +120,21 @@ class EtcdWatchChecker:
                 self._has_is_create |= event.is_create is not None
                 if revision not in self._known_revisions:
                     gap_events[revision, response_no].append(event)
+            if message := _explain_early_cancellation(request, response, max_compaction):
+                return EtcdDiscrepancy(
+                    "compaction", request.revision, message, watch=(watch_id, response_no)
+                )
             if response.is_progress_notify:
+                # A client resumes after the notified revision, so it would then get events from
+                # before its start (etcd issue 20221). The revision just before the start is safe.
+                if response.revision + 1 < request.revision:
+                    message = (
+                        f"a progress notification for revision {response.revision} was sent to a "
+                        f"watch that starts at revision {request.revision}"
+                    )
+                    return EtcdDiscrepancy(
+                        "bookmarkable", response.revision, message, watch=(watch_id, response_no)
+                    )
                 if response.revision < max(last, progress):
                     message = (
                         f"a progress notification for revision {response.revision} came after "
@@ -282,6 +299,18 @@ class EtcdWatchChecker:
                     "no such event",
                 )
         return None
+
+
+def _explain_early_cancellation(
+    request: WatchRequest, response: WatchResponse, max_compaction: int
+) -> str | None:
+    """Return a message if `response` cancels a watch as compacted though no compaction did that."""
+    if COMPACTED_ERROR not in response.error or max_compaction >= max(request.revision, 1):
+        return None
+    return (
+        f'a watch that starts at revision {request.revision} was canceled with a "compacted" '
+        "error, but no client had compacted that revision"
+    )
 
 
 def _find_missed_change(

@@ -188,7 +188,7 @@ class EtcdResponse(_ReportStruct, frozen=True):
     Attributes:
         revision: The store's revision after the request.
         client_error: Set if the request was rejected.
-        error: Set if the outcome is indeterminate.
+        error: Set if the outcome is indeterminate. Some reports also have rejections here.
         persisted: Whether the request took effect although its response was lost.
         partial_response: The name of `persisted` in older reports.
     """
@@ -204,7 +204,15 @@ class EtcdResponse(_ReportStruct, frozen=True):
     persisted: bool = False
     persisted_revision: Int64 = 0
     partial_response: bool = False
-    member: str | int = field(default="", name="MemberID")
+    member: str | int = field(default="", name="member-id")
+
+    @property
+    def rejection(self) -> str:
+        """The error with which etcd definitely rejected the request, or an empty string."""
+        if self.client_error or self.persisted or self.partial_response:
+            return self.client_error
+        is_definite = COMPACTED_ERROR in self.error or FUTURE_REVISION_ERROR in self.error
+        return self.error if is_definite else ""
 
 
 class EtcdOperation(_ReportStruct, frozen=True, kw_only=True):

@@ -35,6 +35,8 @@ from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formats.etcd_report import EtcdReport, ReportLocation, open_report
 
 SAMPLE_REPORT = ROOT / "docs" / "examples" / "etcd-report"
+COMPACTED = "etcdserver: mvcc: required revision has been compacted"
+FUTURE = "etcdserver: mvcc: required revision is a future revision"
 CapturedOutput = pytest.CaptureFixture[str]
 
 
@@ -176,6 +178,14 @@ SEEDED_VIOLATIONS: list[tuple[str, Callable[[list[Json], Json], object]]] = [
      lambda _, watch: watch["Responses"].insert(1, progress_notification(3))),
     ("bookmarkable: a progress notification for revision 5 came after an event of revision 6",
      lambda _, watch: watch["Responses"].append(progress_notification(5))),
+    ("bookmarkable: a progress notification for revision 4 was sent to a watch that starts at "
+     "revision 6",
+     lambda _, watch: watch.update(
+         Request={"WithPrefix": True, "Revision": 6}, Responses=[progress_notification(4)])),
+    ('compaction: a watch that starts at revision 4 was canceled with a "compacted" error, but no '
+     'client had compacted that revision',
+     lambda _, watch: watch.update(
+         Request={"WithPrefix": True, "Revision": 4}, Responses=[{"Error": COMPACTED}])),
     ('prev-value: a watch event of revision 3 reports the wrong previous value of key "a": '
      'expected "1" (mod revision 2, version 1), got "0" (mod revision 2, version 1)',
      lambda _, watch: first_event(watch, 1)["PrevValue"]["Value"].update(Value="0")),
@@ -185,6 +195,35 @@ SEEDED_VIOLATIONS: list[tuple[str, Callable[[list[Json], Json], object]]] = [
     ('filter: the watch event for put "b" = "2" at revision 3 was sent to a watch on "a"',
      lambda _, watch: watch["Request"].update(Key="a")),
 ]  # fmt: skip
+
+
+@pytest.mark.parametrize("field", ["ClientError", "Error"])
+@pytest.mark.parametrize(
+    ("request_", "error", "verdict"),
+    [
+        (range_request("a", revision=2), COMPACTED, "valid"),
+        (range_request("a", revision=3), COMPACTED, "invalid"),
+        (compact_request(3), COMPACTED, "valid"),
+        (compact_request(4), COMPACTED, "invalid"),
+        (range_request("a", revision=7), FUTURE, "valid"),
+        (range_request("a", revision=6), FUTURE, "invalid"),
+        (range_request("a", revision=3), "context deadline exceeded", "valid"),
+    ],
+)
+def test_rejection_is_checked_in_either_error_field(
+    field: str, request_: Json, error: str, verdict: str
+) -> None:
+    ops, watch = valid_scenario()
+    ops.append({"Input": request_, "Call": 500, "Output": {field: error}, "Return": 505})
+    assert check_ops(ops, watch).verdict == verdict
+
+
+@pytest.mark.parametrize(
+    ("start", "response"), [(7, progress_notification(6)), (2, {"Error": COMPACTED})]
+)
+def test_watch_outside_the_stored_revisions_can_be_valid(start: int, response: Json) -> None:
+    watch = {"Request": {"WithPrefix": True, "Revision": start}, "Responses": [response]}
+    assert check_ops(*valid_scenario(), watch).verdict == "valid"
 
 
 def test_valid_scenario_is_accepted() -> None:
@@ -325,7 +364,7 @@ def drop_fields(names: set[str], value: Any) -> Any:
 def test_old_and_new_formats_are_read(tmp_path: Path) -> None:
     ops, watch = valid_scenario()
     old = drop_fields({"Version", "IsCreate"}, [ops, [watch]])
-    new = drop_zero_values([[op | {"Metadata": {"MemberID": "ab"}} for op in ops], [watch]])
+    new = drop_zero_values([[op | {"Metadata": {"member-id": "ab"}} for op in ops], [watch]])
     directories = (
         etcd_reports.write_report(tmp_path / "old", *old),
         etcd_reports.write_report(tmp_path / "new", *new, indent=True),
@@ -370,7 +409,7 @@ def test_json_names_member_key_and_line_of_an_indented_file(
     tmp_path: Path, capsys: CapturedOutput
 ) -> None:
     ops, _ = run_sequentially(put_request("a", "1"), range_request("a"))
-    output_at(ops, 2).update(Range={}, MemberID="bf19ae4419db00dc")
+    output_at(ops, 2).update({"Range": {}, "member-id": "bf19ae4419db00dc"})
     assert (
         main(["check", str(etcd_reports.write_report(tmp_path, ops, [], indent=True)), "--json"])
         == 1
