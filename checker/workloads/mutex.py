@@ -25,7 +25,10 @@ MIN_REJECTIONS_IF_STUCK = 20  # Rejected acquires needed to conclude that the lo
 
 
 class LockHold(Struct, frozen=True):
-    """A successful acquire, and the time until which its process certainly held the lock."""
+    """A successful acquire, and the time until which its process certainly held the lock.
+
+    If `end` is before `start`, the process held the lock at some unknown time between the two.
+    """
 
     acquire: Call
     end: Nanos
@@ -50,8 +53,8 @@ class MutexChecker(IndependentChecker):
     Args:
         lease: The lease duration in nanoseconds, counted from the invocation of the acquire. None
             if the lock does not expire.
-        session_bound: Whether the lock ends with its holder's connection. If so, a hold counts only
-            if its release succeeded.
+        session_bound: Whether the lock ends with its holder's connection. If so, and the release
+            did not succeed, the process is only known to have held it during its acquire.
     """
 
     name = "mutex"
@@ -79,7 +82,7 @@ class MutexChecker(IndependentChecker):
         if stale:
             return KeyResult(data, _explain_stale_token(*stale[0], len(stale)))
         expires = self._session_bound or self._lease is not None
-        if not holds:
+        if all(self._session_bound and hold.end <= hold.acquire.invoke.time for hold in holds):
             never_acquired = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
                 "no client acquired the lock", operation="acquire"
             )
@@ -96,12 +99,14 @@ class MutexChecker(IndependentChecker):
             process = call.invoke.process
             if process in holding and (call.invoke.f != "work" or call.is_indeterminate):
                 acquire = holding.pop(process)
-                if call.is_ok or not self._session_bound:
-                    holds.append(self._make_hold(acquire, call.invoke.time))
+                last = call if call.is_ok or not self._session_bound else acquire
+                holds.append(self._make_hold(acquire, last.invoke.time))
             if call.invoke.f == "acquire" and call.is_ok:
                 holding[process] = call
-        unreleased = () if self._session_bound else holding.values()
-        return holds + [self._make_hold(acquire, FOREVER) for acquire in unreleased]
+        return holds + [
+            self._make_hold(acquire, acquire.invoke.time if self._session_bound else FOREVER)
+            for acquire in holding.values()
+        ]
 
     def _make_hold(self, acquire: Call, end: Nanos) -> LockHold:
         """Return the period in which `acquire` held the lock: until `end` or lease expiry."""
@@ -166,7 +171,7 @@ def _find_overlaps(holds: Sequence[LockHold]) -> list[tuple[LockHold, LockHold]]
     `holds` must be sorted by start. Each is compared with the earlier hold that ends last.
     """
     pairs = zip(running_max(holds, lambda hold: hold.end), holds[1:], strict=False)
-    return [(last, hold) for last, hold in pairs if hold.start < min(last.end, hold.end)]
+    return [(last, hold) for last, hold in pairs if hold.start < last.end and last.start < hold.end]
 
 
 def _find_stale_tokens(acquires: Sequence[Call]) -> list[tuple[Call, Call]]:

@@ -7,8 +7,9 @@ only if, for each lock:
 
 - T1: No token is issued twice.
 - T2: An acquire that is invoked after another has completed gets a higher token.
-- T3: No two clients hold the lock at the same zxid: none acquires it at a zxid before the one at
-  which an earlier holder released it.
+- T3: No two clients hold the lock at the same zxid. A client holds it at the zxid of its acquire,
+  and from then until its release, if that succeeded. No client acquires it while the znode of a
+  holder with a lower token still exists.
 - T4: Every accepted write has a lower zxid than all writes with higher tokens.
 - T5: At a register without fencing, no write is accepted after a client with a higher token has
   acquired the lock.
@@ -157,6 +158,11 @@ class LockTenure(Struct):
         """The zxid at which the holder deleted its znode, or None if that is unknown."""
         return self.release.position if self.release and self.release.is_ok else None
 
+    @property
+    def earliest_end(self) -> int:
+        """The first zxid at which the client may no longer have held the lock."""
+        return max(self.release_zxid or 0, call_zxid(self.acquire) + 1)
+
 
 TenureSequence = Sequence[LockTenure]  # The tenures of one lock, by completion of the acquire.
 
@@ -224,15 +230,16 @@ class LockRecipeChecker:
             find_reused_tokens,
             find_token_regressions,
             find_concurrent_holders,
+            _find_holders_out_of_turn,
             partial(find_stale_writes, fenced=fenced),
         )
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Check that each lock had one holder at a time, and that no stale write was accepted.
 
-        The verdict is unknown without acquires, writes, tokens or zxids. The result's `data` counts
-        the acquisitions, those that overlap in real time, the accepted and fenced writes, and the
-        violations of each rule.
+        Without a violation, missing acquires, writes, tokens or zxids make the verdict unknown.
+        The result's `data` counts the acquisitions, those that overlap in real time, the accepted
+        and fenced writes, and the violations of each rule.
         """
         tenures = parse_tenures(history)
         overlaps = sum(map(_count_overlaps, group_by_lock(tenures)))
@@ -272,16 +279,25 @@ def check_tenures(
     Each rule is a function that yields the violations for one lock. `data` has the statistics to
     include in the result. `vocab` has the wording of messages, for a lock or for leader election.
 
-    The verdict is unknown if there are no acquires or no accepted writes. It is also unknown if an
-    acquire lacks its fencing token, or a write lacks its zxid.
+    Without a violation, the verdict is unknown if there are no acquires or no accepted writes,
+    if an acquire lacks its fencing token, or if a write lacks its zxid.
     """
+    has_tokens = all(result_int_field(tenure.acquire, "token") is not None for tenure in tenures)
+    violations = [
+        violation
+        for of_lock in group_by_lock(tenures)
+        for rule in (rules if has_tokens else [find_concurrent_holders])
+        for violation in rule(of_lock)
+    ]
+    if violations:
+        return result_with_counts(history, violations, data)
     writes = [call for tenure in tenures for call in tenure.writes if call.is_ok]
     if not tenures:
         finding = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
             vocab.never_acquired, operation=vocab.acquire_op
         )
         return CheckResult.unknown(finding, data)
-    if any(result_int_field(tenure.acquire, "token") is None for tenure in tenures):
+    if not has_tokens:
         reason = f"{vocab.acquire_noun} has no token, so the order of the holders is not known"
         return CheckResult.unknown(FindingCode.MISSING_FIELD.finding(reason, field="token"), data)
     if not writes:
@@ -294,13 +310,7 @@ def check_tenures(
         return CheckResult.unknown(
             FindingCode.MISSING_FIELD.finding(reason, field="position"), data
         )
-    violations = [
-        violation
-        for of_lock in group_by_lock(tenures)
-        for rule in rules
-        for violation in rule(of_lock)
-    ]
-    return result_with_counts(history, violations, data)
+    return result_with_counts(history, [], data)
 
 
 def find_reused_tokens(tenures: TenureSequence) -> Iterator[Violation]:
@@ -343,17 +353,26 @@ def find_concurrent_holders(tenures: TenureSequence) -> Iterator[Violation]:
     the client that released last is treated as the earlier holder.
     """
     with_zxid = [tenure for tenure in tenures if tenure.acquire.position is not None]
-    with_zxid.sort(key=lambda tenure: (call_zxid(tenure.acquire), -(tenure.release_zxid or 0)))
-    last_released = running_max(with_zxid, lambda tenure: tenure.release_zxid or 0)
+    with_zxid.sort(key=lambda tenure: (call_zxid(tenure.acquire), -tenure.earliest_end))
+    last_released = running_max(with_zxid, lambda tenure: tenure.earliest_end)
     for last, tenure in zip(last_released, with_zxid[1:], strict=False):
-        if call_zxid(tenure.acquire) < (last.release_zxid or 0):
+        if call_zxid(tenure.acquire) < last.earliest_end:
             yield _explain_two_holders(last, tenure.acquire)
 
 
 def _explain_two_holders(earlier: LockTenure, acquire: Call) -> Violation:
     """Build the violation for an acquire that succeeded before the `earlier` holder released."""
     vocab, first_acquire, release = earlier.vocab, earlier.acquire, earlier.release
-    assert release is not None
+    if release is None or (earlier.release_zxid or 0) <= call_zxid(acquire):
+        message = (
+            f"{format_process(first_acquire)} and {format_process(acquire)} both "
+            f"{vocab.held_phrase} {format_at_zxid(acquire)}"
+        )
+        both = (
+            zxid_edge(first_acquire, acquire, "zxid"),
+            zxid_edge(acquire, first_acquire, "zxid"),
+        )
+        return Violation(vocab.two_holders_rule, message, acquire, (first_acquire,), both)
     message = (
         f"{format_process(acquire)} {vocab.held_phrase} {format_at_zxid(acquire)}, though "
         f"{format_process(first_acquire)}, which {vocab.held_short_phrase} from zxid "
@@ -369,6 +388,24 @@ def _explain_two_holders(earlier: LockTenure, acquire: Call) -> Violation:
     return Violation(vocab.two_holders_rule, message, acquire, (first_acquire, release), edges)
 
 
+def _find_holders_out_of_turn(tenures: TenureSequence) -> Iterator[Violation]:
+    """Yield a violation for each client that held the lock after one with a higher token (T3).
+
+    Its znode is older and still existed, so the other client was not first in line.
+    """
+    with_zxid = [tenure for tenure in tenures if tenure.acquire.position is not None]
+    with_zxid.sort(key=lambda tenure: (call_zxid(tenure.acquire), tenure.token))
+    for new, old in find_regressions(with_zxid, lambda tenure: tenure.token):
+        a, b, high, low = new.acquire, old.acquire, format_zxid(new.token), format_zxid(old.token)
+        message = (
+            f"{format_process(a)} held the lock {format_at_zxid(a)} with token {high}, though the "
+            f"znode of {format_process(b)}, with the older token {low}, still existed "
+            f"{format_at_zxid(b)}"
+        )
+        edges = (zxid_edge(a, b, "zxid"), make_edge(b, a, "token", f"{low} is below {high}"))
+        yield Violation(old.vocab.two_holders_rule, message, a, (b,), edges)
+
+
 def find_stale_writes(tenures: TenureSequence, *, fenced: bool = True) -> Iterator[Violation]:
     """Yield a violation for each accepted write by a client that had lost the lock.
 
@@ -377,7 +414,12 @@ def find_stale_writes(tenures: TenureSequence, *, fenced: bool = True) -> Iterat
     another client had already acquired the lock with a higher token. These are rules T4 and T5.
     """
     newest_first = sorted(tenures, key=lambda tenure: -tenure.token)
-    events = [(tenure, call) for tenure in newest_first for call in tenure.writes if call.is_ok]
+    events = [
+        (tenure, call)
+        for tenure in newest_first
+        for call in tenure.writes
+        if call.is_ok and call.position is not None
+    ]
     if not fenced:  # At equal zxids, writes sort first: the acquire saw a state with them.
         events += [(s, s.acquire) for s in tenures if s.acquire.position is not None]
     events.sort(key=lambda event: call_zxid(event[1]))

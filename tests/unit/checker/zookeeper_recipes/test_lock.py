@@ -119,7 +119,7 @@ def test_writes_are_ordered_by_zxid_not_response_time():
 
 def test_duplicate_token_is_invalid():
     result = check_lock(
-        build_history(acquire(0, 1, 0, 5), acquire(0.5, 2, 1, 5), write(3, 4, 1, 1, 9))
+        build_history(acquire(0, 1, 0, 5), acquire(0.5, 2, 1, 5, 6), write(3, 4, 1, 1, 9))
     )
     assert result.data["violations"] == {TOKEN_REUSED.name: 1}
 
