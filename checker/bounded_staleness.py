@@ -370,16 +370,21 @@ class ReadLag(Struct, frozen=True):
 
 
 def _list_observations(chain: StateChain) -> list[VersionObservation]:
-    """List `(version number, operation)` for each completed read and write, in order of return."""
+    """Return a `(version number, operation)` pair for each completed read and write.
+
+    `chain` lists the writer and the readers of each version of a register. The pairs are sorted by
+    the time at which the operation returned.
+    """
     reads = [(version, op) for version, ops in chain.readers.items() for op in ops]
     completed = (entry for entry in (*reads, *chain.writers.items()) if entry[1].is_certain)
     return sorted(completed, key=lambda entry: entry[1].ret)
 
 
 def _find_lagging_reads(observations: Sequence[VersionObservation]) -> Iterator[ReadLag]:
-    """Yield each read that saw an older version than an operation that preceded it.
+    """Yield each stale read, with the number of versions by which the read lags.
 
-    `observations` must be sorted by return.
+    A read is stale if another operation had already read or written a newer version when the read
+    began. `observations` are `(version number, operation)` pairs, sorted by return time.
     """
     maxima = running_max(observations, lambda entry: entry[0])
     for version, read in (entry for entry in observations if entry[1].f == "read"):
@@ -425,11 +430,13 @@ def _staleness_stats(checks: Sequence[_KeyStalenessCheck], history: History) -> 
 
 
 def chain_from_positions(model: Model, ops: OperationSeq, history: History) -> StateChain | None:
-    """Order the versions of a register with unique values by the `position` of each response.
+    """Return the order of a register's versions, as the system under test reported it.
 
-    An indeterminate write is placed where its value was first read. Returns None if positions are
-    missing or inconsistent. The order is only the system's claim, so it can prove a history valid,
-    but never invalid.
+    Each response may carry a `position`: a sequence number that the system assigned, such as a log
+    index. An indeterminate write is placed where its value was first read.
+
+    Returns None if the written values are not unique, or if positions are missing or inconsistent.
+    The order is only the system's claim, so it can prove a history valid, but never invalid.
     """
     if type(model) is not CasRegisterModel:
         return None
@@ -497,7 +504,10 @@ class RecentVersionsModel(Model):
         self.operations = model.operations
 
     def initial(self) -> Any:
-        """Return the initial tuple of recent states, which holds only the wrapped model's."""
+        """Return a tuple that holds only the initial state of the wrapped model.
+
+        This model's state is a tuple of the wrapped model's most recent states.
+        """
         return (self._model.initial(),)
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
@@ -516,21 +526,23 @@ class RecentVersionsModel(Model):
         return (*state, next_state)[-self._versions - 1 :]
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Return OBSERVER for a read or failed compare-and-set, and UPDATE for anything else.
+        """Return whether an operation is read-only (OBSERVER) or changes the state (UPDATE).
 
-        No write is BLIND (independent of the previous state), because earlier values remain
-        readable.
+        Reads and failed compare-and-sets are read-only. A write is never classified as a full
+        overwrite (BLIND), because earlier values remain readable.
         """
         is_observer = f in ("read", "refused")
         return OBSERVER if is_observer else UPDATE
 
 
 def drop_uninformative_ops(model: Model, ops: OperationSeq) -> list[Operation]:
-    """Drop operations that cannot affect how many versions out of date a read is.
+    """Return `ops` without the operations that say nothing about how stale a read is.
 
-    These are failed compare-and-sets without an observed value, and indeterminate register writes
-    whose value was never observed. Such a write may not have happened, and including it could only
-    make reads staler.
+    Two kinds of operation are dropped:
+
+    - A failed compare-and-set that did not report the value that it found.
+    - An indeterminate register write whose value was never observed. Such a write may not have
+    happened, and including it could only make reads staler.
     """
     useful = [op for op in ops if not (op.f == "refused" and op.result is UNKNOWN_RESULT)]
     if type(model) is not CasRegisterModel:

@@ -37,16 +37,22 @@ SINGLE_NODE_TARGETS = (*ROLE_TARGETS, "one")
 
 
 def get_targets(options: Mapping[str, Any]) -> Any:
-    """Return a fault's `targets`; by default the trigger's node, or else one random node."""
+    """Return the `targets` option of a fault, which says which nodes the fault hits.
+
+    If the option is absent, the default is "one", meaning one random node. For a fault with a
+    `trigger`, the default is instead the node on which the triggering event occurs.
+    """
     return options.get("targets", TRIGGER_NODE if "trigger" in options else "one")
 
 
 def select_nodes(
     op: Op, view: ClusterView, rng: Random, is_eligible: Callable[[NodeId], bool] | None = None
 ) -> tuple[tuple[NodeId, ...], str]:
-    """Return the nodes that a start op targets, and the skip reason to use if there are none.
+    """Choose the nodes that a fault hits, and return `(nodes, skip reason)`.
 
-    A count such as `minority` is sampled from the nodes that satisfy `is_eligible`.
+    `op` is the nemesis operation that starts the fault. The skip reason is the message to report if
+    `nodes` is empty. For a target such as `minority`, the nodes are chosen at random from those
+    that satisfy `is_eligible`.
     """
     eligible = [*filter(is_eligible, view.nodes)] if is_eligible else None
     return resolve_nodes(op.value["targets"], view, rng, eligible), explain_no_match(
@@ -153,7 +159,10 @@ def is_node_name(name: Any) -> bool:
 
 
 def is_symbolic_group(target: Any) -> bool:
-    """Return whether `target` is a list with a role (`leader`) or a count (`minority`) in it."""
+    """Return whether a fault's target is a list that contains anything but node names.
+
+    The other entries are roles such as `leader`, or counts such as `minority`.
+    """
     return isinstance(target, list) and not all(map(is_node_name, target))
 
 
@@ -239,10 +248,10 @@ def list_alternatives(targets: Any) -> list[Any]:
 
 
 def find_first_node(options: Mapping[str, Any], system: System) -> NodeId:
-    """Return the first node of the service that the fault with these `options` targets.
+    """Return the first node of the service that a fault targets.
 
-    If the target names no service, return the system's first node. If it names an unknown service,
-    return "".
+    `options` are the fault's options from the plan. If the fault's target names no service, return
+    the system's first node. If the target names an unknown service, return "".
     """
     service, _ = split_service(list_alternatives(get_targets(options))[0])
     nodes = system.services.get(service, ()) if service else system.nodes
@@ -364,10 +373,13 @@ def explain_no_match(target: Any) -> str:
 
 
 def _find_role_holders(role: str, view: ClusterView) -> Sequence[NodeId]:
-    """Return the nodes that currently have `role`.
+    """Return the nodes that currently have `role`, such as "leader".
 
-    A follower is any replica that is up and is not a leader. If no manager reports the role
-    `manager`, all managers match. If several services have the role, the view's own service takes
+    There are three special cases:
+
+    - "follower" means every replica that is up and is not a leader.
+    - "manager" means all manager nodes, if no node reports that role.
+    - If nodes of several services have the role, those of the service that `view` describes take
     precedence.
     """
     if role == "follower":

@@ -116,13 +116,18 @@ class LongForkOpGenerator:
     """Generates one write for each new key, and reads of whole groups of keys."""
 
     def __init__(self, options: LongForkOptions, rng: Random) -> None:
+        """Create a generator of single-key writes and multi-key reads, to detect long forks."""
         self._group_size = options.group
         self._read_ratio = options.read_ratio
         self._rng = rng
         self._next_key = 0
 
     def __call__(self, ctx: gen.Context) -> Op:
-        """Return a write of the next key, or a read of a recently written group."""
+        """Return the next transaction of the long fork workload.
+
+        The transaction either writes one new key, or reads a group of consecutive, recently written
+        keys.
+        """
         if self._next_key and self._rng.random() < self._read_ratio:
             last_group = (self._next_key - 1) // self._group_size
             group = max(0, last_group - self._rng.randrange(RECENT_GROUPS))
@@ -153,7 +158,10 @@ class AdyaInsertClient(OpAdapter):
     """
 
     def run(self, op: Op, now: Nanos) -> RecipeCoroutine:
-        """Insert a row into one of two tables, unless either already has one for its key.
+        """Run a transaction that inserts a row for a key, if the key has no row yet.
+
+        There are two tables. The transaction reads both, and inserts into the table that `op`
+        selects. The operation fails if either table already had a row for the key.
 
         The table that is not written is read first. In a system that processes keys in order, two
         competing inserts then start on opposite tables, which makes them more likely to overlap.

@@ -137,6 +137,7 @@ class _ReportAnalysis:
     """The phases of one check. Partial results remain available if the budget expires."""
 
     def __init__(self, report: EtcdReport, budget: CheckBudget) -> None:
+        """Prepare to check an etcd robustness report within the time and memory `budget`."""
         self._report, self._budget, self._steps = report, budget, 0
         self.discrepancies = _DiscrepancyCollector()
         self.metrics: dict[str, Any] = {}
@@ -255,11 +256,14 @@ class _RevisionReplay:
                 return
 
     def _advance(self) -> EtcdDiscrepancy | None:
-        """Replay revisions on the model until the last one, or until a check fails.
+        """Replay etcd's remaining revisions on the model, and stop early if a check fails.
+
+        If no response shows which request created a revision, the replay guesses. A discrepancy
+        that does not depend on a guess is recorded as a violation.
 
         Returns:
-            The discrepancy, if it may be due to a wrong guess about which request created a
-                revision. Otherwise None; a certain discrepancy is recorded instead.
+            A discrepancy that a wrong guess may have caused, so that the caller can try another
+                guess. None if there is no such discrepancy.
         """
         for revision in range(self._store.revision + 1, self._last_revision + 1):
             self._tick()
@@ -282,9 +286,11 @@ class _RevisionReplay:
         return None
 
     def _check_timing(self) -> Iterator[EtcdDiscrepancy]:
-        """Yield the compactions and persisted writes whose timing contradicts the replayed order.
+        """Yield a discrepancy for each request whose timing fits no replayed revision.
 
-        The result depends on the current guess about which unanswered requests created revisions.
+        The requests examined are compactions, and writes that etcd persisted but never answered.
+        The result depends on the current guess about which unanswered request created which
+        revision.
         """
         timeline = self._timeline
         earliest = timeline.earliest_times(self._gaps.creators)
@@ -302,11 +308,13 @@ class _RevisionReplay:
                     yield EtcdDiscrepancy("durable", self._last_revision, message, (op_id,))
 
     def _check_reads(self, revision: int) -> EtcdDiscrepancy | None:
-        """Compare the responses of all operations that read `revision` with the model.
+        """Compare the responses of all operations that read `revision` with the model of etcd.
+
+        If no response shows which request created a revision, the replay guesses. A discrepancy
+        that does not depend on a guess is recorded as a violation.
 
         Returns:
-            The first discrepancy that may be due to a wrong guess about which request created a
-                revision, or None. Certain discrepancies are recorded instead.
+            The first discrepancy that a wrong guess may have caused, or None.
         """
         timeline = self._timeline
         op_ids = timeline.readers.get(revision, [])
@@ -323,7 +331,10 @@ class _RevisionReplay:
         return None
 
     def _add_if_certain(self, discrepancy: EtcdDiscrepancy) -> bool:
-        """Record a discrepancy if it holds no matter which unanswered requests took effect.
+        """Record a discrepancy between etcd and the model, if it is certainly a violation.
+
+        Some requests got no response, so the replay must guess which of those took effect. A
+        discrepancy is certain if it does not depend on such a guess.
 
         Returns:
             Whether the discrepancy was recorded.

@@ -83,7 +83,11 @@ class OnlineLinearizabilityChecker:
         """Do nothing, because this checker holds no resources."""
 
     def _check_key(self, buffer: _KeyBuffer, time: Nanos) -> ViolationAlarm | None:
-        """Check a key's history up to `time`, and return an alarm if it is not linearizable."""
+        """Check whether the operations recorded so far for one key are linearizable.
+
+        `buffer` holds the operations, and `time` is the current time. Returns an alarm that
+        describes the violation, or None if no violation was found.
+        """
         history = History(buffer.ops)
         buffer.completions_until_check = max(
             MIN_COMPLETIONS_PER_CHECK, len(buffer.ops) // (2 * GROWTH_DIVISOR)

@@ -48,15 +48,22 @@ class RegisterModel(Model):
         return state if result is UNKNOWN or strict_equal(state[0], result) else None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Classify a write as BLIND and a read as OBSERVER."""
+        """Return BLIND for a write and OBSERVER for a read.
+
+        A BLIND operation overwrites the state, whatever the state was. An OBSERVER leaves the state
+        unchanged.
+        """
         return BLIND if f == "write" else OBSERVER
 
 
 def interpret_failed_cas(model: Model, f: str, value: Any, observed: Any) -> OpClass | None:
-    """Translate a failed `cas` into a "refused" operation, and ignore other failures.
+    """Convert a failed compare-and-set to a read-only operation that the model can check.
 
-    A "refused" operation observes that the state differs from the expected value, and that it
-    equals `observed` if that is known.
+    The result is `("refused", value, observed)`. That operation asserts that the register did not
+    hold the expected value. If `observed` is known, the operation also asserts that the register
+    held `observed`.
+
+    Returns None if the failed operation `f` is not a `cas`.
     """
     return ("refused", value, observed) if f == "cas" else None
 
@@ -99,7 +106,11 @@ class CasRegisterModel(RegisterModel):
         return super().kind(f, value, result)
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
-        """Return the state after a compare-and-set, or None for other operations."""
+        """Return the register's state after a successful compare-and-set.
+
+        That state is the new value, whatever the previous state was. Returns None for other
+        operations.
+        """
         return (value[1],) if f == "cas" else None
 
     def relax(self, op_classes: Sequence[OpClass]) -> tuple[Model, list[OpClass | None]] | None:
@@ -189,7 +200,11 @@ class VersionedRegisterModel(Model):
 
 
 def is_consistent_result(state: Any, result: Any) -> bool:
-    """Return whether the result of an update or failed cas matches the `(value, version)` state."""
+    """Return whether an operation's result agrees with the state of a versioned register.
+
+    `state` is `(value, version)`. `result` comes from an update or a failed compare-and-set, and is
+    either such a pair or only a version. An unknown result agrees with every state.
+    """
     if result is UNKNOWN or result is None:
         return True
     return strict_equal(state, result) if is_pair(result) else bool(state[1] == result)

@@ -72,7 +72,11 @@ def is_served(completion: Op) -> bool:
 
 
 def _is_outage_error(completion: Op) -> bool:
-    """Return whether an error describes the state of the server instead of the request."""
+    """Return whether an operation failed because the server was unavailable.
+
+    A timeout is an example. The result is false if the server rejected the request itself as
+    invalid.
+    """
     if completion.code == "refused":
         return bool(_SERVER_STATE_MESSAGE.search(str(completion.error)))
     return str(completion.code).startswith(("timeout", *OUTAGE_ERROR_PREFIXES))
@@ -166,6 +170,11 @@ class RecoveryAnalysis:
         placement: ClientPlacement,
         limit: Nanos,
     ) -> None:
+        """Analyze how the system in `history` recovered after the last of the `faults` ended.
+
+        Periods in which requests kept failing are stored in `disruptions`. `placement` tells which
+        node each request was sent to. `limit` is the time allowed for recovery.
+        """
         self._limit, self._has_faults = limit, bool(faults)
         self.faults_end = max((fault.end for fault in faults), default=0)
         self._faults_start = min((fault.start for fault in faults), default=history.end_time + 1)
@@ -196,11 +205,20 @@ class RecoveryAnalysis:
         return min((t for t in ends if t >= last_failure), default=last_failure) - self.faults_end
 
     def is_upper_bound(self) -> bool:
-        """Return whether clients were idle after the last fault, so recovery may be earlier."""
+        """Return whether the measured recovery time may be longer than the real one.
+
+        This is the case if clients sent their first request more than a second after the last fault
+        ended. The system may have recovered unobserved during that pause.
+        """
         first = next(iter(self._after_faults(self._attempts)), None)
         return first is not None and first.invoke.time - self.faults_end > SECOND
 
     def _before_faults(self, attempts: Iterable[_Attempt]) -> list[_Attempt]:
+        """Return the requests that completed before the first fault began.
+
+        Requests from before the system first served a request are omitted, because the system was
+        still starting.
+        """
         return [
             attempt
             for attempt in attempts
@@ -209,6 +227,7 @@ class RecoveryAnalysis:
         ]
 
     def _after_faults(self, attempts: Iterable[_Attempt]) -> list[_Attempt]:
+        """Return the requests that were invoked after the last fault ended."""
         return [attempt for attempt in attempts if attempt.invoke.time >= self.faults_end]
 
     def _find_disruptions(self) -> Iterator[Disruption]:
@@ -253,7 +272,10 @@ class RecoveryAnalysis:
     def _find_outages(
         self, group: RequestGroup, attempts: Sequence[_Attempt]
     ) -> Iterator[Disruption]:
-        """Yield each sustained series of requests after the faults of which none was served."""
+        """Yield each outage after the faults: a long series of requests that all failed.
+
+        `attempts` are the requests to examine, and `group` names their operation, node or key.
+        """
         served = [attempt for attempt in attempts if attempt.served]
         if not served and not (group.key or group.node):
             return  # It never worked, which is not a matter of recovery.
@@ -282,7 +304,11 @@ class RecoveryAnalysis:
     def _find_collapse(
         self, group: RequestGroup, attempts: Sequence[_Attempt]
     ) -> Iterator[Disruption]:
-        """Yield the worst period in which the success rate was below half of its baseline."""
+        """Yield the worst period after the faults in which the success rate fell by over half.
+
+        The rate is compared with the rate before the faults. At most one period is yielded.
+        `attempts` are the requests to examine, and `group` names their operation, node or key.
+        """
         before, after = self._before_faults(attempts), self._after_faults(attempts)
         if not self._has_faults or not after:
             return
@@ -314,10 +340,14 @@ class RecoveryAnalysis:
         )
 
     def _at_serving_nodes(self, attempts: Sequence[_Attempt]) -> list[_Attempt]:
-        """Select the requests before and after the faults that went to the nodes that served best.
+        """Filter the requests down to those that went to nodes with a high success rate.
 
-        If only the leader serves, the overall success rate depends on how many clients happen to
-        use the leader, and a change of leader would look like a collapse.
+        A node qualifies if its success rate is at least half that of the best node. The periods
+        before and after the faults are filtered separately. Requests during the faults are dropped.
+
+        This filter matters if only the leader serves requests. The overall success rate then
+        depends on how many clients happen to use the leader, so a change of leader would look like
+        a failure to recover.
         """
         selected: list[_Attempt] = []
         for period in (self._before_faults(attempts), self._after_faults(attempts)):
@@ -331,17 +361,23 @@ class RecoveryAnalysis:
         return selected if self._has_faults else []
 
     def _min_node_baseline(self) -> int:
+        """Return how many requests before the faults are needed to assess each node separately."""
         return MIN_BASELINE_OPS * len(self._nodes)
 
     def _group_by_node(
         self, by_f: Mapping[str, Sequence[_Attempt]]
     ) -> Iterator[tuple[RequestGroup, Sequence[_Attempt]]]:
-        """Yield the requests that each node is expected to serve, together and by operation.
+        """Group the requests by node, in order to check the recovery of each node separately.
 
-        A node legitimately stops serving if only the leader serves, or if a spare replaces it. An
-        operation is therefore checked only if every node served more than half of its requests
-        before the faults, which cannot happen if one node serves at a time. If the faults began too
-        early to tell, only nodes that fail with server errors while all others serve are checked.
+        Yields `(group, requests)` for each node, and for each operation on each node. `by_f` holds
+        all requests by operation name.
+
+        A node legitimately stops serving if only the leader serves, or if a spare replaces the
+        node. An operation is therefore included only if, before the faults, every node served more
+        than half of its requests for that operation.
+
+        The faults may have begun too early to measure that. In that case, a node is included only
+        if it fails with server errors while all other nodes serve.
         """
         if self._has_shrunk or len(self._nodes) < 2:
             return  # A removed member is not expected to serve.
@@ -376,7 +412,11 @@ class RecoveryAnalysis:
     def _find_suspect_keys(
         self, attempts: Sequence[_Attempt]
     ) -> Iterator[tuple[str, Sequence[_Attempt]]]:
-        """Yield the keys with more consecutive failures than the other keys make plausible."""
+        """Yield `(key, requests)` for each key that seems to stay unavailable after the faults.
+
+        Such a key has a series of consecutive failures that is too long to be chance, given the
+        failure rate of the other requests.
+        """
         by_key: dict[str, list[_Attempt]] = {}
         for attempt in attempts:
             for key in _list_keys(attempt.invoke):
@@ -408,11 +448,16 @@ def _list_keys(invocation: Op) -> list[str]:
 
 
 def _served_fraction(attempts: Sequence[_Attempt]) -> float:
+    """Return the fraction of the requests that the system served, from 0 to 1."""
     return sum(attempt.served for attempt in attempts) / len(attempts)
 
 
 def _is_sustained(attempts: Sequence[_Attempt]) -> bool:
-    """Return whether there are enough requests, over enough time, to rule out a brief stall."""
+    """Return whether a series of failing requests is long enough to count as a disruption.
+
+    The series needs at least MIN_FAILED_ATTEMPTS requests, and must span at least MIN_DISRUPTION. A
+    shorter series may be only a brief stall.
+    """
     return (
         len(attempts) >= MIN_FAILED_ATTEMPTS
         and attempts[-1].invoke.time - attempts[0].invoke.time >= MIN_DISRUPTION
@@ -420,9 +465,11 @@ def _is_sustained(attempts: Sequence[_Attempt]) -> bool:
 
 
 def _find_worst_period(attempts: Sequence[_Attempt], rate: float) -> tuple[int, int]:
-    """Return the slice in which the served requests fall furthest short of `rate`.
+    """Return the `(start, end)` indices of the stretch of `attempts` that did worst.
 
-    This is Kadane's algorithm for the maximum subarray.
+    `rate` is the expected fraction of served requests. The worst stretch is the one whose number of
+    served requests is furthest below the expected number. This is Kadane's algorithm for the
+    maximum subarray.
     """
     worst, bounds, shortfall, start = 0.0, (0, 0), 0.0, 0
     for i, attempt in enumerate(attempts):
@@ -435,17 +482,21 @@ def _find_worst_period(attempts: Sequence[_Attempt], rate: float) -> tuple[int, 
 
 
 def _is_rate_below(attempts: Sequence[_Attempt], rate: float) -> bool:
-    """Return whether significantly fewer requests were served than `rate` predicts."""
+    """Return whether the fraction of served requests is significantly below `rate`."""
     return bool(attempts) and _served_fraction(attempts) < rate and _is_significant(attempts, rate)
 
 
 def _is_rate_above(attempts: Sequence[_Attempt], rate: float) -> bool:
-    """Return whether significantly more requests were served than `rate` predicts."""
+    """Return whether the fraction of served requests is significantly above `rate`."""
     return bool(attempts) and _served_fraction(attempts) > rate and _is_significant(attempts, rate)
 
 
 def _is_significant(attempts: Sequence[_Attempt], rate: float) -> bool:
-    """Return whether chance cannot explain the deviation from `rate`, by the Chernoff bound."""
+    """Return whether the fraction of served requests differs significantly from `rate`.
+
+    `rate` is the expected fraction. The difference is significant if the Chernoff bound shows that
+    chance is a very unlikely explanation.
+    """
     observed = _served_fraction(attempts)
     pairs = ((observed, rate), (1 - observed, 1 - rate))
     divergence = sum(p * math.log(p / q) for p, q in pairs if p)

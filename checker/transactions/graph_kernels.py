@@ -68,10 +68,11 @@ class EdgeColumns(NamedTuple):
 
 
 def _add_edge(edges: Any, count: int, source: int, target: int, kind: int, cause: int) -> int:
-    """Store an edge at index `count` of the EdgeColumns `edges`, and return the new edge count.
+    """Append an edge from `source` to `target`, and return the new number of edges.
 
-    `kind` is the edge type. Depending on it, `cause` is the row of a read, a key, or the index of a
-    refutation.
+    `edges` is an `EdgeColumns` whose arrays hold `count` edges so far. `kind` is the type of the
+    edge. `cause` is an integer that records why the edge exists, such as the index of a read or of
+    a key.
     """
     edges.source[count], edges.target[count] = source, target
     edges.kind[count], edges.cause[count] = kind, cause

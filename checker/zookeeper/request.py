@@ -208,10 +208,13 @@ def format_request_origin(req: ZooKeeperCall) -> str:
 
 
 def prepare_for_plot(violation: Violation, requests: Sequence[ZooKeeperCall]) -> Violation:
-    """Return a violation prepared for plotting: with its rule name, zxid labels and all znodes.
+    """Return a copy of a ZooKeeper violation, with the details that its plot needs.
 
-    If the violation blames no request, the last one invoked before its detection is highlighted
-    instead.
+    The copy includes the name of the violated rule, and labels each related request with its zxid.
+    The plot will show the requests on all znodes.
+
+    The plot highlights one request. If the violation blames no request, the last request invoked
+    before the violation was detected is used.
     """
     culprit = (
         violation.culprit

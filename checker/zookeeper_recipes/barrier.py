@@ -91,7 +91,11 @@ class BarrierMember(Struct):
 
     @property
     def last_active_zxid(self) -> int:
-        """The last zxid at which the client was certainly still in the round, or 0 if unknown."""
+        """The zxid of the client's last known action in this barrier round, or 0 if unknown.
+
+        The action is either the client's `compute` operation or the deletion of its znode. The
+        client was certainly still in the round at that zxid.
+        """
         compute_zxid = call_zxid(self.compute) if self.compute and self.compute.is_ok else 0
         return max(compute_zxid, self.delete_zxid or 0)
 
@@ -209,10 +213,11 @@ class DoubleBarrierChecker:
 
 
 def _find_early_starts(round_: BarrierRound, size: int) -> Iterator[Violation]:
-    """Yield a violation for each member that started a round before all had entered (B1).
+    """Yield a violation for each client that passed the entry barrier too early (rule B1).
 
-    A participant's first znode counts, unless an unacknowledged `enter` may have created an earlier
-    one.
+    No client may start the round until all `size` participants have entered. A participant has
+    entered once its first znode exists. If one of its `enter` calls was not acknowledged, the
+    participant's entry time is unknown and is not compared.
     """
     for member in round_.members:
         enter, start_zxid = member.enter, member.start_zxid or 0
@@ -264,7 +269,10 @@ def _find_early_exits(round_: BarrierRound) -> Iterator[Violation]:
 
 
 def _find_round_overlaps(rounds: Sequence[BarrierRound]) -> Iterator[Violation]:
-    """Yield a violation for each member that started while an earlier round was active (B3)."""
+    """Yield a violation for each client that began a barrier round too early (rule B3).
+
+    A client must not begin a round while any client is still in an earlier round.
+    """
     earlier: list[BarrierMember] = []
     latest = 0
     for round_ in rounds:
@@ -286,9 +294,10 @@ def _find_round_overlaps(rounds: Sequence[BarrierRound]) -> Iterator[Violation]:
 def _find_unfinished_member(
     members: Iterable[BarrierMember], position: int
 ) -> BarrierMember | None:
-    """Return a client that was certainly still in its barrier round at zxid `position`.
+    """Return a client that was certainly still in its barrier round at the zxid `position`.
 
-    If there are several, this is the last to finish. Returns None if there is none.
+    If several clients qualify, return the client that finished last. If no client qualifies, return
+    None.
     """
     unfinished = (
         member
@@ -301,10 +310,14 @@ def _find_unfinished_member(
 def _explain_premature_call(
     rule: ConsistencyRule, message: str, call: Call, position: int, other: BarrierMember
 ) -> Violation:
-    """Build the violation for a client that passed a barrier before `other` had finished.
+    """Build the violation for a client that passed a barrier too early.
 
-    `call` passed the barrier at zxid `position`. The last known action of `other` is appended to
-    `message`.
+    Args:
+        rule: The rule that was violated.
+        message: The start of the explanation. The last known action of `other` is appended.
+        call: The call that passed the barrier.
+        position: The zxid at which `call` passed the barrier.
+        other: A client that had not yet finished its round at that zxid.
     """
     has_deleted = other.last_active_zxid == other.delete_zxid
     last, action = (
@@ -412,10 +425,11 @@ class BarrierProgressChecker:
         )
 
     def _longest_waits(self, round_: BarrierRound) -> Iterator[tuple[Call, Interval]]:
-        """Yield `(call, wait)` for the last enter and the last leave to complete in a round.
+        """Yield how long clients waited to enter, and to leave, one round of a double barrier.
 
-        `wait` is the interval from when all participants had invoked that operation until `call`
-        returned.
+        Each of the two results is `(call, wait)`. `call` is the `enter` or `leave` call that
+        completed last. `wait` starts when all participants had invoked that operation, and ends
+        when `call` returned.
         """
         leaves = [member.leave for member in round_.members if member.leave is not None]
         for calls in (round_.enter_calls, leaves):

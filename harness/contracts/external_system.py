@@ -435,9 +435,10 @@ class ExternalSystem(System):
         return self
 
     def startup_stages(self) -> Sequence[Collection[str]]:
-        """Return the start order, as groups that start once all earlier groups are ready.
+        """Return the names of the nodes, grouped in the order in which they must start.
 
-        A name that is not a node is a setup task or a one-shot job, which must run to completion.
+        A group starts once all earlier groups are ready. A group may also name setup tasks and
+        one-shot jobs, which must run to completion before the next group starts.
         """
         bootstrap_node = self.node_settings.bootstrap_node
         others = [name for name in all_node_ids(self) if name != bootstrap_node]
@@ -452,9 +453,10 @@ class ExternalSystem(System):
         return {name: node_url(self, node) for name, node in addresses.items() if node.ports}
 
     def client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
-        """Create a client state machine that forwards operations to the adapter's real client.
+        """Create the object through which one of the harness's clients sends operations.
 
-        The real client is the one that `open_client` returns.
+        The object is a state machine that only forwards each operation. The network I/O is done by
+        the client that `open_client` returns.
 
         Args:
             client_id: The client's name.

@@ -59,7 +59,11 @@ class OperationOptions(ServiceRequest):
     key_order: KeyOrder = ()  # Values are named and generated in the order of the keys.
 
     def find_errors(self) -> Iterator[OptionError]:
-        """Yield an error for each key that an operation would ignore."""
+        """Yield the errors in the definition of a custom operation.
+
+        Besides the usual checks of a request, this rejects the keys `next_page` and `expect`. Those
+        keys apply only to the query of a property.
+        """
         yield from super().find_errors()
         yield from self.reject_keys(("next_page",), "applies only to the query of a property")
         message = "does not apply to an operation; classify its response with `ok_if` or `fail_if`"
@@ -208,7 +212,10 @@ def _find_strings(data: Any, path: KeyPath = ()) -> Iterator[tuple[KeyPath, str]
 
 
 def _name_fields(paths: list[KeyPath]) -> dict[KeyPath, str]:
-    """Name each field after its key, or after its whole path unless it is the outermost such key.
+    """Choose a name for each field of a request, given the fields' paths in nested JSON.
+
+    The name is normally the last key of the path. If another field with the same key is nested no
+    deeper, the name also includes the parent keys.
 
     >>> [*_name_fields([("json", "customer", "id"), ("json", "id")]).values()]
     ['customer_id', 'id']
@@ -226,7 +233,11 @@ def _name_fields(paths: list[KeyPath]) -> dict[KeyPath, str]:
 
 
 def _compose_field(template: str, values: Mapping[str, Any]) -> Any:
-    """Return the value that is sent for a field such as "ord-{unique}"."""
+    """Fill in the placeholders of a string such as "ord-{unique}" from `values`.
+
+    If the whole string is one plain placeholder, the value is returned with its own type instead of
+    as a string.
+    """
     whole = _NAMED_PLACEHOLDER.fullmatch(template)
     if whole and not whole[2]:
         return values[whole[1]]
@@ -244,8 +255,12 @@ def _name_placeholders(
 ) -> Any:
     """Return `template` with each random placeholder, such as `{1..5}`, replaced by a `{name}`.
 
-    `template` is a string, or nested JSON data, at `path` in the request. Each new name is stored
-    in `expressions`, with the expression that it replaces. The name in `field_names` is preferred.
+    Args:
+        template: A string or nested JSON data from a request.
+        expressions: Receives each new name, mapped to the expression that the name replaces.
+        path: The location of `template` within the request.
+        field_names: The preferred name for a placeholder that is a whole field, by the field's
+            path.
     """
     if isinstance(template, Mapping):
         return {
@@ -288,6 +303,7 @@ class OperationSampler:
     """
 
     def __init__(self, templates: Mapping[str, OperationTemplate], rng: Random) -> None:
+        """Create a random generator of the custom operations that `templates` defines by name."""
         self._templates, self._rng = templates, rng
         dependencies = frozenset().union(
             *(template.dependencies for template in templates.values())
@@ -347,9 +363,11 @@ class OperationSampler:
         return self._rng.randint(min(first, last), max(first, last))
 
     def record_ok(self, name: str, values: Any) -> None:
-        """Remember the values of an acknowledged operation, if other operations refer to it.
+        """Remember the field values of a successful operation, for use by later operations.
 
-        An operation that failed to capture a field that they need is left out.
+        A later operation refers to such a value with a placeholder like `{order.id}`, where "order"
+        is `name`. Nothing is stored if no template refers to `name`, or if `values` lacks a field
+        that a template needs.
         """
         if name not in self._acknowledged or not isinstance(values, Mapping):
             return

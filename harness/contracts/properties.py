@@ -254,22 +254,39 @@ class QueryProperty(Struct, frozen=True):
 
     @property
     def counted_operation(self) -> str:
-        """The operation that `contains_each` or a count refers to, or "" for other expectations."""
+        """The name of the operation that the query result is compared with, or "" if none.
+
+        For `expect: {contains_each: "{order.id}"}`, this is "order". An expected count of
+        operations names its operation in the same way.
+        """
         return self._split_reference()[0]
 
     @property
     def counted_field(self) -> str:
-        """The field that `contains_each` refers to, or ""."""
+        """The name of the operation field whose values the query result must contain.
+
+        For `expect: {contains_each: "{order.id}"}`, this is "id". For other kinds of expectation,
+        this is "".
+        """
         return self._split_reference()[1] if isinstance(self.expect, ExpectEach) else ""
 
     def _split_reference(self) -> tuple[str, str]:
+        """Split an expected value such as "{order.id}" into its operation and field names.
+
+        Returns `("", "")` if the property's `expect` is not such a reference, or if the property
+        uses `for_each`.
+        """
         text = self.expect.contains_each if isinstance(self.expect, ExpectEach) else self.expect
         reference = FIELD_REFERENCE.fullmatch(text) if isinstance(text, str) else None
         return (reference[1], reference[2]) if reference and not self.for_each else ("", "")
 
     @property
     def required_fields(self) -> tuple[str, ...]:
-        """The fields that each acknowledged operation must have for it to be compared."""
+        """The names of the operation fields that this property refers to.
+
+        For example, a property that contains `{order.id}` needs the field "id". An acknowledged
+        operation can be compared with the query result only if it has all these fields.
+        """
         expected = [field for _, _, field in _find_references(self.expect) if self.for_each]
         return tuple(filter(None, (self.counted_field, *self.lookup_fields, *expected)))
 

@@ -62,7 +62,11 @@ class ResponseCondition(Options):
             yield OptionError((), message, OptionCode.MISSING_KEY)
 
     def applies_to(self, status: int) -> bool:
-        """Return whether the condition covers a status. A server error must be listed."""
+        """Return whether this condition is tested on a response with the given HTTP status.
+
+        If the condition lists status codes, it applies only to those. Otherwise it applies to every
+        status below 500.
+        """
         return status in self.status if self.status else status < 500
 
 

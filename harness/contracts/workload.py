@@ -87,14 +87,18 @@ class Workload(Struct, frozen=True):
     exports: Mapping[str, Callable[[History, Path], None]] = {}
 
     def for_system(self, supports: frozenset[str]) -> Workload:
-        """Adapt the workload to the operations that a system supports.
+        """Return the variant of this workload to run on a particular system.
+
+        Some workloads emulate their operations in the client (`wrap_client`), using simpler
+        operations. The emulation is unnecessary if the system implements the workload's
+        `native_operations` itself.
 
         Args:
-            supports: The system's `supports`.
+            supports: The names of the operations that the system implements.
 
         Returns:
-            A copy without `wrap_client` if the system supports all `native_operations`, or else
-                this workload.
+            A copy without the emulation if the system implements all those operations. Otherwise
+                this workload, unchanged.
         """
         if not self.native_operations or not self.native_operations <= supports:
             return self

@@ -48,7 +48,11 @@ class AfterFirstResponse(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: Context) -> GeneratorStep:
-        """Poll the inner generator with the time on its own clock."""
+        """Return the wrapped generator's next operation, once the system has started serving.
+
+        The result is pending until the system serves a request or `timeout` passes. The wrapped
+        generator sees times relative to the start of its own clock, `origin`.
+        """
         if self.origin < 0:
             if ctx.time < self.timeout:
                 return Pending(self.timeout), self
@@ -66,7 +70,11 @@ class AfterFirstResponse(Struct, frozen=True):
         return replace(result, at=wake_at), started
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        """Pass on a history event, and start the clock if it is the first served request."""
+        """Forward a history event to the wrapped generator, and return the updated generator.
+
+        The wrapped generator is held back until the system first serves a request. The event that
+        shows this starts the wrapped generator's clock.
+        """
         origin, inner = self.origin, self.inner
         if origin < 0 and event.is_client and event.type != INVOKE and self.is_served(event):
             origin = 0 if ctx.time <= PROMPT_RESPONSE else ctx.time
@@ -90,7 +98,12 @@ class FailureRate(Struct, frozen=True):
     recent: int = 0
 
     def record(self, *, has_failed: bool, is_baseline: bool) -> FailureRate:
-        """Return the rates after one more completion. Failures during startup are no baseline."""
+        """Return a copy of these failure statistics that includes one more completed request.
+
+        `is_baseline` says that the request belongs to the period before the faults, which defines
+        the normal failure rate. Failures before the first success do not count toward that rate,
+        because the system was still starting.
+        """
         is_counted = is_baseline and (self.baseline_count > 0 or not has_failed)
         return FailureRate(
             self.baseline_count + is_counted,
@@ -122,11 +135,15 @@ class ServiceCoverage(Struct, frozen=True):
     ok_count: int = 0
 
     def covers(self, other: ServiceCoverage) -> bool:
-        """Return whether the system served clients at least as well in this phase as in `other`.
+        """Return whether clients were served at least as well in this period as in `other`.
 
-        The same types of operations must succeed, either on as many nodes or for every active
-        client. Nodes are compared by count because the leader may have changed, and serving every
-        client suffices because clients may have failed over to fewer nodes.
+        Two conditions must hold:
+
+        - Every type of operation that succeeded in `other` also succeeded in this period.
+        - At least as many nodes served requests, or else every active client was served.
+
+        Nodes are compared by count, because the leader may have changed. Serving every client is
+        enough, because clients may have failed over to fewer nodes.
         """
         has_nodes = len(self.nodes) >= len(other.nodes)
         serves_all_clients = (
@@ -178,6 +195,7 @@ class UntilRecovered(Struct, frozen=True):
         return result, replace(self, clients=next_gen, nemesis=faults)
 
     def _has_recovered(self) -> bool:
+        """Return whether the system serves clients as well as it did before the faults."""
         return self.after_faults.covers(self.baseline) and self.failure_rate.is_back_to_baseline()
 
     def update(self, ctx: Context, event: Op) -> Generator:

@@ -62,7 +62,11 @@ class AssertionReport(Struct, frozen=True):
 
     @property
     def has_failed(self) -> bool:
-        """Whether the report shows a bug. A false `sometimes` assertion does not."""
+        """Whether this assertion result shows a bug, because the condition was false.
+
+        A `sometimes` assertion never fails in this way, because its condition needs to be true only
+        once.
+        """
         return self.holds is False and self.kind != SOMETIMES
 
 

@@ -86,7 +86,10 @@ class HistoryColumns(Struct, frozen=True):
         return np.flatnonzero((self.type == INVOKE_CODE) & (self.process >= 0))
 
     def to_encoded(self) -> EncodedEvents:
-        """Convert to the input of the linearizability checker. `micro_ops` must be None."""
+        """Convert these arrays to the format that the linearizability checker reads.
+
+        The history must not contain transactions; that is, `micro_ops` must be None.
+        """
         types = np.where(self.process < 0, np.int8(_INFO_CODE), self.type)
         values = self.value_a, self.value_b, self.observed_a, self.observed_b
         columns = EventColumns(
@@ -141,7 +144,7 @@ class HistoryColumns(Struct, frozen=True):
         return int((failed & (self.error == 0) & (self.observed_a == ABSENT)).sum())
 
     def _completion_indices(self) -> Any:
-        """Return the indices of the client completions, in order."""
+        """Return the indices of the events that complete a client operation, in order."""
         return np.flatnonzero((self.type != INVOKE_CODE) & (self.process >= 0))
 
 

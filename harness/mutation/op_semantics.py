@@ -43,9 +43,9 @@ def find_custom_read_ops(operations: Mapping[str, Any]) -> frozenset[str]:
 
 
 def get_micro_ops(op: Op) -> Sequence[Sequence[Any]]:
-    """Return a transaction's `[f, key, value]` steps, or `()` for any other operation.
+    """Return the steps of a transaction, each as `[function, key, value]`.
 
-    Only transactions that consist of reads, writes and appends count.
+    Returns `()` if `op` is not a transaction, or if any step is not a read, a write or an append.
     """
     is_known = op.f == "txn" and all(micro_op[0] in (READ, WRITE, APPEND) for micro_op in op.value)
     return op.value if is_known else ()

@@ -26,7 +26,10 @@ class WriteMutation(Mutation):
     """A mutation of a write. It is injected again if the write is overwritten unobserved."""
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        """Prepare to alter one write in a run of `plan`. `read_ops` names read-only operations."""
+        """Create a mutation that tampers with one write, to test the checkers of `plan`.
+
+        `read_ops` names the read-only operations.
+        """
         super().__init__(plan, read_ops)
         # Mutated keys that have not been read since.
         self._unobserved_keys: frozenset[Any] = frozenset()
@@ -35,9 +38,10 @@ class WriteMutation(Mutation):
         self._has_lists = False  # If values are lists, writes append and never overwrite.
 
     def mark_applied(self, op: Op, description: str) -> None:
-        """Record that the anomaly was injected into `op`, and start watching for reads of it.
+        """Record that the mutation has tampered with the write `op`.
 
-        `description` tells the user what was injected.
+        The keys that `op` overwrites are tracked from now on, to learn whether a client reads them.
+        `description` tells the user what was done to the write.
         """
         self.effect, self._unobserved_keys, self._newer_values = (
             description,
@@ -46,14 +50,19 @@ class WriteMutation(Mutation):
         )
 
     def get_overwritten_keys(self, op: Op) -> frozenset[Any]:
-        """Return the keys that `op` overwrites; none if the workload's values are lists."""
+        """Return the keys whose values `op` replaces.
+
+        The result is empty if the workload stores lists, because its writes append instead of
+        overwriting.
+        """
         return frozenset() if self._has_lists else op_semantics.get_overwritten_keys(op)
 
     def forward_and_track(self, op: Op) -> Interception:
-        """Send `op` to the system unchanged, noting whether it exposes or hides the anomaly.
+        """Send `op` to the system unchanged, and track whether the mutation is still detectable.
 
-        If the affected keys are all overwritten before any is read, no checker could detect the
-        anomaly. `effect` is then cleared, so that the anomaly is injected again.
+        The mutation has tampered with an earlier write. If that write's keys are all overwritten
+        before any is read, no checker can detect the tampering. In that case `self.effect` is
+        cleared, so that another write is mutated.
         """
         unobserved_before = self._unobserved_keys
         if self._unobserved_keys & self.get_overwritten_keys(op):
@@ -78,7 +87,11 @@ class DroppedWrite(WriteMutation):
     inapplicable_reason = "no client writes anything"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        """Prepare to drop one write in a run of `plan`. `read_ops` names read-only operations."""
+        """Create a mutation that acknowledges one write without sending it to the system.
+
+        The mutation tests whether the checkers of `plan` detect a lost write. `read_ops` names the
+        read-only operations.
+        """
         super().__init__(plan, read_ops)
         # The last ok (invocation, completion), by `f` and by `(f, key)`.
         self._last_calls: dict[Any, tuple[Op, Op]] = {}
@@ -114,7 +127,10 @@ class DroppedWrite(WriteMutation):
         )
 
     def _fake_completion(self, op: Op) -> Op:
-        """Return the completion that the system would most plausibly have given for `op`."""
+        """Invent a successful completion for the write `op`, which is not sent to the system.
+
+        The completion is modeled on the system's earlier responses, so that it looks real.
+        """
         value = op.value
         if op.f != "txn":
             previous_op, previous_completion = (
@@ -140,13 +156,20 @@ class StaleRead(Mutation):
     inapplicable_reason = "no client rereads a value that has changed"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        """Prepare one stale read in a run of `plan`. `read_ops` names read-only operations."""
+        """Create a mutation that makes one read return an outdated value.
+
+        The mutation tests whether the checkers of `plan` detect the stale read. `read_ops` names
+        the read-only operations.
+        """
         super().__init__(plan, read_ops)
         # By (process, session, query): the most recent distinct results, as (node, value).
         self._past_responses: dict[Any, list[tuple[Any, Any]]] = {}
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
-        """Forward `op`, but once after `start_time` replace a read's result with an older one."""
+        """Forward `op` to the system, and return its completion, possibly falsified.
+
+        One read after `start_time` is falsified: its result is replaced with an outdated value.
+        """
         completion = yield op
         if completion.type != OK:
             return completion
@@ -174,9 +197,11 @@ class StaleRead(Mutation):
         return completion
 
     def _find_stale_values(self, query: Any, node: Any) -> Iterator[Any]:
-        """Yield outdated results that a client has received for the read `query`.
+        """Yield earlier results of a read that the client now knows to be outdated.
 
-        A result is outdated if the client later read a different value from `node`, or wrote one.
+        `query` identifies the client, its session and the data that is read. A result is outdated
+        if the client has since read a different value from `node`, or has written a different
+        value.
         """
         responses = self._past_responses.get(query, [])
         for i, (responder, value) in enumerate(responses):
@@ -196,13 +221,21 @@ class DuplicateRequest(WriteMutation):
     inapplicable_reason = "no client sends a write that can be duplicated"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        """Prepare to repeat a write in a run of `plan`. `read_ops` names read-only operations."""
+        """Create a mutation that makes the system execute one write twice.
+
+        The mutation tests whether the checkers of `plan` detect the duplicate. `read_ops` names the
+        read-only operations.
+        """
         super().__init__(plan, read_ops)
         self._pending_duplicate: Op | None = None  # A register write to repeat later.
         self._is_due = False  # Whether another write to its key has been acknowledged.
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
-        """Send a write twice, but give the client a single completion."""
+        """Forward `op` to the system, and send one selected write of the run a second time.
+
+        The client sees only one completion. A write that overwrites a key is repeated later, after
+        another write to that key, because an immediate repeat would be invisible.
+        """
         if self._is_due and self._pending_duplicate is not None and not self.effect:
             duplicate, self._pending_duplicate, self._is_due = self._pending_duplicate, None, False
             self.effect = f"{describe_invocation(duplicate)} was executed again later"
@@ -241,7 +274,11 @@ class FracturedRead(Mutation):
     inapplicable_reason = "no read covers several keys that one transaction wrote"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        """Prepare a fractured read in a run of `plan`. `read_ops` names read-only operations."""
+        """Create a mutation that makes one read see only part of a transaction's writes.
+
+        The mutation tests whether the checkers of `plan` detect this fractured read. `read_ops`
+        names the read-only operations.
+        """
         super().__init__(plan, read_ops)
         # The writes of multi-key transactions, newest last.
         self._recent_txns: list[TxnWrites] = []
@@ -253,7 +290,11 @@ class FracturedRead(Mutation):
         return "txn" in operations or "transfer" in operations
 
     def intercept(self, op: Op, now: Nanos) -> Interception:
-        """Forward `op`, but once make a read see only part of a recent transaction's writes."""
+        """Forward `op` to the system, and return its completion, possibly falsified.
+
+        One read in the run is falsified, so that the read sees only some of a recent transaction's
+        writes.
+        """
         recent_txns = self._recent_txns
         completion = yield op
         if completion.type != OK:
@@ -277,9 +318,10 @@ class FracturedRead(Mutation):
 
 
 def _fracture_read(op: Op, result: Any, writes: TxnWrites) -> Any:
-    """Return `result` with one of a transaction's `writes` undone.
+    """Return a copy of a read's `result` in which one write of a transaction is missing.
 
-    Return None if `result` does not reflect at least two of the writes.
+    `op` is the read, and `writes` holds the transaction's writes by key. Returns None unless
+    `result` shows at least two of those writes, because one write must remain visible.
     """
     if op.f == "read" and isinstance(result, dict):
         accounts = {str(account): account for account in result}
@@ -306,9 +348,10 @@ def _fracture_read(op: Op, result: Any, writes: TxnWrites) -> Any:
 
 
 def _reflects_write(value: Any, write: tuple[str, Any, Any]) -> bool:
-    """Return whether a value that was read shows the effect of `(f, written, previous)`.
+    """Return whether `value`, the result of a read, shows the effect of `write`.
 
-    For an append, the list must contain the written element. Otherwise the value must equal it.
+    `write` is `(function, written value, previous value)`. For an append, `value` must contain the
+    written value. For any other write, `value` must equal the written value.
     """
     f, new, _ = write
     return new in (value or ()) if f == APPEND else value == new

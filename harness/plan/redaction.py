@@ -66,6 +66,7 @@ class SecretRedactor:
         )
 
     def __bool__(self) -> bool:
+        """Return whether there are any secrets to redact."""
         return bool(self._placeholders)
 
     def redact(self, value: T) -> T:
@@ -73,10 +74,11 @@ class SecretRedactor:
         return self._redact_value(value) if self else value
 
     def redact_op(self, op: Op) -> Op:
-        """Return `op` with secrets replaced.
+        """Return a copy of a history event with each secret replaced by its `${NAME}`.
 
-        Text that Weaklink generates is left alone, because checkers depend on it: roles, the keys
-        of node reports, the kind of an assertion, and most of a fault's report.
+        Text that Weaklink itself generates is not changed, because checkers depend on that text.
+        This covers role names, the keys of node reports, the kind of an assertion, and most of a
+        fault's report.
         """
         value = op.value
         if op.process == NEMESIS:
@@ -113,7 +115,11 @@ class SecretRedactor:
         return value
 
     def _redact_truncated(self, text: str) -> str:
-        """Redact secrets that were cut in two when the middle of `text` was truncated."""
+        """Redact the fragments of secrets that are next to a truncation marker in `text`.
+
+        Long text is shortened by cutting out its middle. The cut may leave only the start or the
+        end of a secret, which a search for the whole secret would miss.
+        """
         pieces = text.split(TRUNCATION_MARKER)
         for i in range(1, len(pieces)):
             before, after = pieces[i - 1 : i + 1]

@@ -17,9 +17,10 @@ from weaklink.harness.plan.yaml_source import PlanNode
 
 
 def _unquote_number(node: PlanNode) -> str | None:
-    """Convert a quoted number in an old plan to a float, in place.
+    """Convert a plan value such as the string "1.5" to a float, in place.
 
-    Return a deprecation warning, or None if the value is not a quoted number.
+    Older plans could quote numbers. Returns a deprecation warning, or None if the value is not a
+    quoted number.
     """
     if not isinstance(node.value, str) or not node.value.replace(".", "", 1).isdecimal():
         return None

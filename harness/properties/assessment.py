@@ -56,7 +56,13 @@ class Assessment(Struct, frozen=True):
     found: str | None = None
 
     def resolve(self, *, is_shape_known: bool) -> Assessment:
-        """Return the assessment that applies, given what other evaluations have shown."""
+        """Return the final assessment of a query result that may have the wrong structure.
+
+        An unexpected structure (shape) may mean that the query is wrong, rather than the system.
+        `is_shape_known` says that another evaluation of the query did return the expected
+        structure. In that case, return the alternative assessment `if_shape_known`, if there is
+        one. Otherwise return `self`.
+        """
         return self.if_shape_known if is_shape_known and self.if_shape_known else self
 
 

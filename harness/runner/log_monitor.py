@@ -162,9 +162,11 @@ def find_forbidden_lines(
 def _describe_match(
     pattern: str, matches: Sequence[LogLine], log: Sequence[LogLine]
 ) -> dict[str, object]:
-    """Describe the first log line that matched a forbidden pattern, as an event's value.
+    """Return the details of a forbidden pattern's first match in a node's log.
 
-    The result includes the surrounding lines and the total number of matches.
+    `matches` are the lines of `log` that match `pattern`. The result has the first matching line,
+    the lines around it and the number of matches. It is stored in the history as the value of an
+    event.
     """
     first = matches[0]
     index = first.number - 1

@@ -72,23 +72,22 @@ def options_from_flags(
     system: str = "toy",
     struct: type[Options] | None = None,
 ) -> dict[str, Any]:
-    """Return the options that `--set` flags give to a command that has no plan.
+    """Parse `--set section.option=value` flags into a dict of option values.
 
-    Old keys are translated as in a plan. Variables are not expanded. `set_options` are the flags'
-    "section.option=value" values, where `section` is a plan key such as "workload". If `struct` is
-    given, the options are validated against it.
-
-    >>> options_from_flags(["system.session_timeout=5s"], "system", "zookeeper")
-    {'session_timeout': '5s'}
+    This is for commands that take options but no plan file. Deprecated option names are translated
+    to the current names. Variables such as `${NAME}` are not expanded.
 
     Args:
         set_options: The arguments of the flags.
-        section: The part of a plan that they may change: "system" or "driver_options".
-        system: The name of the system, which determines the old keys that apply.
-        struct: If given, each option is validated against it.
+        section: The part of a plan that the flags may change: "system" or "driver_options".
+        system: The name of the system, which determines the deprecated names that apply.
+        struct: If given, each option is validated against this struct.
 
     Raises:
         UserError: If a flag is malformed, or sets anything outside of `section`.
+
+    >>> options_from_flags(["system.session_timeout=5s"], "system", "zookeeper")
+    {'session_timeout': '5s'}
     """
     options: dict[str, Any] = {}
     base = {"system": system, "workload": "register"}

@@ -92,9 +92,10 @@ def normalize_message(text: str) -> str:
 
 
 def normalize_summary(text: str) -> str:
-    """Normalize a message of the form "summary: details", and drop details that contain values.
+    """Reduce a message of the form "summary: details" to the part that is the same in each run.
 
-    A short label such as "job 7" is not a summary, so the text after it is kept.
+    Details that contain numbers or node names are dropped. If the text before the colon is only a
+    short label, such as "job 7", the details are kept, with their numbers masked.
 
     >>> normalize_summary("lost update: clients 6 and 0 both wrote 2")
     'lost update'

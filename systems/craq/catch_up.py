@@ -51,15 +51,20 @@ class ReplicaCatchUp:
 
     @property
     def is_caught_up(self) -> bool:
-        """Whether this spare is ready to join, or this joining node has every committed entry."""
+        """Whether this node has copied enough of the chain's log.
+
+        A spare node outside the chain must be close enough to the tail to join. A node that is
+        joining the chain must have every committed entry.
+        """
         node = self.node
         return node.is_synced if node.position.is_member else self.caught_up_epoch == node.epoch > 0
 
     def request_missing(self) -> list[Effect]:
-        """Request the log entries that this node lacks, if any.
+        """Return the messages that request the log entries that this node lacks, if any.
 
-        A node with a predecessor first asks to compare logs with it. A spare or a joining head asks
-        for the next batch of entries.
+        A node that has a predecessor in the chain asks the predecessor to compare logs. A spare
+        outside the chain, or a node that is joining as the head, asks for the next batch of
+        entries.
         """
         node = self.node
         if node.position.predecessor and not node.has_compared_logs:
@@ -72,7 +77,11 @@ class ReplicaCatchUp:
         return [self._make_catch_up_request()] if self._needs_state_transfer else []
 
     def finish_if_caught_up(self, now: Nanos) -> list[Effect]:
-        """Mark a joining node as synced once it has all entries that its predecessor reported."""
+        """Finish this node's joining of the chain, if its log is now complete.
+
+        The log is complete once it reaches the last entry that the predecessor reported when the
+        two nodes compared logs.
+        """
         node = self.node
         if node.is_synced or not node.has_compared_logs or node.store.last_seq < self.target_seq:
             return []
@@ -83,10 +92,10 @@ class ReplicaCatchUp:
     def on_log_sync_request(
         self, source: NodeId, request: LogSyncRequest, now: Nanos
     ) -> list[Effect]:
-        """Compare logs with the successor, and send it the entries that it lacks.
+        """Handle the successor's request to compare logs, and send the entries that it lacks.
 
-        A joining node may have fewer entries than its successor, so it defers the reply until it is
-        synced.
+        If this node is still joining the chain, it may have fewer entries than the successor. The
+        reply is then deferred until this node's log is complete.
         """
         node = self.node
         if source != node.position.successor:
@@ -105,9 +114,11 @@ class ReplicaCatchUp:
         return [Send(source, reply), *node.link.send_backlog(store.log)]
 
     def on_log_sync_reply(self, source: NodeId, reply: LogSyncReply, now: Nanos) -> list[Effect]:
-        """Handle the predecessor's log comparison, and discard entries that diverge from its log.
+        """Handle the predecessor's reply to this node's request to compare logs.
 
-        Only a joining node can have such entries. A member's log is a prefix of its predecessor's.
+        This node discards any log entries that differ from the predecessor's log. Only a node that
+        is joining the chain can have such entries. The log of an established member is a prefix of
+        its predecessor's log.
         """
         node = self.node
         if (
@@ -131,11 +142,14 @@ class ReplicaCatchUp:
         return [Persist(TruncateRecord(common_seq))]
 
     def _become_synced(self, now: Nanos) -> list[Effect]:
-        """Mark this joining node as synced, and resume the work that was waiting for it.
+        """Record that this node has finished copying the log after joining a chain.
 
-        The node now has every entry that its predecessor had when the epoch changed or, as head,
-        every entry of its successor. It may have served some of these before it lost its log. Weak
-        reads are therefore disabled until the whole log is known to be committed.
+        The node now has every entry that its predecessor had when the chain was reconfigured. A new
+        head has every entry of its successor instead. The node then requests a lease, and resumes
+        the work that was waiting for the log.
+
+        Weakly consistent reads stay disabled until the whole log is known to be committed, because
+        the node may have served some of these entries before it lost its log.
         """
         node = self.node
         node.is_synced = True
@@ -152,12 +166,20 @@ class ReplicaCatchUp:
 
     @property
     def _needs_state_transfer(self) -> bool:
-        """Whether this node must pull its log, because it is a spare or a joining head."""
+        """Whether this node must fetch its missing log entries by requesting them.
+
+        This applies to a node with an incomplete log and no predecessor to send it entries. Such a
+        node is either a spare outside the chain, or is joining the chain as its head.
+        """
         node = self.node
         return bool(node.epoch and not node.position.predecessor and not node.is_synced)
 
     def _make_catch_up_request(self) -> Effect:
-        """Request the next log entries: from the tail for a spare, or else from the successor."""
+        """Return the message that asks another replica for the next batch of log entries.
+
+        A spare node, which is not yet in the chain, asks the tail. A node that is joining as the
+        head asks its successor.
+        """
         node, position = self.node, self.node.position
         source = position.successor if position.is_member else position.tail
         return Send(source, CatchUpRequest(node.epoch, self.request_id, node.store.epoch_ends()))
@@ -165,10 +187,11 @@ class ReplicaCatchUp:
     def on_catch_up_request(
         self, source: NodeId, request: CatchUpRequest, now: Nanos
     ) -> list[Effect]:
-        """Send the next batch of entries to a spare or a joining head.
+        """Send the next batch of log entries to a replica that is copying this node's log.
 
-        The tail sends a spare only committed entries. The successor of a joining head sends all
-        entries; its log cannot grow until that head accepts updates.
+        If the requester is a spare outside the chain, the tail answers, and sends only committed
+        entries. If the requester is joining as the new head, its successor answers, and sends all
+        entries. The successor's log cannot grow until the new head accepts updates.
         """
         node, store, position = self.node, self.node.store, self.node.position
         is_joining_head = (
@@ -206,7 +229,11 @@ class ReplicaCatchUp:
         return tuple(entries)
 
     def on_catch_up_reply(self, source: NodeId, reply: CatchUpReply, now: Nanos) -> list[Effect]:
-        """Append the transferred entries, and request more if needed. Ignore outdated replies."""
+        """Append a batch of log entries that this node requested from another replica.
+
+        If the log is still too far behind, request the next batch. A reply to an outdated request
+        is ignored.
+        """
         node, store = self.node, self.node.store
         if not self._needs_state_transfer or reply.request_id != self.request_id:
             return []

@@ -167,8 +167,9 @@ class CraqNode(ChainReplica):
     def receive(self, source: NodeId, message: Any, now: Nanos) -> Iterable[Effect]:
         """Handle a message from a client, a manager or another replica.
 
-        A chain message from an older epoch is dropped. One from a newer epoch makes this node
-        request the current layout.
+        Replication messages carry an epoch, the version of the chain's membership. A message from
+        an older epoch is dropped. A message from a newer epoch makes this node ask the managers for
+        the current cluster layout.
         """
         kind = type(message)
         if kind is Request:
@@ -253,10 +254,12 @@ class CraqNode(ChainReplica):
         return self.append_entry(self._request_to_entry(request), now)
 
     def _on_duplicate_request(self, request: Request, last_request: ChainEntry) -> list[Effect]:
-        """Resend the reply to a repeated request if its entry is committed; else do nothing.
+        """Handle a client's retry of an update that is already in the log.
 
-        `last_request` is the log entry of the client's most recent request. Older requests are
-        ignored. The tail replies to an uncommitted request when it commits it.
+        `last_request` is the log entry of the client's most recent update. If `request` repeats
+        that update and the entry is committed, resend the reply. Otherwise do nothing: older
+        requests need no reply, and the tail replies to an uncommitted update when the update
+        commits.
         """
         if (
             request.id == last_request.id
@@ -269,7 +272,10 @@ class CraqNode(ChainReplica):
     # -- extensions of the write path --
 
     def _on_update(self, source: NodeId, update: Update, now: Nanos) -> list[Effect]:
-        """Append and forward the predecessor's log entries, which may complete this node's join."""
+        """Append log entries from the predecessor, and forward them down the chain.
+
+        If this node is still joining the chain, also check whether its log is now complete.
+        """
         effects = super()._on_update(source, update, now)
         return effects if self.is_synced else effects + self.catch_up.finish_if_caught_up(now)
 
@@ -279,7 +285,11 @@ class CraqNode(ChainReplica):
         return super().persist(entries, now)
 
     def _after_commit(self, committed: Sequence[ChainEntry], now: Nanos) -> list[Effect]:
-        """Advance the transactions, migration and version queries that waited for these entries."""
+        """Resume the work that was waiting for the log entries in `committed` to commit.
+
+        This work consists of two-phase commits across chains, the migration of keys between chains,
+        and deferred queries for a key's committed version.
+        """
         effects: list[Effect] = []
         if not self.position.predecessor:
             for entry in committed:
@@ -353,7 +363,10 @@ class CraqNode(ChainReplica):
         return effects + self.migrator.advance(now) if layout.migration else effects
 
     def _switch_chain(self, chain_id: int) -> None:
-        """Discard the log if it belongs to a chain other than `chain_id`."""
+        """Assign this node's log to the chain `chain_id`.
+
+        If the log belonged to a different chain, its entries are discarded.
+        """
         if chain_id != self.log_chain_id:
             self.log_chain_id = chain_id
             self.store.truncate(0)

@@ -83,14 +83,18 @@ class StalenessTracker:
         self._arrivals.clear()
 
     def record_served(self, key: Any, version: int) -> None:
-        """Record that a read returned a version that is still dirty on this node."""
+        """Record that this node returned `version` of `key` to a client.
+
+        The tail has committed that version, but this node's log still shows it as uncommitted.
+        Later reads on this node must not return an older version.
+        """
         self._served_versions[key] = version
 
     def would_regress(self, key: Any, versions: KeyVersions | None) -> bool:
-        """Return whether serving the key's committed version would go back behind an earlier read.
+        """Return whether a local read of `key` would be older than an earlier read on this node.
 
-        That is so if this node has already served a newer version. `versions` holds the key's
-        versions on this node, or is None if it was never written.
+        A local read returns the newest version that this node knows to be committed. `versions`
+        holds the key's versions on this node, or is None if the key was never written.
         """
         version = self._served_versions.get(key)
         if version is None:
@@ -101,10 +105,11 @@ class StalenessTracker:
         return True
 
     def record_arrival(self, last_seq: int, committed_seq: int, now: Nanos) -> None:
-        """Record that the log entries up to `last_seq` arrived at time `now`.
+        """Record that the log entries up to sequence number `last_seq` arrived at time `now`.
 
-        Pass NEVER as `now` if they may already have been committed elsewhere. The arrival times of
-        entries up to `committed_seq` are forgotten.
+        If the entries may already have been committed on other nodes, pass the constant NEVER as
+        `now`. The arrival times of entries up to `committed_seq` are no longer needed, and are
+        forgotten.
         """
         self._arrivals.append((last_seq, now))
         self._drop_committed(committed_seq)
@@ -177,12 +182,18 @@ class CraqReadPath:
     # -- staleness tracking --
 
     def reset(self, last_seq: int) -> None:
-        """Restart staleness tracking after a recovery or truncation left the log at `last_seq`."""
+        """Reset the tracking of read staleness, after the log was recovered or truncated.
+
+        `last_seq` is the sequence number of the log's last entry.
+        """
         if self.staleness:
             self.staleness.reset(last_seq)
 
     def record_arrival(self, entries: Sequence[ChainEntry], now: Nanos) -> None:
-        """Record the arrival time of entries that were just appended to the log."""
+        """Record when new log entries arrived, in order to bound the staleness of reads.
+
+        This does nothing if all reads are strongly consistent.
+        """
         if self.staleness:
             node = self.node
             may_be_committed = not node.is_synced or any(
@@ -195,10 +206,14 @@ class CraqReadPath:
     # -- a client's read --
 
     def can_read_locally(self, request: Request, now: Nanos) -> bool:
-        """Return whether weak consistency allows serving this read from the local clean version.
+        """Return whether this node may answer a read without asking the tail.
 
-        This node may be in an outdated epoch, but a client with an outdated epoch is redirected
-        first. A spare never serves reads, because its log may have been truncated.
+        The answer would be the newest version that this node knows to be committed, which may be
+        stale. This requires weak consistency to be enabled, and the version to be within the
+        staleness bound.
+
+        The result is false if the client knows an older chain configuration than this node. It is
+        also false on a spare node outside the chain, whose log may have been truncated.
         """
         node, staleness = self.node, self.staleness
         if staleness is None or not node.is_synced or request.epoch < node.epoch:
@@ -216,12 +231,16 @@ class CraqReadPath:
         return staleness.is_within_bound(versions, node.store.committed_seq, known_until, now)
 
     def reply_with_clean_version(self, request: Request) -> Send:
-        """Reply with the newest version that this node knows to be committed."""
+        """Answer a read with the key's newest version that this node knows to be committed."""
         versions = self.node.store.versions_for(request.key)
         return self._make_reply(request, versions.value, versions.version)
 
     def on_read(self, request: Request, now: Nanos) -> list[Effect]:
-        """Serve a strongly consistent read, querying the tail if the key is dirty."""
+        """Serve a strongly consistent read.
+
+        If this node has a version of the key that may be uncommitted, the node first asks the tail
+        which version is committed.
+        """
         node, position = self.node, self.node.position
         if not self.apportioned and not position.is_tail:
             return [Send(position.tail, request)]
@@ -245,9 +264,10 @@ class CraqReadPath:
     # -- version queries --
 
     def _query_tail(self, request: Request) -> list[Effect]:
-        """Hold a client's read, and ask the tail which version of the key is committed.
+        """Postpone a client's read, and ask the tail which version of the key is committed.
 
-        On the tail itself, the read waits for the next commit.
+        If this node is the tail, no message is sent. The read is instead retried after the next
+        commit.
         """
         node = self.node
         self.pending_reads[request.client] = request
@@ -258,10 +278,10 @@ class CraqReadPath:
         return [Send(node.position.tail, query)]
 
     def on_version_query(self, source: NodeId, query: VersionQuery, now: Nanos) -> list[Effect]:
-        """Reply with the key's committed version, if this node is the serving tail.
+        """Answer another replica's question about which version of a key is committed.
 
-        At the tail, a key is dirty only during an undecided multi-chain transaction. The query is
-        then deferred.
+        Only the tail answers, and only while it is allowed to serve requests. If an undecided
+        transaction across chains has written the key, the answer is postponed.
         """
         node = self.node
         if not node.position.is_tail or not node.is_serving(now):
@@ -276,7 +296,10 @@ class CraqReadPath:
         return [Send(source, VersionReply(node.epoch, query.client, query.id, version))]
 
     def answer_deferred_queries(self, now: Nanos) -> list[Effect]:
-        """Retry the version queries that were waiting for a transaction on their key to end."""
+        """Retry the postponed requests for a key's committed version, and return the replies.
+
+        The tail postpones such a request while an undecided transaction involves the key.
+        """
         deferred, self.deferred_queries = self.deferred_queries, {}
         effects: list[Effect] = []
         for (source, client), query in deferred.items():
@@ -287,10 +310,11 @@ class CraqReadPath:
         return effects
 
     def on_version_reply(self, source: NodeId, reply: VersionReply, now: Nanos) -> list[Effect]:
-        """Complete a read with the version that the tail reported, or with a newer clean version.
+        """Answer a waiting read, now that the tail has reported the key's committed version.
 
-        A newer version was committed between the tail's reply and now, and thus during the read.
-        Neither case needs a lease.
+        If this node has meanwhile learned that a newer version is committed, the read returns the
+        newer version. That is safe, because the newer version was committed during the read. This
+        node needs no lease in either case.
         """
         request = self.pending_reads.get(reply.client)
         if request is None or request.id != reply.id:
@@ -311,11 +335,14 @@ class CraqReadPath:
         ]
 
     def _dirty_value(self, versions: KeyVersions, version: int) -> Any:
-        """Return the value of `version`, which this node does not yet know to be committed."""
+        """Return a key's value at `version`, taken from the key's dirty versions.
+
+        A version is dirty if this node does not yet know that the version is committed.
+        """
         return versions.dirty[version]
 
     def take_pending_reads(self) -> list[Request]:
-        """Remove and return the reads that await the tail's reply."""
+        """Remove and return the client reads that are waiting for a reply from the tail."""
         pending, self.pending_reads = [*self.pending_reads.values()], {}
         self.deferred_queries.clear()
         return pending

@@ -89,9 +89,10 @@ class EmbeddedZkClient:
         self._callbacks: dict[Any, OpCallback] = {}
 
     def start(self, now: Nanos) -> None:
-        """Create the ZooKeeper client, with connection IDs unused before this node's restart.
+        """Create the ZooKeeper client. Call this before any other method.
 
-        This must be called before any other method.
+        Connection IDs are numbered from `now`, so that they differ from the IDs used before the
+        node restarted.
         """
         servers, session_timeout = self._servers, self._session_timeout
         home = servers[sum(self._node_id.encode()) % len(servers)]
@@ -210,11 +211,17 @@ class RegisteredCraqNode(CraqNode):
         return [SetTimer(REGISTER_TIMER, REGISTER_RETRY_DELAY)]
 
     def _on_replace_result(self, op: Op, now: Nanos) -> list[Effect]:
-        """Retry the registration later, unless replacing this replica's old znode succeeded."""
+        """Handle the result of replacing the znode that this replica left before a restart.
+
+        If the replacement failed, set a timer to register in ZooKeeper again.
+        """
         return [] if op.type == OK else self._schedule_retry(op, now)
 
     def _schedule_retry(self, op: Op, now: Nanos) -> list[Effect]:
-        """Set a timer to retry this replica's registration in ZooKeeper. `op` is ignored."""
+        """Set a timer to retry this replica's registration in ZooKeeper.
+
+        The unused argument `op` lets this method serve as the callback of a ZooKeeper request.
+        """
         return [SetTimer(REGISTER_TIMER, REGISTER_RETRY_DELAY)]
 
     def _on_zookeeper_event(self, event: Op, now: Nanos) -> list[Effect]:
@@ -310,11 +317,14 @@ class ElectedManager(ChainManager):
         return [SetTimer(CAMPAIGN_TIMER, CAMPAIGN_RETRY_DELAY)]
 
     def _on_leader_exists(self, op: Op, now: Nanos) -> list[Effect]:
-        """Handle the result of an `exists` query that sets a watch on the leader znode.
+        """Handle ZooKeeper's answer to whether the leader znode exists.
 
-        If another manager owns the znode, wait for the watch. If the znode is gone, retry the
-        election. This manager may own it, if an earlier request timed out and it could not close
-        its session; it then resumes leadership.
+        The query also set a watch on the znode. There are three cases:
+
+        - The znode is missing, or the query failed: retry the election later.
+        - Another manager owns the znode: wait for the watch to fire.
+        - This manager owns the znode: resume leadership. This happens if an earlier request timed
+        out and this manager could not close its session.
         """
         if op.type != OK or op.value is None:
             return [SetTimer(CAMPAIGN_TIMER, CAMPAIGN_RETRY_DELAY)]
@@ -416,7 +426,10 @@ class ElectedManager(ChainManager):
         self.lease_expiry = sent_at + round(self._session_timeout / (1 + self.timeouts.drift))
 
     def lease_duration_for(self, node: NodeId, now: Nanos) -> Nanos:
-        """Return the node's lease duration, capped at the rest of this manager's own lease."""
+        """Return the duration of the lease to grant to `node`.
+
+        The lease never outlasts this manager's own lease on leadership.
+        """
         return max(0, min(super().lease_duration_for(node, now), self.lease_expiry - now))
 
     # -- replica registration --
@@ -452,9 +465,10 @@ class ElectedManager(ChainManager):
     # -- layouts --
 
     def _reconfigure(self, now: Nanos) -> list[Effect]:
-        """Evict failed nodes or admit a spare, unless a layout write to ZooKeeper is pending.
+        """Remove failed nodes from their chain, or add a spare node to a chain.
 
-        Waiting ensures that the nodes that the pending layout evicts get no new lease.
+        Nothing is done while a previous change is still being written to ZooKeeper. Waiting ensures
+        that the nodes which that change removes get no new lease.
         """
         return [] if self._is_writing else super()._reconfigure(now)
 

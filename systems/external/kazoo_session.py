@@ -136,6 +136,7 @@ class _FutureResult:
     """A kazoo result object that passes the reply to an asyncio future."""
 
     def __init__(self, session: KazooSession, future: asyncio.Future[KazooReply]) -> None:
+        """Create a receiver for a kazoo request's result, which passes the result to `future`."""
         self._session, self._future = session, future
 
     def set(self, value: Any = None) -> None:

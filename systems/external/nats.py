@@ -87,7 +87,11 @@ class NatsSystem(BuiltInDatabase[NatsOptions]):
     def adapter_settings(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str
     ) -> Iterator[ServerSetting]:
-        """Yield the settings of a server. Dots separate the names of nested blocks."""
+        """Yield the configuration settings that Weaklink gives the NATS server `node`.
+
+        A dotted name such as "cluster.listen" stands for a setting in a nested block of the
+        configuration file.
+        """
         yield ServerSetting("server_name", node.name, SettingReason.ADDRESS)
         yield ServerSetting("listen", node.endpoint("client"), SettingReason.ADDRESS)
         if len(addresses) > 1:
@@ -119,10 +123,11 @@ class NatsSystem(BuiltInDatabase[NatsOptions]):
         )
 
     async def ready(self, node: NodeAddress) -> bool:
-        """Return whether all replicas of the JetStream stream are up to date.
+        """Return whether the NATS server `node` is ready for the test to start.
 
-        The stream is created if it does not exist. A server whose stream no workload needs is
-        ready once it responds.
+        The server is ready once all replicas of the workload's JetStream stream are up to date. The
+        stream is created if it does not exist. If the workload does not use the stream, the server
+        is ready as soon as it responds.
         """
         from nats.js.errors import NotFoundError
 

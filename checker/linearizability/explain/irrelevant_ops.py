@@ -74,9 +74,11 @@ def _drop_impossible(
     start_states: Sequence[Any],
     optional_ids: Collection[int],
 ) -> Sequence[Operation]:
-    """Drop the operations in `optional_ids` that are illegal in every reachable state.
+    """Return `ops` without the optional operations that can never be legal.
 
-    A state is reachable if some sequence of `ops` leads to it from one of `start_states`.
+    An operation is optional if its ID is in `optional_ids`. Such an operation is dropped if `model`
+    rejects it in every reachable state. A state is reachable if some sequence of `ops` leads to
+    that state from one of `start_states`.
     """
     reached = {strict_key(state): state for state in start_states}
     waiting = [op for op in ops if _op_kind(model, op) != OBSERVER]
@@ -97,6 +99,7 @@ def _drop_impossible(
 
 
 def _is_legal_in(model: Model, op: Operation, state: Any) -> bool:
+    """Return whether `model` allows `op`, with its recorded result, in `state`."""
     return model.step(state, op.f, op.value, op.result) is not None
 
 

@@ -62,15 +62,23 @@ def find_partial_linearizations(
     example: Counterexample | None,
     budget: CheckBudget,
 ) -> tuple[PartialLinearization, ...]:
-    """Return the longest legal orderings of `ops` that get stuck, to show why none is complete.
+    """Return the longest legal orderings of `ops`, to show why no ordering is complete.
 
-    Only events up to number `end_rank` count. Returns an empty tuple if the search takes too long.
+    Each ordering ends where the model rejects the operation that must come next. The result is
+    empty if the search takes too long.
 
-    Orderings of the counterexample `example` are preferred, because they are easier to follow than
-    those of all operations. It must contain every update that affects why an ordering gets stuck,
-    or the reasons would be false. A counterexample with only one update is not used, because it
-    does not show what the value was instead. For a short history, the longest ordering of all
-    operations is appended, so that every operation is accounted for.
+    The search prefers the operations of `example`, because fewer operations are easier to follow.
+    An example with only one update is not used, because it does not show what the value was
+    instead. For a short history, the longest ordering of all operations is added to the result.
+
+    Args:
+        history: The history that contains the operations.
+        model: The specification of the object.
+        ops: The operations, sorted by call.
+        end_rank: The number of the last call or return event to consider.
+        example: A small non-linearizable subset of `ops`, or None. The subset must contain every
+            update that affects why an ordering ends, or the reported reasons would be false.
+        budget: The time and memory limits.
     """
     count = bisect_right(ops, end_rank, key=lambda op: op.call)
     linearizations: tuple[PartialLinearization, ...] = ()
@@ -142,7 +150,10 @@ class _PartialLinearizationSearch:
         self._visits = 0.0
 
     def find_longest(self, history: History) -> tuple[PartialLinearization, ...]:
-        """Return the longest partial linearizations, one for each stuck operation and state.
+        """Return the legal orderings of operations that get furthest before they are stuck.
+
+        An ordering is stuck if the model rejects the operation that must come next. Of the
+        orderings that are stuck at the same operation in the same state, only one is returned.
 
         Returns an empty tuple if a complete linearization exists or the search takes too long.
         """
@@ -164,10 +175,12 @@ class _PartialLinearizationSearch:
     # Finding dead ends.
 
     def _find_dead_ends(self, start: Any) -> list[StuckOrder]:
-        """Find the partial linearizations from state `start` that cannot be continued.
+        """Search from the model state `start` for linearizations that cannot be completed.
 
-        Returns `(operation that must come next, partial linearization)` pairs, latest first. The
-        list is empty if a complete linearization exists or a limit is reached.
+        Each result is a pair: the operation that must come next but is illegal, and the partial
+        linearization before that operation. The linearizations that got furthest come first.
+
+        The list is empty if a complete linearization exists, or if the search reaches a limit.
         """
         self._visits = 0
         frontier = [LinearizationPath(start)]
@@ -254,7 +267,10 @@ class _PartialLinearizationSearch:
     def _apply_observers(
         self, order: LinearizationPath, open_ops: Sequence[Operation]
     ) -> LinearizationPath:
-        """Extend the partial linearization `order` with each legal read in `open_ops`."""
+        """Return the partial linearization `order`, extended by the reads that are now legal.
+
+        The reads are taken from `open_ops`, the operations that are in progress.
+        """
         for op in self._remaining_ops(order, open_ops):
             if self._is_observer(op) and self._step(order.state, op) is not None:
                 order = LinearizationPath(
@@ -275,7 +291,12 @@ class _PartialLinearizationSearch:
     def _describe_dead_end(
         self, history: History, goal: Operation, order: LinearizationPath
     ) -> PartialLinearization:
-        """Describe the steps of `order`, and why it cannot be extended to include `goal`."""
+        """Build the explanation of a partial linearization that cannot be completed.
+
+        `order` is the partial linearization. `goal` is the operation that must come next, but that
+        the model rejects. The result lists the last steps of `order`, and the reason why each
+        possible next operation fails.
+        """
         all_prefixes = order.prefixes()
         orders = all_prefixes[-1 - MAX_SHOWN_STEPS :]
         state_texts = [self._model.format_state(order.state) for order in orders]
@@ -326,10 +347,14 @@ class _PartialLinearizationSearch:
     def _earlier_illegal_positions(
         self, goal: Operation, orders: Sequence[LinearizationPath]
     ) -> Iterator[int]:
-        """Yield the earlier positions in a linearization where `goal` would also be illegal.
+        """Yield each earlier position in a linearization at which `goal` is illegal too.
 
-        `orders` lists the linearization's prefixes. Only positions that real-time order allows are
-        considered, and consecutive positions with the same state are reported once.
+        `goal` is an operation that cannot be appended to the linearization. The positions show that
+        moving `goal` earlier does not help. A position is an index into `orders`, the
+        linearization's prefixes.
+
+        Only positions that real-time order allows are considered. Consecutive positions with the
+        same state are reported once.
         """
         first = max((i for i, order in enumerate(orders) if order.op.ret < goal.call), default=0)
         for position in range(first, len(orders) - 1):

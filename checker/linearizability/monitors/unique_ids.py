@@ -27,9 +27,11 @@ def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
 
 
 def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch:
-    """Return the event number at which an ID is first returned twice, or None.
+    """Find the first event in the history at which a duplicate ID is returned.
 
-    This is a generator only to match the other monitors; it never yields.
+    The result is the number of that event, or None if all IDs are unique. This function is a
+    generator that never yields, so that it has the same interface as the checks for other data
+    types.
     """
     duplicate = explain_violation(model, ops, WHOLE_HISTORY)
     return None if duplicate is None else duplicate.ops[1].ret
@@ -37,7 +39,11 @@ def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch
 
 
 def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contradiction | None:
-    """Return the first duplicate ID in the prefix up to rank `end`, or None."""
+    """Return the first two operations that returned the same ID, or None if IDs are unique.
+
+    The history's calls and returns are numbered in time order. Only operations that returned by
+    event number `end` are considered.
+    """
     issued: dict[Hashable, Operation] = {}
     for op in sorted((op for op in ops if op.ret <= end), key=lambda op: op.ret):
         first = issued.setdefault(strict_key(op.result), op)

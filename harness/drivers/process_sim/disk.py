@@ -20,6 +20,10 @@ class DurabilityTracker:
     """The durable state of a directory tree. Initially nothing is durable."""
 
     def __init__(self, root: Path) -> None:
+        """Prepare to track which file data under `root` would survive a power loss.
+
+        This also raises the process's limit on open files, because each synced file is kept open.
+        """
         # Each synced file is kept open, and PostgreSQL has thousands.
         hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))

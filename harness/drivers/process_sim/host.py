@@ -71,6 +71,7 @@ class VirtualHost:
     """
 
     def __init__(self, name: str, address: str) -> None:
+        """Create a running simulated machine with the given host name and IP address."""
         self.name, self.address = name, address
         self.is_up, self.is_paused = True, False
         self.start_time: Nanos = DEFAULT_START_TIME
@@ -100,6 +101,10 @@ class BoundPort:
     """
 
     def __init__(self, holder: int, reuse_addr: bool, reuse_port: bool) -> None:
+        """Record that the process with the simulated PID `holder` has bound a port.
+
+        The two flags are the socket's SO_REUSEADDR and SO_REUSEPORT options.
+        """
         self.holders, self.reuse_addr, self.reuse_port = [holder], reuse_addr, reuse_port
         self.backlog: int | None = None
         self.accept_queue: deque[Any] = deque()
@@ -147,6 +152,10 @@ class GuestProcess:
     view: FileSystemView
 
     def __init__(self, sim_pid: int, host: VirtualHost, parent_pid: int, name: str) -> None:
+        """Create the simulator's record of a process on `host`, without launching the process.
+
+        `sim_pid` and `parent_pid` are simulated PIDs, not those of the operating system.
+        """
         self.sim_pid, self.host, self.parent_pid, self.name = sim_pid, host, parent_pid, name
         self.popen: subprocess.Popen[bytes] | ForkedProcess | None = None
         self.timer_generation = 0
@@ -170,7 +179,7 @@ class GuestProcess:
 
     @property
     def is_connected(self) -> bool:
-        """Whether an interpreter is currently connected to the simulator."""
+        """Whether this process's Python interpreter has an open connection to the simulator."""
         return self._connection is not None
 
     def launch(
@@ -234,7 +243,11 @@ class GuestProcess:
 
     @property
     def is_launcher_the_guest(self) -> bool:
-        """Whether the launched process is itself the latest interpreter, instead of a script."""
+        """Whether the launched process is itself the Python interpreter that last connected.
+
+        This is false if the launched process is a wrapper, such as a shell script, that starts
+        Python as a child.
+        """
         return self._guest_pid == self.launcher_pid
 
     def log_tail(self) -> str:
@@ -269,15 +282,17 @@ class GuestProcess:
             self._connection.sendall(len(frame).to_bytes(4, "little") + frame)
 
     def receive(self) -> tuple[str, Nanos | None, list[GuestMessage]]:
-        """Wait until the process blocks, and return `(kind, until, messages)`.
+        """Wait until the process returns control to the simulator, and return its report.
 
-        `kind` is "wait" (idle until the time `until`), "ask" (needs a response), "exec" or "end".
-        `messages` are its requests to the simulator.
+        Returns:
+            `(kind, until, messages)`. `kind` says why the process stopped: "wait" (idle until the
+                time `until`), "ask" (needs a response), "exec" or "end". `messages` are the
+                process's requests to the simulator.
 
         Raises:
             EOFError: If the process has exited.
-            InfrastructureError: If it runs for more than `TURN_TIMEOUT_S` without blocking, or
-                waits for a lock that cannot be released during its turn.
+            InfrastructureError: If the process runs for more than `TURN_TIMEOUT_S` without
+                blocking, or waits for a lock that no running process can release.
         """
         buffer = self._recv_buffer
         while len(buffer) < 4 or len(buffer) < (size := 4 + int.from_bytes(buffer[:4], "little")):
@@ -295,7 +310,11 @@ class GuestProcess:
         return frame
 
     def _read_chunk(self) -> bytes:
-        """Wait for data from the process while its turn can still end. Return b"" at EOF."""
+        """Read the next bytes that the process sends to the simulator, or b"" at EOF.
+
+        If the process deadlocks or sends nothing for TURN_TIMEOUT_S seconds, kill the process and
+        raise InfrastructureError.
+        """
         assert self._connection is not None
         waited_s, blocked_checks = 0.0, 0
         while True:
@@ -315,7 +334,12 @@ class GuestProcess:
                 self._abort_turn(blocked)
 
     def _abort_turn(self, blocked: process_state.BlockedThread | None) -> NoReturn:
-        """Kill a process whose turn does not end, and raise an error that says where it was."""
+        """Kill a process that has stalled the simulation, and raise InfrastructureError.
+
+        Simulated processes run one at a time, so a process that never returns control stops all
+        others. The error says where in its code the process was. `blocked` is the thread that is
+        stuck in a real wait, or None if the process kept running.
+        """
         with suppress(ProcessLookupError):  # The receiving thread dumps its stack and exits.
             os.kill(blocked.thread_id if blocked else self._guest_pid, signal.SIGSYS)
         _wait_for_exit(self._guest_pidfd, EXIT_TIMEOUT_S)
@@ -331,14 +355,21 @@ class GuestProcess:
         )
 
     def detach(self) -> None:
-        """Close the connection to an interpreter that has exited or is calling exec."""
+        """Close the simulator's connection to this process's Python interpreter.
+
+        Call this after the interpreter has exited, or when it calls exec.
+        """
         os.close(self._guest_pidfd)
         if self._connection is not None:  # A native server has none.
             self._connection.close()
         self._guest_pidfd, self._connection = -1, None
 
     def stop_interpreter(self, *, is_exiting: bool = False) -> None:
-        """Kill the connected interpreter. If it `is_exiting`, first give it time to finish."""
+        """Kill this process's Python interpreter, and close the connection to it.
+
+        Set `is_exiting` if the interpreter is already shutting down. The interpreter then gets
+        EXIT_TIMEOUT_S seconds to exit by itself.
+        """
         if self._guest_pidfd >= 0:
             if not is_exiting or not _wait_for_exit(self._guest_pidfd, EXIT_TIMEOUT_S):
                 with suppress(ProcessLookupError):

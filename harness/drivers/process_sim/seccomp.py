@@ -48,7 +48,10 @@ def popen(*args: Any, **kwargs: Any) -> subprocess.Popen[bytes]:
 
 @functools.cache
 def has_fixed_addresses() -> bool:
-    """Return whether the processes that `popen` starts have no ASLR. Containers often keep it."""
+    """Return whether simulated processes run without address space randomization (ASLR).
+
+    Containers often forbid turning ASLR off.
+    """
     with ThreadPoolExecutor(1) as executor:  # The personality belongs to a thread.
         if executor.submit(_disable_aslr).result():
             return True

@@ -222,14 +222,20 @@ class StateMachineSimulator:
         self._discard_idle_timer(target, timer)
 
     def _discard_idle_timer(self, target: SimEndpoint, timer: SimTimer) -> None:
-        """Remove a timer that is not set and has no queued event."""
+        """Remove `timer` from its node or client, if the timer is no longer in use.
+
+        A timer is in use while it has a deadline, or while an event for it is in the simulator's
+        queue.
+        """
         if timer.deadline < 0 and timer.queued_at < 0 and target.timers.get(timer.name) is timer:
             del target.timers[timer.name]
 
     def unblock(self, node: SimNode) -> None:
-        """Let a node that was waiting continue: apply its deferred effects, then its queued input.
+        """Resume a node that was blocked by a pause, a disk sync or message processing.
 
-        Nothing happens if the node is still paused, syncing or processing a message, or is down.
+        The node first applies its deferred effects, and then handles its queued messages and
+        timers. Nothing happens if the node is down, or is still blocked for another of these
+        reasons.
         """
         service = node.service
         if (
@@ -254,7 +260,11 @@ class StateMachineSimulator:
             node.blocked = node.idle = True
 
     def _receive(self, node: SimNode, source: NodeId, message: Message) -> None:
-        """Pass a queued message to a node's state machine, and apply or defer the effects."""
+        """Pass a message from a node's inbox to the node's state machine.
+
+        The resulting effects, such as sending replies, are applied at once. If the node simulates
+        processing time, the effects are deferred until that time has passed.
+        """
         assert node.state_machine is not None
         now = self.now
         self.trace.append(now << 16 | node.index)
@@ -296,9 +306,11 @@ class StateMachineSimulator:
         self.schedule(ends_at, self._on_service_end, node, service.generation)
 
     def _on_service_end(self, node: SimNode, generation: int) -> None:
-        """Release a node that has finished processing a message, unless this event is stale.
+        """Unblock a node whose simulated processing time for a message has ended.
 
-        It is stale if the node was killed, or if a pause has changed `generation`.
+        The event is ignored if the node was killed or paused after the event was scheduled.
+        `generation` detects a pause: it is the value, at scheduling time, of a counter that each
+        pause changes.
         """
         service = node.service
         if service is None or service.generation != generation or service.ends_at < 0:
@@ -386,7 +398,11 @@ class StateMachineSimulator:
                     return
 
     def _send(self, endpoint: SimEndpoint, to: NodeId, message: Message) -> None:
-        """Send a message over a link that is new or has active faults."""
+        """Schedule the delivery of a message, applying any active network faults.
+
+        The link to `to` is created on first use. This is the slow path: `apply_effects` itself
+        sends messages over existing healthy links.
+        """
         link = endpoint.links.get(to)
         if link is None:
             target = self.endpoints.get(to)
@@ -452,7 +468,11 @@ class StateMachineSimulator:
         return True
 
     def _on_synced(self, node: SimNode, incarnation: int) -> None:
-        """Make a node's writes durable and unblock it, unless it stopped during the sync."""
+        """Finish a node's simulated disk sync: make its writes durable, and unblock the node.
+
+        `incarnation` identifies the start of the node that began the sync. Nothing happens if the
+        node has crashed or restarted since then.
+        """
         if node.incarnation != incarnation or node.state_machine is None:
             return
         node.disk.sync()
@@ -460,10 +480,11 @@ class StateMachineSimulator:
         self.unblock(node)
 
     def drop_last_sends(self, node: SimNode, rng: Random) -> int:
-        """Simulate a crash between two effects, and return the number of messages dropped.
+        """Drop some of a node's newest messages, as if the node had crashed while sending.
 
-        Of the messages that the node sent for its last input and that are still in flight, a random
-        suffix is dropped.
+        The candidates are the in-flight messages that the node sent in response to its last input.
+        All candidates after a randomly chosen point are dropped. Returns the number of dropped
+        messages.
         """
         in_flight = [
             e for e in self.queue if e[1] > node.last_input_seq and e[2] is self.bound_deliver

@@ -70,15 +70,17 @@ def replay_with_trace(
 ) -> CausalTrace | None:
     """Replay a failed run, and return the steps that led to the failure.
 
+    A step is one input that a node or client handled, such as a message or a timer.
+
     Args:
-        config: The configuration of the first run.
-        interpreter: A fresh interpreter for the same plan and seed.
-        first_run: The result of the first run.
-        calls: The operations of the anomaly. Used if the first run violated no invariant.
-        observations: The observations that are relevant to those operations.
+        config: The configuration of the failed run.
+        interpreter: A new object that issues the operations and faults, for the same plan and seed.
+        first_run: The result of the failed run.
+        calls: The operations of the anomaly. Used if the failed run violated no invariant.
+        observations: Related events that complete no operation, such as watch notifications.
 
     Returns:
-        The trace, or None if the first run's invariant violation did not recur.
+        The trace, or None if the failed run's invariant violation did not recur.
     """
     end = first_run.metrics["simulated_end"]
     lookback = (end + 1) * TRACED_EVENTS // max(first_run.metrics["events"], 1)
@@ -159,15 +161,21 @@ class _TracingSystem(DelegatingSystem):
         )
 
     def invariants(self) -> InvariantChecker:
-        """Return this object, which checks the system's invariants and locates a violation."""
+        """Return `self` as the invariant checker of the traced system.
+
+        The `check` method runs the wrapped system's invariants, and also records which step
+        violated them.
+        """
         return self
 
     def check(self, state_machines: Mapping[NodeId, NodeStateMachine]) -> None:
-        """Check the system's invariants, and record in `suspect` which traced step is to blame.
+        """Check the system's invariants, and set `suspect` to the step that may have broken them.
 
-        Nodes that wait for their disks are omitted from `state_machines`, so several unchecked
-        steps can be new together. Their nodes are added one at a time, starting with the latest
-        step, because that one did not wait.
+        A step is one input that a node handled. Several nodes may have taken a step since the last
+        check, because a node is left out of `state_machines` while it waits for its disk.
+
+        To find the step to blame, the check is repeated with one more of those nodes each time. The
+        node with the latest step comes first, because that node did not wait.
         """
         unchecked = sorted(state_machines.keys() & self._unchecked, key=self._unchecked.__getitem__)
         while True:
@@ -185,10 +193,16 @@ class _TracingSystem(DelegatingSystem):
     def run_step(
         self, wrapper: _TracedMachine, step: RecordedStep, now: Nanos, call: Callable[[], Any]
     ) -> Any:
-        """Run `call`, which handles one input of a state machine, and return its effects.
+        """Let a state machine handle one input, trace that step, and return its effects.
 
-        If it starts a node or falls within a traced time window, also fill in and record `step`.
-        `wrapper` holds the state machine, and `now` is the time on its own clock.
+        The step is recorded only if it starts a node, or falls within one of the traced time
+        windows.
+
+        Args:
+            wrapper: Holds the state machine of the node or client.
+            step: The record of this step, which this method fills in.
+            now: The time on the state machine's own clock.
+            call: Passes the input to the state machine.
         """
         node_id, step.time = wrapper.node_id, self.run.time()
         if step.time > self._end:
@@ -229,10 +243,11 @@ class _TracingSystem(DelegatingSystem):
         return effects
 
     def _find_sending_step(self, step: RecordedStep) -> int | None:
-        """Return the index of the step that sent this step's message, or None if unknown.
+        """Return the index of the traced step that sent the message that `step` receives.
 
-        Bundled systems receive the same object that was sent. Other systems receive a copy, which
-        is matched with the oldest equal message that is still in flight.
+        Returns None if the sender is unknown. The message is matched by object identity if
+        possible. Some systems receive a copy of the message, which is matched with the oldest equal
+        message that is still in flight.
         """
         link = self._in_flight.get((step.source, step.node), ())
         sent = [(i, index, cast(Send, self.steps[i].effects[index]).message) for i, index in link]
@@ -315,7 +330,11 @@ class _TracedMachine:
 
 
 def _system_function_name(frame: FrameType) -> str:
-    """Return the name of a frame's function, or "" for library code and trivial functions."""
+    """Return the qualified name of the function that `frame` runs, for display in a trace.
+
+    Returns "" for a function that traces omit: library and harness code, lambdas, nested functions,
+    dunder methods and properties.
+    """
     code, module = frame.f_code, str(frame.f_globals.get("__name__"))
     is_library = module.startswith("weaklink.harness.") or "site-packages" in code.co_filename
     is_library = is_library and not module.startswith(("weaklink.systems.", "weaklink.workloads."))
@@ -373,7 +392,10 @@ def _list_attributes(obj: Any) -> Iterable[tuple[Any, Any]]:
 def _diff_fields(
     before: FieldSnapshot, after: FieldSnapshot, now: Nanos
 ) -> dict[str, tuple[Any, Any]]:
-    """Return `(old, new)` for each changed field, except those that were just set to `now`."""
+    """Return `{field name: (old, new)}` for the fields that differ between two snapshots.
+
+    A field whose new value equals `now` is omitted, because such a field is only a timestamp.
+    """
     changes = {}
     for name in {**before, **after}:
         old, new = before.get(name), after.get(name)

@@ -327,10 +327,11 @@ class _TableReader:
         return records
 
     def _select_operation_spans(self, spans: Sequence[TableRecord]) -> list[TableRecord]:
-        """Return the spans that represent operations.
+        """Return the OpenTelemetry spans that represent operations on the system under test.
 
-        An operation name qualifies if some span with that name has a key or value, or if the user
-        mapped it. The `GET` span of an HTTP library is not treated as a `get` operation.
+        Spans are selected by operation name. A name is selected if any span with that name has a
+        key or a value, or if the user listed the name in `--columns`. The `GET` span of an HTTP
+        library is not treated as a `get` operation.
 
         Raises:
             HistoryError: If a span has a value but no operation name.
@@ -368,7 +369,11 @@ class _TableReader:
         )
 
     def _require_value_columns(self, rows: Sequence[EventRow]) -> None:
-        """Raise HistoryError if operations lack values that an unused column probably holds."""
+        """Raise HistoryError if the table's column of values was probably not recognized.
+
+        This applies only if the table has columns that were not used. The signs are that operations
+        need a value but no value column was found, or that every successful read returned nothing.
+        """
         has_value_column = "value" in self.field_columns or "value" in self.mapping.settings
         if (
             self.unused_columns
@@ -392,7 +397,11 @@ class _TableReader:
     def _read_operation_rows(
         self, ordered: Iterable[tuple[TableRecord, int, list[Any]]]
     ) -> list[EventRow]:
-        """Create an invocation and a completion from each `(row, process, [start, end])`."""
+        """Convert a table that has one row per operation to history events.
+
+        Each row becomes an invocation and a completion. `ordered` yields `(row, process number,
+        [start time, end time])` in time order.
+        """
         rows: list[EventRow] = []
         last_completion: dict[int, EventRow] = {}  # By process.
         for record, process, (start, end) in ordered:
@@ -420,7 +429,11 @@ class _TableReader:
     def _read_event_rows(
         self, ordered: Iterable[tuple[TableRecord, int, list[Any]]]
     ) -> list[EventRow]:
-        """Create one event from each `(row, process, [time])`."""
+        """Convert a table that has one row per invocation or completion to history events.
+
+        `ordered` yields `(row, process number, [time])` in time order. Raises HistoryError if a
+        completion has no invocation.
+        """
         rows: list[EventRow] = []
         pending: dict[int, dict[str, Any]] = {}
         for record, process, (time,) in ordered:
@@ -473,7 +486,10 @@ class _TableReader:
         return fields
 
     def _has_keys(self) -> bool:
-        """Return whether any row has a key. If none does, stop using the key column."""
+        """Return whether the table's key column has a value in any row.
+
+        If the column is empty in every row, it is removed from `field_columns`.
+        """
         if not any(self._has_cell(record, "key") for record in self.table.records):
             del self.field_columns["key"]
         return "key" in self.field_columns
@@ -565,7 +581,10 @@ class _TableReader:
         return type_
 
     def _read_value(self, record: TableRecord, field: str) -> Any:
-        """Parse a row's cell for an op field such as "value", or keep it as text if requested."""
+        """Return the parsed value of a row's cell in the column for `field`, such as "value".
+
+        The cell is kept as text if the user's `--columns` option has the `values` setting.
+        """
         cell = self._cell(record, field)
         if "values" in self.mapping.settings:
             text = record.unstripped.get(self.field_columns.get(field, ""), cell)

@@ -493,11 +493,15 @@ def _build_linearization(
 def _compute_scale_knots(
     anomaly: Anomaly, involved: Mapping[int, Call], span: tuple[Nanos, Nanos]
 ) -> tuple[tuple[tuple[Nanos, ...], tuple[float, ...]], bool]:
-    """Compute a time scale that keeps the counterexample visible despite long gaps.
+    """Compute a piecewise linear time axis that shrinks the long gaps in an anomaly's plot.
+
+    `involved` holds the anomaly's operations by history index. `span` is the time range of the
+    plot.
 
     Returns:
-        `((times, positions), is_needed)`. Positions range from 0 to 1. `is_needed` is true if a
-            linear scale would make the shortest interval too narrow to see.
+        `((times, positions), is_needed)`. Each time is drawn at the corresponding position, from 0
+            to 1. `is_needed` is true if a linear axis would make the shortest interval too narrow
+            to see.
     """
     key_calls = [
         call for i, call in involved.items() if i in _collect_counterexample_ops(anomaly)

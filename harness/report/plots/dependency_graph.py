@@ -203,7 +203,11 @@ def _lay_out_clockwise(
     calls: Mapping[int, Call],
     area: tuple[float, float, float, float],
 ) -> dict[int, BoundingBox]:
-    """Position a box for each operation of a dependency graph, clockwise in two columns."""
+    """Place the boxes of a dependency graph's operations clockwise, in two columns.
+
+    `nodes` are the history indices of the operations, and the first `cycle_length` of them form a
+    cycle. `area` is `(left, top, right, bottom)`. Returns each operation's box by history index.
+    """
     left, top, right, bottom = area
     widths = {n: min(_measure_node(calls[n]), (right - left) * 0.42) for n in nodes}
     count = ceil(len(nodes) / 2) if len(nodes) > 1 else 0
@@ -284,7 +288,11 @@ DEFAULT_NODE_STYLE = GraphNodeStyle("white", TEXT_COLOR, 1.2)
 def _draw_node(
     axes: Axes, call: Call, box: BoundingBox, node_style: GraphNodeStyle, position: str
 ) -> None:
-    """Draw an operation's labeled box. `position` is its place in the system's own order, or ""."""
+    """Draw one operation of a dependency graph as a labeled box.
+
+    `position` is extra text for the second line of the label, or "". It gives the sequence number
+    that the system assigned to the operation, such as a zxid.
+    """
     from matplotlib.patches import FancyBboxPatch
 
     axes.add_patch(

@@ -40,6 +40,10 @@ class JsonlClientFactory:
     """Creates clients that each run `command` in a separate process."""
 
     def __init__(self, command: CommandArgv, operations: list[str]) -> None:
+        """Create a factory of clients that each run the program `command`.
+
+        `operations` names the operations that the program supports.
+        """
         self.supports = frozenset(operations)
         self.read_operations = self.supports & READ_OPERATIONS
         self.command = command
@@ -162,6 +166,7 @@ class _ClientProcess:
     """A process, and the pipe to its standard input."""
 
     def __init__(self, process: asyncio.subprocess.Process, stdin: asyncio.WriteTransport) -> None:
+        """Wrap a running client program, and the pipe to its standard input."""
         self._process, self._stdin = process, stdin
 
     def write_request(self, request: dict[str, Any]) -> None:

@@ -98,6 +98,10 @@ class TextClientFactory:
     """Creates clients for a line-based protocol from request templates."""
 
     def __init__(self, requests: Mapping[str, TextRequest | list[TextRequest]]) -> None:
+        """Create a factory of clients that speak a line-based text protocol.
+
+        `requests` maps each operation name to the template of its request, or to several templates.
+        """
         self.supports = frozenset(requests)
         self.read_operations = self.supports & READ_OPERATIONS
         self.requests = {
@@ -233,7 +237,11 @@ def _regex_fragments(
 
 
 def _result_value(op: Op, captured: Mapping[str, str]) -> Any:
-    """Derive an operation's result from the placeholders that its responses captured."""
+    """Return an operation's result, given the text extracted from the server's responses.
+
+    `captured` maps each placeholder of the response templates, such as "value", to the text that it
+    matched. For an operation that returns no data, such as a write, the result is `op.value`.
+    """
     if op.f not in READ_OPERATIONS | TAKE_OPERATIONS:
         return op.value
     value: Any = captured.get("token", captured.get("value"))

@@ -96,7 +96,10 @@ def explain_violation(
 
 
 def _find_culprit(violation: CollectionViolation) -> Operation | None:
-    """Return the dequeue or pop to blame for a violation, or None if any of several pops may be."""
+    """Return the dequeue or pop to blame for a queue or stack violation.
+
+    Returns None if several pops conflict, and no single pop can be blamed.
+    """
     is_ambiguous = violation.pairs[0].put.f == "push" and len(violation.pairs) != 2
     return None if is_ambiguous and violation.kind != NOT_EMPTY else violation.offending_op
 
@@ -141,17 +144,21 @@ def _describe_disorder(history: History, violation: CollectionViolation) -> str:
 
 
 def _describe_contents(values: Sequence[str]) -> str:
-    """State that at least one of `values` was in the queue or stack at every moment."""
+    """Return a phrase that says that a queue or stack was never empty.
+
+    The phrase names `values`, of which at least one was present at every moment.
+    """
     if len(values) == 1:
         return f"{values[0]} was present the whole time"
     return f"at every moment one of {formatting.join_with_conjunction(values, 'and')} was present"
 
 
 def _forced_edges(violation: CollectionViolation) -> list[DependencyEdge]:
-    """Return the ordering constraints to plot for a queue or stack violation.
+    """Return the arrows to draw between the operations of a queue or stack violation.
 
-    They show real-time order, link each insertion to its removal, and mark the values that had to
-    be removed before the offending removal or inserted after it.
+    Each arrow says that one operation must precede another. Arrows show real-time order, and link
+    each insertion to the removal of the same value. If a removal skipped values, further arrows
+    connect that removal to the skipped values.
     """
     ops = violation.ops
     precedes = {(a.op_id, b.op_id) for a in ops for b in ops if a.ret < b.call}
@@ -181,10 +188,13 @@ def _is_blocked_in_real_time(
     blockers: Sequence[PutTakePair],
     precedes: set[tuple[int, int]],
 ) -> bool:
-    """Return whether real-time order alone proves that the removal `take` skipped a value.
+    """Return whether real-time order alone proves that a removal skipped a value.
 
-    `blockers` are the insertions and removals of the values that had to leave first. `precedes`
-    has the pairs of operation IDs that are ordered in real time.
+    Args:
+        violation: The queue or stack violation.
+        take: The offending removal, such as a dequeue or pop.
+        blockers: The insertion and removal of each value that had to be removed before `take`.
+        precedes: The `(a, b)` pairs of operation IDs where `a` returned before `b` was called.
     """
     if violation.kind != NOT_EMPTY and take.f != "extract-min":
         return len(blockers) == 1

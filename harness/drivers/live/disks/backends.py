@@ -136,12 +136,13 @@ class ExternalDisks:
     ) -> dict[str, int]:
         """Discard the unsynced writes of a node that is down, as a power failure would.
 
-        If `torn`, the first part of each file's unsynced changes survives, and `fraction` (0 to 1)
-        selects how much.
+        If `torn` is true, the first part of each file's unsynced changes survives. `fraction` (0 to
+        1) selects how much survives.
 
         Returns:
-            The number of files that "lost" data and the "bytes" lost. If nonzero, also the numbers
-                of "torn" and of fully "synced" files.
+            Counts by name. "lost" is the number of files that lost data, and "bytes" is the amount
+                lost. "torn" and "synced" count the partly written and the fully synced files, and
+                are omitted if zero.
         """
         if self.backend == DiskBackend.FUSE:
             await self._unmount(member)

@@ -63,6 +63,11 @@ class _TlsLayer:
         owner: "SSLSocket | None",
         session: "SSLSession | None",
     ) -> None:
+        """Create a TLS connection that exchanges its encrypted data over the simulated `sock`.
+
+        `ssl` is the `ssl` module, and `context` is an `SSLContext`. The other arguments are passed
+        on to OpenSSL, as in `SSLContext.wrap_bio`.
+        """
         self._ssl, self._sock = ssl, weakref.ref(sock)
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context._wrap_bio(
