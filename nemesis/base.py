@@ -59,7 +59,11 @@ class NodeFaultNemesis:
         )
 
     def _describe(self, applied: Sequence[Action]) -> str:
-        """Describe the `applied` actions for a report: their nodes, then the fault's fixed text."""
+        """Return the report text for a fault whose actions `applied` took effect.
+
+        The text is the names of the affected nodes, followed by the description that the nemesis
+        was created with.
+        """
         return " ".join(filter(None, (*get_action_nodes(applied), self._description)))
 
 

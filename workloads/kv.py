@@ -144,7 +144,10 @@ class KvOpGenerator:
         return self._registers[key](ctx)
 
     def on_event(self, event: Op) -> None:
-        """Record the value that an operation observed in a register."""
+        """Remember the register value that the history event `event` reveals, if any.
+
+        Events on keys that are not registers are ignored.
+        """
         register = self._registers.get(event.key) if isinstance(event.key, int) else None
         if register is not None:
             register.on_event(event)

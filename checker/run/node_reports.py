@@ -116,7 +116,10 @@ class SingleLeaderChecker:
 
 
 def _leadership_claims(history: History) -> list[Op]:
-    """Return the observations in which a node reports that it leads a nonzero term."""
+    """Return the history events in which a node reports that it is the leader.
+
+    Reports without a term number, or with term 0, are left out.
+    """
     return [
         op
         for op in history.observations("role")
@@ -221,6 +224,7 @@ class AssertionChecker:
 
 
 def _explain_failed_assertion(node: str, assertion: _TimedAssertion) -> _NodeFinding:
+    """Build the finding and log excerpt for an assertion that failed on `node`."""
     outcome = "was reached" if assertion.kind == UNREACHABLE else "failed"
     subject = "unreachable code" if assertion.kind == UNREACHABLE else "assertion"
     name = f'the {subject} "{assertion.message}"'
@@ -268,11 +272,11 @@ def _decode_values(ops: Iterable[Op], value_type: type[T]) -> list[tuple[Op, T]]
 def _build_result(
     history: History, reports: Iterable[_NodeFinding], data: dict[str, Any], ops: Iterable[Op] = ()
 ) -> CheckResult:
-    """Combine the failures that nodes reported into a check result.
+    """Combine the failures that nodes reported into one check result.
 
-    With any failure, the result is invalid and has the earliest report of each distinct one.
-    Otherwise it is valid, or unknown if one of `ops` records that a node's output could not be
-    read.
+    If `reports` is not empty, the verdict is invalid, and each distinct failure is shown by its
+    earliest report. Without reports, the verdict is normally valid. It is unknown if an event in
+    `ops` says that a node's output could not be read. `data` becomes the result's `data` field.
     """
     by_failure = group_by(
         sorted(reports, key=lambda report: report.excerpt.time),
@@ -299,9 +303,10 @@ def _build_result(
 
 
 def _add_excerpt_context(history: History, excerpt: LogExcerpt, *repeats: LogExcerpt) -> LogExcerpt:
-    """Return a log excerpt whose sentence also gives the time and the faults active then.
+    """Return a copy of a node's failure report with the time and active faults added.
 
-    `repeats` are other reports of the same failure; their nodes are listed in an extra line.
+    Both are appended to the summary sentence of `excerpt`. `repeats` are other reports of the same
+    failure. An extra line lists the nodes that made them.
     """
     when = f" at {format_duration(excerpt.time)}" if excerpt.time else " while the nodes started"
     when += format_fault_context(

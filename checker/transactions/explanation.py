@@ -113,6 +113,7 @@ class AnomalyExplainer:
     """Describes one anomaly, labeling transactions T1, T2 and so on by first mention."""
 
     def __init__(self, txns: TransactionTable) -> None:
+        """Create an explainer that describes anomalies among the transactions `txns`."""
         self._txns, self._call = txns, txns.get_call
         self._labels: dict[int, str] = {}
 
@@ -192,9 +193,11 @@ class AnomalyExplainer:
         return "G0" + suffix, "lost-write" if is_lost else ""
 
     def _explain_overwrite(self, step: ProofStep) -> str:
-        """Explain why the version that a read-write dependency's reader saw was overwritten later.
+        """Return a sentence that explains the write order behind a read-write dependency.
 
-        The text lists the dependencies that order that version's writer before `step.target`.
+        In `step`, a transaction read a version of a key that `step.writer` wrote, and `step.target`
+        overwrote that version. The sentence lists the dependencies that prove that `step.writer`
+        wrote first.
         """
         label_count = len(self._labels)
         writer, target = self._label(step.writer), self._label(step.target)

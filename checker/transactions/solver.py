@@ -218,7 +218,12 @@ def _stronger_levels(level: IsolationLevel) -> list[IsolationLevel]:
 
 
 def _applies_to_level(result: LevelResult, stronger: IsolationLevel, level: IsolationLevel) -> bool:
-    """Return whether `result`, obtained for the level `stronger`, also decides `level`."""
+    """Return whether the `result` for isolation level `stronger` holds for `level` too.
+
+    A valid result always holds for the weaker `level`. A proof of a violation holds only if the two
+    levels differ just in their real-time or session ordering, and the proof uses no ordering that
+    `level` lacks.
+    """
     if result.proof is None:
         return result.verdict == Verdict.VALID
     excluded_kinds = {
@@ -231,12 +236,15 @@ def _applies_to_level(result: LevelResult, stronger: IsolationLevel, level: Isol
 
 
 def _estimate_commit_times(reads_from: ReadsFrom) -> Any:
-    """Estimate when each transaction committed, so that the search tries a likely order first.
+    """Return an array with an estimated commit time for each transaction.
 
-    Times are positions in the history, doubled so that a time can fall between two entries. A
-    transaction commits before it returns and before its readers return. It cannot commit inside the
-    forward zone of another version of a key that it wrote, which runs from that version's first
-    return to its last call (Gibbons and Korach 1997).
+    The search uses the estimates to try a likely order first. Times are positions in the history,
+    doubled so that a time can fall between two entries.
+
+    A transaction must commit before it returns, and before any reader of its writes returns. It
+    also cannot commit while another version of a key that it wrote is known to be current. That
+    period is the version's forward zone (Gibbons and Korach 1997): from the first return to the
+    last call among the version's writer and readers.
     """
     index = reads_from.versions
     key_count, version_count = reads_from.key_count, reads_from.key_count + len(index.key)
@@ -333,20 +341,23 @@ class _WriteOrderSearch:
             is_acyclic = graph.saturate(reset=False)
 
     def try_schedule(self, swaps: int) -> LevelResult | None:
-        """Try to quickly find a transaction order that explains every read, without inference.
+        """Make a quick, heuristic attempt to find an order that explains every read.
 
-        At most `swaps` pairs of writers are reordered. Returns a valid result on success, and
-        otherwise None. Always returns None for parallel snapshot isolation, which needs the vector
-        clocks first.
+        The attempt may reorder up to `swaps` pairs of writing transactions. Returns a result with a
+        valid verdict on success. Returns None otherwise, which proves nothing.
+
+        For parallel snapshot isolation the result is always None, because that level needs vector
+        clocks that are only computed later.
         """
         outcome = None if self._is_psi else self._schedule_with_swaps(swaps)
         return outcome if isinstance(outcome, LevelResult) else None
 
     def _schedule_with_swaps(self, max_swaps: int) -> LevelResult | tuple[int, int]:
-        """Try to order the transactions; whenever two writers conflict, swap them and try again.
+        """Try to order the transactions, swapping conflicting writers after each failure.
 
-        Returns a valid result on success, and otherwise the first conflicting pair of writers. The
-        edges added for the swaps are removed in either case.
+        At most `max_swaps` swaps are made. On success, return a LevelResult with a valid verdict.
+        On failure, return the two writing transactions that blocked the first attempt. The swaps
+        leave no lasting change in the dependency graph.
         """
         graph = self._graph
         count = graph.edge_count
@@ -367,8 +378,9 @@ class _WriteOrderSearch:
     def _schedule_once(self) -> LevelResult | tuple[int, int]:
         """Make one attempt to order the transactions so that every read is explained.
 
-        Returns a valid result on success. Otherwise returns two writers whose order caused the
-        failure, where -1 means that there is no such pair.
+        On success, return a LevelResult with a valid verdict. On failure, return the IDs of two
+        writing transactions whose relative order blocked the attempt. The IDs are -1 if no such
+        pair is to blame.
         """
         graph = self._graph
         reads_from, versions = graph.reads_from, graph.reads_from.versions

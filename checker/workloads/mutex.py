@@ -139,10 +139,11 @@ class MutexChecker(IndependentChecker):
 
 
 def _find_abandoned_lock(calls: Sequence[Call], holds: Sequence[LockHold]) -> Finding | None:
-    """Return a finding if an indeterminate operation may have left the lock held forever.
+    """Return a finding if the lock appears to be held forever, and otherwise None.
 
-    That is assumed if many acquires were rejected as busy after the last of `holds`, the periods in
-    which a client held the lock, began. Otherwise returns None.
+    `holds` lists the periods in which a client held the lock. The lock appears stuck if both of
+    these are true: an acquire or release has an unknown outcome, and many acquires were rejected as
+    busy since the lock was last granted.
     """
     last_granted = holds[-1].start
     rejected = [call for call in calls if call.is_failed and call.invoke.time > last_granted]

@@ -131,7 +131,11 @@ def _has_sequential_writes(calls: Sequence[Call]) -> bool:
 
 
 def _config_number(call: Call) -> int:
-    """Return the number of the configuration that a call wrote or consistently read."""
+    """Return the number of the configuration that `call` wrote or read.
+
+    A read returns one number per znode. The caller must have checked that those numbers are all
+    equal.
+    """
     return call.result[0] if call.invoke.f == "read" else as_int(call.invoke.value) or 0
 
 
@@ -245,9 +249,11 @@ def _check_session_order(
 def _explain_stale_read(
     read: Call, earlier: Call, writes: dict[int, Call], reason: str
 ) -> Violation:
-    """Build the violation for a read of an older configuration than `earlier` read or wrote.
+    """Build the violation for a `read` that returned an outdated configuration.
 
-    `reason` completes the message, and says why the read had to see the newer one.
+    `earlier` is a call that had already read or written a newer configuration. `writes` maps each
+    configuration number to the call that wrote it. `reason` ends the message, and says why `read`
+    had to see the newer configuration.
     """
     old, new = _config_number(read), _config_number(earlier)
     message = (

@@ -155,9 +155,11 @@ def _format_error(error: ErrorInfo, *, has_verdicts: bool) -> list[str]:
 
 
 def _split_message(message: str, crash_cause: str) -> list[str]:
-    """Split a message into printable lines, keeping the indentation of quoted log lines.
+    """Split a check's message into lines that are safe to print on a terminal.
 
-    If there is a `crash_cause`, the first line is the message's first clause and that cause.
+    Quoted log lines keep their indentation. `crash_cause` says why a node crashed, or is empty. If
+    given, it is inserted before the first semicolon of the first line, and the rest of that line
+    moves to a new line.
     """
     first, *rest = strip_control_chars(message).strip().split("\n")
     lines = [sanitize_line(first)]
@@ -200,9 +202,10 @@ def format_checks(
 
 
 def _find_repeated_unknowns(results: Mapping[str, CheckOutcome]) -> set[str]:
-    """Return the checks to omit from a summary because they only report that nothing succeeded.
+    """Return the names of checks that a summary should omit as redundant.
 
-    They are omitted only if the check named "evidence" reports the same, with the reason.
+    When no operation succeeded, the "evidence" check says so and gives the reason. The "stats" and
+    "availability" checks are omitted if they merely repeat that finding.
     """
     code = FindingCode.NO_SUCCESSFUL_OPERATIONS
     if EVIDENCE_CHECK not in results or not results[EVIDENCE_CHECK].has_code(code):

@@ -208,7 +208,10 @@ class CoroutineClient:
         return TypeError(f"{name} {problem}: expected {expected}")
 
     def _complete(self, op: Op, effects: list[Effect]) -> Iterable[Effect]:
-        """End the current operation, and return `effects` plus one that reports completion `op`."""
+        """End the current operation, and report its completion `op` to the driver.
+
+        Returns `effects` with a `CompleteOp` effect appended.
+        """
         if not isinstance(op, Op):
             raise self._usage_error(
                 f"returned {op!r}", "ok(op, ...), fail(op, ...) or info(op, ...)"

@@ -199,9 +199,10 @@ class DriverConfig(Struct, frozen=True):
         return select_options(cls, self.options)
 
     def create_client(self, client_id: NodeId, home: NodeId, rng: Random) -> ClientStateMachine:
-        """Create a workload client: the system's client, inside `wrap_client` if that is set.
+        """Create a client of the system under test, which contacts node `home` first.
 
-        The client contacts the node `home` first.
+        If the configuration has a `wrap_client` function, the client is passed through that
+        function, and the wrapper is returned.
         """
         client = self.system.client(client_id, home, rng)
         reject_renamed_members(client, RENAMED_STATE_MACHINE_MEMBERS)

@@ -50,9 +50,10 @@ class PinnedClientsGenerator(Struct, frozen=True):
     wants_events = True
 
     def op(self, ctx: Context) -> GeneratorStep:
-        """Emit the wrapped generator's next op, and direct it to a faulty node if it is pinned.
+        """Return the wrapped generator's next op, and this generator's next state.
 
-        An op is pinned if it runs on one of the threads reserved for readers and writers.
+        Some client threads are reserved for sending requests to the nodes that a fault targets. If
+        the op runs on such a thread, it is addressed to one of those nodes.
         """
         pinned = self.readers | self.writers
         busy, writers = (self.writers & ~ctx.free).bit_count(), self.writers.bit_count()
@@ -113,11 +114,13 @@ def with_pinned_clients(
     nodes: Sequence[NodeId],
     is_read: Callable[[Op], bool],
 ) -> Generator:
-    """Route some ops of `source`, which includes the nemesis, through pinned client threads.
+    """Wrap a generator so that some client threads send requests to faulty nodes.
 
-    The threads `readers` and `writers` are idle until the first fault. They then send requests to
-    the nodes that a fault targets, and stay there until another node is targeted. A fault that
-    targets all nodes or none does not move them.
+    `source` generates both the client ops and the nemesis ops. `readers` and `writers` are the
+    numbers of the threads to reserve, and `is_read` says which of the two groups may run an op.
+
+    The reserved threads are idle until the first fault. They then send their requests to the nodes
+    that the latest fault targeted. A fault that targets all nodes or none does not redirect them.
 
     Any client must be able to execute any op of `source`, and ops may be dropped.
     """

@@ -56,14 +56,21 @@ class ValueTally(Struct, frozen=True):
     distinct: bool
 
     def is_known(self, key: Hashable) -> bool:
-        """Return whether an acknowledged or open operation has this value."""
+        """Return whether an operation that may have taken effect has the value `key`.
+
+        Such an operation was acknowledged, was still in progress, or has an unknown outcome.
+        """
         return key in self.acked or key in self.open
 
 
 def tally_values(
     prop: QueryProperty, states: OperationStates, elements: Sequence[Any], baseline: Sequence[Any]
 ) -> ValueTally:
-    """Count the values of the operations, the result and the baseline."""
+    """Count how often each value was sent by operations and returned by a query.
+
+    `states` has the operations, grouped by outcome. `prop` names the operation field that holds the
+    value. `elements` is the query's result, and `baseline` is its result before the workload began.
+    """
     acked, open_, rejected, succeeded = (
         _count(select_field(operations, prop.counted_field))
         for operations in (states.acknowledged, states.open, states.rejected, states.succeeded)
@@ -83,30 +90,46 @@ def tally_values(
 
 
 def _count(values: Sequence[Any]) -> Multiset:
+    """Count how often each value occurs, by its `equality_key`. None is skipped."""
     return Counter(equality_key(value) for value in values if value is not None)
 
 
 def find_lost(tally: ValueTally) -> Multiset:
-    """Return the acknowledged occurrences that the result lacks."""
+    """Count the values of acknowledged operations that a query result is missing.
+
+    The result maps each such value to its number of missing copies.
+    """
     if tally.distinct:
         return Counter(key for key in tally.acked if key not in tally.result)
     return tally.acked - tally.seen
 
 
 def find_duplicated(tally: ValueTally) -> Multiset:
-    """Return the occurrences of known values beyond those that operations can explain."""
+    """Count the values that occur in a query result more often than they were sent.
+
+    The result maps each such value to its number of surplus copies. It is empty if operations whose
+    value is unknown could account for all the copies.
+    """
     extra = _find_extra_occurrences(tally)
     return Counter() if extra.total() <= _allowance_for_repeats(tally) else extra
 
 
 def find_applied_after_rejection(tally: ValueTally) -> Multiset:
-    """Return the occurrences of values that only rejected operations have."""
+    """Count the values in a query result that only failed operations sent.
+
+    Such a value means that an operation took effect although the system rejected it.
+    """
     keys = (key for key in tally.seen if key in tally.rejected and not tally.is_known(key))
     return Counter({key: tally.seen[key] for key in keys})
 
 
 def find_invented(tally: ValueTally, *, may_repeat: bool) -> Multiset:
-    """Return the occurrences of values that no operation has, if they exceed the allowance."""
+    """Count the values in a query result that no operation is known to have sent.
+
+    Each operation whose value is unknown can account for one such occurrence. The result is empty
+    if those operations account for all of them. If `may_repeat` is true, duplicates are allowed, so
+    each value counts only once.
+    """
     keys = (key for key in tally.seen if key not in tally.rejected and not tally.is_known(key))
     others = Counter({key: 1 if may_repeat else tally.seen[key] for key in keys})
     spent = 0 if may_repeat else _find_extra_occurrences(tally).total()
@@ -115,6 +138,10 @@ def find_invented(tally: ValueTally, *, may_repeat: bool) -> Multiset:
 
 
 def _find_extra_occurrences(tally: ValueTally) -> Multiset:
+    """Count the surplus copies of each sent value in a query result.
+
+    A copy is surplus if neither an operation nor the initial data accounts for it.
+    """
     sent = tally.acked + tally.open
     if tally.distinct:
         return +Counter({key: tally.result[key] - max(1, tally.baseline[key]) for key in sent})
@@ -122,7 +149,12 @@ def _find_extra_occurrences(tally: ValueTally) -> Multiset:
 
 
 def _allowance_for_repeats(tally: ValueTally) -> int:
-    """Return how many extra occurrences of known values operations without a value can explain."""
+    """Return how many duplicate values in a query result are tolerated.
+
+    An operation whose value is unknown may have produced a duplicate, so each such operation
+    excuses one. This applies only if the workload reuses values, and equal values are stored as
+    separate elements. Otherwise, the result is 0.
+    """
     return tally.allowance if tally.values_repeat and not tally.distinct else 0
 
 
@@ -132,16 +164,19 @@ def assess_elements(
     elements: Sequence[Any],
     baseline: Sequence[Any] | None,
 ) -> Assessment:
-    """Apply the counting rules that a `contains_each` property selects.
+    """Check that a query's result contains the values that the operations sent.
+
+    The rules look for lost values, duplicated values, values of rejected operations, and values
+    that no operation sent. The property's settings can turn each rule off.
 
     Args:
-        prop: The property.
-        states: The operations at the time of the query.
-        elements: The elements of the result.
+        prop: The `contains_each` property to check.
+        states: The operations, grouped by their status at the time of the query.
+        elements: The elements of the query's result.
         baseline: The elements before the workload began, or None if they are unknown.
 
     Returns:
-        The assessment of the first rule that is violated, or that the property holds.
+        An assessment that describes the first violated rule, or says that the property holds.
     """
     tally, none = tally_values(prop, states, elements, baseline or ()), Multiset()
     may_lose = prop.occurs is Occurrence.AT_MOST_ONCE
@@ -176,7 +211,12 @@ def assess_elements(
 def assess_count(
     prop: QueryProperty, states: OperationStates, count: float, baseline: float | None
 ) -> Assessment:
-    """Check that a count, less the baseline, could be the number of operations that took effect."""
+    """Check a count that a query returned against the operations that were sent.
+
+    `baseline` is the count before the workload began, or None if it is unknown. The increase since
+    then must be at least the number of acknowledged operations in `states`. Each operation that was
+    in progress or has an unknown outcome may add one more.
+    """
     low = len(states.acknowledged)
     high, added = low + len(states.open), count - (baseline or 0)
     if low <= added <= high:
@@ -193,6 +233,11 @@ def assess_count(
 
 
 def _without_baseline(surplus: Assessment) -> Assessment:
+    """Downgrade a "too many results" failure to an undecided assessment.
+
+    This is used when the query's result before the workload is unknown, because initial data could
+    then explain the surplus.
+    """
     message = (
         f"{surplus.message}, which initial data could explain; make the query succeed before the "
         "workload starts"
@@ -201,7 +246,10 @@ def _without_baseline(surplus: Assessment) -> Assessment:
 
 
 def _select(values: Sequence[Any], keys: Multiset) -> list[Any]:
-    """Return one value for each of the keys."""
+    """Return one element of `values` for each equality key in `keys`.
+
+    This converts the normalized keys from `equality_key` back to values that can be displayed.
+    """
     by_key = {equality_key(value): value for value in values}
     return [by_key[key] for key in keys]
 
@@ -209,6 +257,10 @@ def _select(values: Sequence[Any], keys: Multiset) -> list[Any]:
 def _describe_lost(
     prop: QueryProperty, tally: ValueTally, lost: Multiset, values: list[Any]
 ) -> Assessment:
+    """Build the failure report for acknowledged values missing from a query result.
+
+    `lost` counts the missing occurrences of each value. `values` lists those values for display.
+    """
     total = len(tally.acked) if tally.distinct else tally.acked.total()
     fraction = f"{lost.total():,} of {total:,}"
     status = "lost" if prop.kind is PropertyKind.EVENTUALLY else "missing"
@@ -224,6 +276,7 @@ def _describe_lost(
 
 
 def _describe_duplicated(prop: QueryProperty, tally: ValueTally, values: list[Any]) -> Assessment:
+    """Build the failure report for `values` that occur too often in a query result."""
     sent, names = tally.acked + tally.open, pluralize_name(prop.counted_operation)
     how = "more often than sent" if tally.values_repeat and not tally.distinct else "more than once"
     return wrong_result(
@@ -237,6 +290,7 @@ def _describe_duplicated(prop: QueryProperty, tally: ValueTally, values: list[An
 
 
 def _describe_applied(prop: QueryProperty, tally: ValueTally, values: list[Any]) -> Assessment:
+    """Build the failure report for `values` that took effect despite being rejected."""
     names = pluralize_name(prop.counted_operation)
     return wrong_result(
         FindingCode.PROPERTY_REJECTED_APPLIED,
@@ -249,6 +303,7 @@ def _describe_applied(prop: QueryProperty, tally: ValueTally, values: list[Any])
 
 
 def _describe_invented(prop: QueryProperty, tally: ValueTally, values: list[Any]) -> Assessment:
+    """Build the failure report for `values` that a query found but no operation sent."""
     name, allowance = prop.counted_operation, tally.allowance
     explained = f" (unknown outcomes explain at most {allowance:,})" if allowance else ""
     return wrong_result(

@@ -54,7 +54,12 @@ class OperationLog:
         return self._calls.get(name, [])
 
     def classify(self, name: str, asked: Nanos, returned: Nanos) -> OperationStates:
-        """Classify the operations called `name` for a query that ran between the two times."""
+        """Group the operations called `name` by their status during a query.
+
+        The query started at time `asked`, and ended at time `returned`. An operation that ended
+        before the query counts as acknowledged or rejected. One that overlaps the query, or has an
+        unknown outcome, counts as open.
+        """
         states = OperationStates([], [], [], [])
         for call in self.calls(name):
             fields = get_fields(call)
@@ -70,7 +75,11 @@ class OperationLog:
 
 
 def get_fields(call: Call) -> Fields:
-    """Return the fields that an operation sent and, if it succeeded, those that it captured."""
+    """Return an operation's request fields, merged with its result fields.
+
+    The result fields are the values captured from the response. They are included only if the
+    operation succeeded.
+    """
     sent = call.invoke.value if isinstance(call.invoke.value, dict) else {}
     return sent | call.result if call.is_ok and isinstance(call.result, dict) else sent
 

@@ -56,12 +56,18 @@ def equality_key(value: Any) -> Hashable:
 
 
 def are_equal(left: Any, right: Any) -> bool:
-    """Return whether two values are equal."""
+    """Return whether two values are equal after normalization by `equality_key`.
+
+    For example, the number 5.0 equals the string "5".
+    """
     return equality_key(left) == equality_key(right)
 
 
 def parse_like(value: Any, example: Any) -> Any:
-    """Read the strings in `value` as numbers or booleans wherever `example` has those types.
+    """Convert the strings in `value` to the types that `example` has in their places.
+
+    Only numbers and booleans are converted. Lists and dictionaries are processed element by
+    element. A string that cannot be converted is left unchanged.
 
     >>> parse_like(["1.50", "1.50", "true"], [0, "a", False])
     [1.5, '1.50', True]

@@ -166,10 +166,11 @@ class VersionedStore:
         )
 
     def apply_takeover(self, entry: ChainEntry, takeover: SlotTakeover) -> None:
-        """Apply a received chunk of a slot migration.
+        """Apply one chunk of a migration that moves hash slots to this chain.
 
-        Record the client requests that it contains, to detect duplicates. With the last chunk, this
-        chain becomes the owner of the slots.
+        `takeover` is the chunk, and `entry` is the log entry that contains it. The chunk's
+        completed client requests are recorded, so that retries can be detected. After the last
+        chunk, this chain owns the slots.
         """
         self.takeovers[takeover.migration_id] = entry
         for request in takeover.completed_requests:
@@ -243,10 +244,13 @@ class VersionedStore:
                 self.drop_migrated_keys(entry.seq, entry.migration)
 
     def drop_migrated_keys(self, seq: int, handover: SlotHandover) -> None:
-        """Delete the keys in the slots that the handover at entry `seq` gave up.
+        """Delete the keys that a migration has moved to another chain.
 
-        Slots that a later entry takes back are kept. A key that was not written in the meantime
-        returns with the same version, and its next version must follow that one.
+        `handover` names the hash slots that moved, and `seq` is the sequence number of its log
+        entry.
+
+        Keys are kept if a later migration has moved their slot back to this chain. Such a key may
+        come back with an unchanged version, and its version numbers must continue from there.
         """
         dropped_slots = set(range(handover.first_slot, handover.end_slot))
         for entry in self.takeovers.values():
@@ -337,10 +341,11 @@ class VersionedStore:
 
 
 def _to_completed_request(entry: ChainEntry) -> CompletedRequest:
-    """Convert a client's last request to the form in which it migrates to another chain.
+    """Summarize a client's last log entry, for a migration to another chain.
 
-    Only the coordinator has the reply to a multi-chain transaction. If the transaction is
-    undecided, the client's previous request is reported as the last completed one.
+    The receiving chain uses the summary to detect retried requests. For a transaction that spans
+    several chains, only the coordinating chain can include the reply. If the transaction is still
+    undecided, the summary names the client's previous request instead.
     """
     txn_phase = entry.txn_phase
     if txn_phase is None or (txn_phase.chains and not txn_phase.is_open):
@@ -358,10 +363,11 @@ def _are_plain_writes(entries: Iterable[ChainEntry]) -> bool:
 def _find_last_requests(
     log: Sequence[ChainEntry], clients: set[str]
 ) -> dict[str, ChainEntry] | None:
-    """Return the last request in `log` of each of `clients` that has one.
+    """Find the most recent log entry of each of `clients`, by scanning `log` backward.
 
-    Return None if the search reaches a multi-chain transaction or a migration. The caller must then
-    replay the log.
+    The result maps clients to entries, and omits clients that have none. It is None if the scan
+    reaches a multi-chain transaction or a migration. The caller must then replay the whole log
+    instead.
     """
     requests: dict[str, ChainEntry] = {}
     for entry in reversed(log):

@@ -88,7 +88,11 @@ class ZooKeeperCommandSet:
         self._session_timeout_suffix = ""  # The formatted session timeout.
 
     def prepare(self, system: System) -> System:
-        """Make the clients of `system` stay at their server while it responds; return `system`."""
+        """Configure `system` for the interactive shell, and return it.
+
+        Its clients are changed so that they do not switch servers as long as their current server
+        responds.
+        """
         assert isinstance(system, BundledZooKeeper)
         system.client_type = make_sticky_client_type(system.client_type)
         self._session_timeout_suffix = f" ({format_duration(system.session_timeout)})"
@@ -167,7 +171,7 @@ class ZooKeeperCommandSet:
         return f"zxid {format_zxid(position)}"
 
     def applied_state(self, node_state: NodeState) -> Any:
-        """Return the zxid of the last entry in a node's dump, or 0 if its log is empty."""
+        """Return the zxid of the last entry in a node's log, or 0 if the log is empty."""
         return node_state.log[-1]["position"] if node_state.log else 0
 
 
@@ -419,11 +423,18 @@ class StickySessionLink(SessionLink):
             self._connect(now)
 
     def abandon_session(self, error_code: str, *, fail_over: bool) -> None:
-        """Record the session as abandoned rather than closed, and stay at this server."""
+        """Give up the current session because of `error_code`, without switching servers.
+
+        The session is recorded as abandoned, not as closed. `fail_over` is ignored.
+        """
         self._end_session(SESSION_ABANDONED, error_code)
 
     def tick(self, now: Nanos) -> None:
-        """Check the timeouts, without failing over while the server responds."""
+        """Run the session's periodic timeout checks at time `now`.
+
+        Unlike the base class, this does not switch to another server as long as the current server
+        responds.
+        """
         is_server_responsive = now - self._last_heard_at < self._timeouts.session * 2 // 3
         self._pinned = self.state == CONNECTED and is_server_responsive
         super().tick(now)

@@ -81,9 +81,10 @@ def encode_history(
 def encode_as_indeterminate(
     history: History, model: Model, op_ids: Iterable[int]
 ) -> dict[int, OpClass]:
-    """Return the `(f, value, UNKNOWN)` that each operation would have if it had no response.
+    """Encode the operations `op_ids` as if they had never received a response.
 
-    The result is keyed by operation ID. Operations that the model cannot interpret are omitted.
+    Returns a map from operation ID to `(f, value, UNKNOWN)`, where UNKNOWN replaces the result.
+    Operations that the model cannot interpret are omitted.
     """
     op_classes = {}
     for op_id in op_ids:
@@ -100,7 +101,10 @@ def encode_as_indeterminate(
 
 
 def attach_key(key: Any, op_class: OpClass) -> OpClass:
-    """Pair an operation's value and result with its key, as multi-key models expect."""
+    """Convert `(f, value, result)` to `(f, (key, value), (key, result))`.
+
+    Models that cover several keys expect this form. An UNKNOWN result is left unchanged.
+    """
     f, value, result = op_class
     key = None if key is UNSET else freeze(key)
     return f, (key, value), result if result is UNKNOWN else (key, result)
@@ -160,13 +164,13 @@ def _decode_key(code: int, objects: InternedObjects) -> Any:
 def _build_semantics(
     coded: EncodedEvents, model: Model, is_split: bool
 ) -> tuple[list[str], list[str], OpSemantics]:
-    """Build integer lookup tables that say how `model` treats each operation name and error.
+    """Build integer lookup tables that say how `model` treats each operation and error.
 
     Returns:
-        The operation names, the names of failed operations, and the tables for `partition_by_key`.
-            Names of failed operations are numbered after the others, and mark failures that must be
-            passed to `Model.interpret_failure`. The failed compare-and-sets of a register bypass
-            that call, because there may be millions.
+        A tuple `(names, failure_names, tables)`. `names` lists the operation names. `failure_names`
+            lists the operations whose failures must be passed to `Model.interpret_failure`; their
+            IDs follow those of `names`. A register's failed compare-and-sets are not listed,
+            because there may be millions. `tables` is the input for `partition_by_key`.
     """
     canonical = [model.aliases.get(name, name) for name in coded.f_names]
     names = [
@@ -192,9 +196,11 @@ def _build_semantics(
 
 
 def _result_mode(model: Model, f: str) -> int:
-    """Return a constant that says how the result of operation `f` relates to its argument.
+    """Return a constant that says how to interpret the results of operation `f`.
 
-    The result is ignored, may be anything, repeats the argument, or is predicted by the argument.
+    RESULT_IGNORED means that the model ignores the result. RESULT_ANY means that the result is
+    independent of the argument. RESULT_ECHOES_ARG means that the result must repeat the argument.
+    ARG_PREDICTS_RESULT is for reads, whose argument may state the expected result.
     """
     if f in model.ignored_result_ops:
         return partition.RESULT_IGNORED
@@ -210,11 +216,12 @@ def _result_mode(model: Model, f: str) -> int:
 def _decode_classes(
     classes: Any, model: Model, first_failure_id: int, is_multi_key: bool
 ) -> list[OpClass | None]:
-    """Decode a key's OpClassTable into the `(f, value, result)` tuples that the model expects.
+    """Decode a table of integer-encoded operations into `(f, value, result)` tuples.
 
-    Name IDs from `first_failure_id` upward denote failed operations. A failure that says nothing
-    about the state becomes None. If `is_multi_key` is true, each value and result is paired with
-    its key.
+    `classes` is the OpClassTable of one key. A row whose name ID is at least `first_failure_id` is
+    a failed operation, which `model` interprets. Such a row becomes None if the failure reveals
+    nothing about the state. If `is_multi_key` is true, each value and result is paired with the
+    operation's key.
     """
     op_classes = []
     for op_class, f, process, key in zip(
@@ -236,10 +243,11 @@ def _decode_classes(
 def _order_events(
     history: History, coded: EncodedEvents, model: Model, is_split: bool, read_slack: int
 ) -> list[int]:
-    """Sort history events by time, and return their positions in `history.ops`.
+    """Return the positions of events in `history.ops`, sorted by event time.
 
-    Only events that may be out of place are listed. At equal times, calls come first, then the
-    events from `find_sequential_ties`, then returns.
+    Events that are certainly in the right place already may be omitted. Among events with the same
+    time, calls normally come before returns. Events that `find_sequential_ties` identifies as
+    consecutive go between those two groups.
 
     Args:
         history: Supplies the timestamps.
@@ -269,10 +277,11 @@ def _order_events(
 def _client_events(
     lines: EventColumns, times: dict[int, int], is_split: bool
 ) -> Iterator[ClientEvent]:
-    """Yield `(position, time, key, process, is_call)` for each call and return in `times`.
+    """Yield `(position, time, key, process, is_call)` for selected calls and returns.
 
-    `times` maps positions in the integer-encoded history `lines` to timestamps. Indeterminate
-    completions are skipped. Unless `is_split` is true, all events are given the same key.
+    `lines` is the history, encoded as integer columns. `times` maps the position of each selected
+    event to its timestamp. Completions with an unknown outcome are skipped. `is_split` says whether
+    keys are checked separately; if not, all events get the same key.
     """
     for line, time in times.items():
         type_ = lines.type[line]

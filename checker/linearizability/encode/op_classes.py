@@ -46,10 +46,11 @@ class InternedObjects(tuple[Any, ...]):
 
     @cached_property
     def packed_strings(self) -> Any:
-        """All values as one uint8 array of UTF-8, or None if they cannot be packed.
+        """The stored strings, joined and encoded as one NumPy array of UTF-8 bytes.
 
-        A separator that occurs in none of the strings precedes each one, and appears twice at the
-        end. Packing fails if a value is not a string, or if no separator is available.
+        The separator is a control character that occurs in none of the strings. It precedes each
+        string, and appears twice at the end. The value is None if a stored object is not a string,
+        or if no separator is available.
         """
         import numpy as np
 
@@ -140,10 +141,11 @@ class OpClassTable(Sequence[OpClass]):
 
 
 def build_class_table(op_classes: Sequence[OpClass]) -> OpClassTable:
-    """Encode `(f, argument, result)` tuples of a register or key-value store as integer rows.
+    """Encode `(f, argument, result)` tuples as a table with one row of integers each.
 
-    Only the argument of a compare-and-set is split into two codes, so a value has the same code
-    wherever it appears.
+    The operations are those of a register or a key-value store. Each value gets one integer code,
+    which is the same wherever the value appears. A compare-and-set's argument has two codes: one
+    for the expected value, and one for the new value.
     """
     name_ids: dict[str, int] = {}
     codes = ValueInterner(lambda value: (strict_key(value), value))

@@ -134,9 +134,11 @@ def get_class_info(model: Model, ops: OperationTable) -> RegisterClassInfo:
 
 
 def _build_class_info(initial: object, classes: OpClassTable) -> RegisterClassInfo | None:
-    """Compute the type (read, write, cas) and value IDs of each distinct register operation.
+    """Compute the type (read, write, cas) and value IDs of each register operation.
 
-    Returns None if a value is a two-element list that `classes` encodes inconsistently.
+    `classes` is the table of distinct operations, and `initial` is the register's initial value.
+    Returns None if a value that is read or written is a two-element list, because the table cannot
+    identify such a value by a single code.
     """
     size = len(classes)
     backend = KernelBackend(assign_value_ids, CLASS_COST_US * size)
@@ -221,11 +223,14 @@ def expand_classes_to_ops(
     new: IntColumn,
     is_written: IntColumn,
 ) -> int:
-    """Fill in the type (`kind`) and the old and new value IDs of each register operation.
+    """Fill the output arrays `kind`, `old` and `new`, with one entry per operation.
 
-    Operation i copies entry `class_ids[i]` of the `class_*` columns. Returns the number of
-    FAILED_CAS operations, or -1 if a value is written twice. `is_written` is scratch space with one
+    Identical register operations form a class, and `class_ids[i]` is the class of operation i. Each
+    operation copies its type from `class_kind`, the ID of the value that it read from `class_old`,
+    and the ID of the value that it wrote from `class_new`. `is_written` is scratch space with one
     entry per written value.
+
+    Returns the number of failed compare-and-sets (FAILED_CAS), or -1 if a value is written twice.
     """
     for value in range(len(is_written)):
         is_written[value] = value == INITIAL_VALUE_ID

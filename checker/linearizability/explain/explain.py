@@ -186,11 +186,13 @@ def _explain_with_monitor(
 def _find_detection_rank(
     model: Model, ops: Sequence[Operation], search_end: int, budget: CheckBudget
 ) -> int:
-    """Return the number of the first event at which an observer could detect the violation.
+    """Return the number of the first event at which clients could see the violation.
 
-    A search knows all responses in advance, so it may fail at an earlier event, `search_end`. For
-    example, if two transactions each saw the other's write, only the second response reveals the
-    problem. Returns `search_end` if no later event is established.
+    `search_end` is the event at which the linearizability search failed. That event can be too
+    early, because the search knows all responses in advance. For example, if two transactions each
+    saw the other's write, only the second response reveals the problem.
+
+    If the check cannot establish a later event, the result is `search_end`.
     """
     initial = model.initial()
     pending = [

@@ -46,19 +46,24 @@ class HistoryCuts:
     """
 
     def __init__(self, model: Model, ops: Sequence[Operation]) -> None:
-        """Index one key's operations, to build suffixes of its history from any start point."""
+        """Index the operations on one key, so that their history can be cut short.
+
+        A cut drops the beginning of the history, which makes a counterexample smaller. `model`
+        determines the states in which the remainder may start.
+        """
         self.model, self.ops = model, ops
         self.is_register = type(model) in (RegisterModel, CasRegisterModel)
         self.by_return = sorted(ops, key=_latest_return_first)
 
     def cut_at(self, rank: int) -> Counterexample:
-        """Return the history from event number `rank` on, with the states it may start in.
+        """Return the part of the history from event number `rank` on, as a counterexample.
 
-        A `rank` of -1 gives the whole history. `start_states` is empty if the states are unknown.
+        A `rank` of -1 gives the whole history. The result's `start_states` lists the states that
+        the object may be in at that point, and is empty if they are unknown.
 
-        For a register, all unobserved values are equivalent, so one start state represents them.
-        Any other object may start in any of its states if there are few, and otherwise in those
-        that some linearization reaches at this point.
+        A register gets one start state per observed value, and one for all other values. Another
+        object gets all its states, if there are few. Otherwise, it gets the states that a
+        linearization of the earlier history can reach.
         """
         ops = self._ops_since(rank)
         if rank < 0:
@@ -70,10 +75,13 @@ class HistoryCuts:
         return Counterexample(ops, self._states_at(rank), rank)
 
     def anchor_cuts(self, last_op: Operation) -> Iterator[Counterexample]:
-        """Yield history suffixes that start at an operation that pins down the object's state.
+        """Yield suffixes of the history that are candidates for a short counterexample.
 
-        Only operations before `last_op` are used, latest first. The whole history is yielded last.
-        Yields nothing unless the model defines `required_state` and `kind`.
+        Each suffix starts at an operation after which the object's state is known, such as a read
+        or an overwrite. That operation must have returned before `last_op` was called. The most
+        recent starting points come first, and the whole history comes last.
+
+        Yields nothing unless the model defines the methods `required_state` and `kind`.
         """
         model = self.model
         if not (model.overrides(Model.required_state) and model.overrides(Model.kind)):
@@ -90,23 +98,28 @@ class HistoryCuts:
         yield self.cut_at(-1)
 
     def count_unreturned(self, rank: int) -> int:
-        """Count the operations that return at or after `rank`."""
+        """Count the operations that return at or after position `rank` in the history.
+
+        Operations that never return are included.
+        """
         return bisect_right(self.by_return, -rank, key=_latest_return_first)
 
     def keep_ops(self, cut: Counterexample, kept: Collection[Operation]) -> Counterexample:
-        """Return a copy of the history suffix `cut` in which only `kept` must take effect.
+        """Return a copy of the counterexample `cut` that requires only `kept` operations.
 
-        Other state-changing operations become optional, and other read-only ones are dropped.
+        Every other write becomes optional, which means that a linearization may omit it. Every
+        other read-only operation is removed.
         """
         op_ids = {op.op_id for op in kept}
         ops = [op for op in cut.ops if op.op_id in op_ids or not self.is_observer(op)]
         return replace(cut, ops=ops, optional_ids=frozenset(op.op_id for op in ops) - op_ids)
 
     def with_all_updates(self, example: Counterexample) -> Counterexample:
-        """Add to `example` every state-changing operation from its starting point onward.
+        """Return a copy of the counterexample `example` with all omitted writes restored.
 
-        They keep their recorded responses. Only those that may have taken effect before that point
-        are optional.
+        The copy has every state-changing operation from the counterexample's starting point onward,
+        with its recorded response. An operation that may have taken effect before the starting
+        point is marked as optional.
         """
         ops = self.keep_ops(
             replace(example, ops=self._ops_since(example.start_rank)), example.ops
@@ -117,14 +130,22 @@ class HistoryCuts:
     def drop_irrelevant(
         self, example: Counterexample, optional_ids: Collection[int]
     ) -> Counterexample:
-        """Remove the operations in `optional_ids` that cannot affect linearizability."""
+        """Return a copy of the counterexample `example` without irrelevant operations.
+
+        An operation is removed only if its ID is in `optional_ids`, and it cannot affect whether
+        the counterexample is linearizable.
+        """
         return self._replace_ops(
             example,
             drop_irrelevant_ops(self.model, example.ops, example.start_states, optional_ids),
         )
 
     def _replace_ops(self, example: Counterexample, ops: list[Operation]) -> Counterexample:
-        """Return `example` with `ops` as its operations, and start states adjusted to match."""
+        """Return a copy of the counterexample `example` whose operations are `ops`.
+
+        If the counterexample is for a register and starts in the middle of the history, its
+        possible start states are recomputed from `ops`.
+        """
         start_states = (
             _distinguishable_states(ops)
             if self.is_register and example.starts_mid_history
@@ -134,12 +155,15 @@ class HistoryCuts:
         return replace(example, ops=ops, start_states=start_states, optional_ids=optional_ids)
 
     def _ops_since(self, rank: int) -> list[Operation]:
-        """Return the operations that had not returned before event number `rank`, by call."""
+        """Return the operations that return at or after event number `rank`.
+
+        They are sorted by call time. Operations that never return are included.
+        """
         return sorted(self.by_return[: self.count_unreturned(rank)], key=lambda op: op.call)
 
     @cached_property
     def is_observer(self) -> Callable[[Operation], bool]:
-        """A predicate that tests whether an operation never changes the state."""
+        """A function that tests whether an operation is read-only."""
         predicate = make_observer_predicate(self.model, self.ops)
         if (
             self.model.overrides(Model.kind)
@@ -162,12 +186,19 @@ class HistoryCuts:
 
     @cached_property
     def _scan(self) -> EventScan:
-        """The key's operations, indexed for an exhaustive search, with none pruned."""
+        """An index of the operations on this key, for use by an exhaustive search.
+
+        The index keeps every operation, even those that cannot affect the verdict.
+        """
         return EventScan(self.model, self.ops, prune=False)
 
     @cached_property
     def _states_by_return(self) -> list[set[int]] | None:
-        """The reachable state IDs before each return, or None if the search gives up."""
+        """For each operation's return, the model states that are possible just before it.
+
+        States are given as integer IDs. The value is None if the search for them exceeded its work
+        limit.
+        """
         return reachable_states_by_step(self._scan, EXHAUSTIVE_SEARCH_SLICES)
 
     def _states_at(self, rank: int) -> list[Any]:
@@ -182,10 +213,15 @@ class HistoryCuts:
 
 
 def _latest_return_first(op: Operation) -> int:
+    """Return a sort key that orders operations from the latest return to the earliest."""
     return -op.ret
 
 
 def _distinguishable_states(ops: Iterable[Operation]) -> list[Any]:
-    """Return a register state for each value that `ops` observe, and one for all other values."""
+    """Return the register states that the operations `ops` can tell apart.
+
+    There is one state for each value that an operation observed. A final placeholder state stands
+    for all other values.
+    """
     values = (value for op in ops for value in observed_values(op) if value is not UNKNOWN)
     return [*{strict_key(value): (value,) for value in values}.values(), (OTHER_STATE,)]

@@ -33,13 +33,18 @@ class AbstractStringModel(KvAppendModel):
     """A string store model that merges all states that the given operations cannot distinguish."""
 
     def __init__(self, ops: Iterable[Operation]) -> None:
+        """Create a string model that distinguishes only the strings that `ops` observed.
+
+        Their prefixes stay distinct too. All other strings are merged into one state.
+        """
         texts = (text or "" for op in ops for text in observed_values(op))  # A get may return None.
         self._observed = sorted({text for text in texts if isinstance(text, str)})
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """Apply a string operation, and map a string that no read can match to OTHER_STATE.
+        """Return the string after applying operation `f`, or None if `f` is illegal.
 
-        Returns None if the operation is illegal.
+        If the new string is not a prefix of any string that the history observed, the placeholder
+        OTHER_STATE is returned instead.
         """
         if f == "append" and state is OTHER_STATE:
             return OTHER_STATE
@@ -96,10 +101,11 @@ def drop_unobservable_ops(model: Model, example: Counterexample) -> Counterexamp
 
 
 def _observes_merged_state(model: AbstractStringModel, op: Operation) -> bool:
-    """Return whether `op` could depend on the string being one that no operation observed.
+    """Return whether `op` may have succeeded on a string that was never observed.
 
-    That is so if it is legal in OTHER_STATE, which stands for all such strings, but is not always
-    legal.
+    `model` merges all strings that no operation observed into one state, OTHER_STATE. The result is
+    True if `op` is legal in that state. Appends and overwrites give False, because they do not
+    depend on the current string.
     """
     op_class = op.f, op.value, op.result
     is_always_legal = op.f == "append" or model.kind(*op_class) == BLIND

@@ -86,7 +86,7 @@ def find_first_bad_return(
 
 
 def return_ranks(ops: Iterable[Operation]) -> list[int]:
-    """Return the position of each return among the key's events, sorted.
+    """Return the positions in the history at which `ops` return, in ascending order.
 
     Operations that never return are skipped.
     """

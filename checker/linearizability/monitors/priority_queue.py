@@ -100,10 +100,14 @@ def find_conflict(
 def _covering_intervals(
     narrowed: Sequence[PresenceInterval], originals: OriginalIntervals, low: int, high: int
 ) -> list[PresenceInterval]:
-    """Return the values that keep a priority queue occupied from event `low` to `high`.
+    """Find elements that keep a priority queue non-empty from event `low` to `high`.
 
-    The result has their original presence intervals: those of a minimal cover from `narrowed` and,
-    recursively, those of the more urgent values that delayed their removal.
+    A presence interval is the period in which an element was in the queue. `narrowed` has the
+    intervals after adjustment for more urgent elements, which must be removed first. `originals`
+    has the intervals as recorded.
+
+    The result lists the recorded intervals of a minimal set of elements that covers the period. It
+    also includes the more urgent elements that caused their adjustments.
     """
     covering: dict[ElementOps, PresenceInterval] = {}
     todo = [(len(narrowed), low, high)]

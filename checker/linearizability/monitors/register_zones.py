@@ -94,7 +94,11 @@ class BlockTable(NamedTuple):
 
 
 def block_table_sizes(value_count: int, rank_count: int) -> list[int]:
-    """Return the length of each column of a `BlockTable`, in field order."""
+    """Return the length to allocate for each array of a `BlockTable`, in field order.
+
+    A `BlockTable` is the working memory of the register check. `value_count` is the number of
+    distinct register values, and `rank_count` is the number of call and return events.
+    """
     return [*11 * [value_count], value_count + 1, rank_count + 2]
 
 
@@ -128,18 +132,24 @@ def check_zones(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViola
 
 
 def count_called_by(calls: IntColumn, rank: int) -> int:
-    """Return the number of operations called at or before `rank`."""
+    """Count the operations that were called at or before event number `rank`.
+
+    `calls` has the event number of each operation's call, in ascending order.
+    """
     return upper_bound(calls, 0, len(calls), rank)
 
 
 def _mark_needed(
     ops: RegisterColumns, call_count: int, end: int, blocks: BlockTable
 ) -> ZoneViolation:
-    """Mark in `blocks` each value that must have been written, given the completed operations.
+    """Mark in `blocks` the register values whose writes must have taken effect.
 
-    Only the first `call_count` operations, and returns up to event number `end`, count. The
-    expected value of each compare-and-set that took effect is marked too. Returns a violation if a
-    marked value has no writer, or if a failed compare-and-set saw its expected value.
+    A write took effect if it completed, or if a completed operation saw its value. If that write is
+    a compare-and-set, the value that it replaced is marked too. Only the first `call_count`
+    operations are used, and responses after event number `end` are ignored.
+
+    Returns a violation if an observed value was never written, or if a compare-and-set failed
+    although it saw its expected value. Otherwise, returns a NO_VIOLATION result.
     """
     call, ret, kind, old, new = ops
     state, min_ret, max_call = blocks.state, blocks.min_ret, blocks.max_call
@@ -168,11 +178,14 @@ def _mark_needed(
 def _link_chains(
     ops: RegisterColumns, call_count: int, end: int, blocks: BlockTable
 ) -> ZoneViolation:
-    """Link each value to the compare-and-set that replaced it, and list where chains start.
+    """Arrange a register's values into chains of successive compare-and-sets.
 
-    The results go into `blocks`. Only the first `call_count` operations count, which are those
-    called by event number `end`. Returns a violation if two compare-and-sets replaced the same
-    value.
+    A chain starts with the initial value or a plain write. Each further value replaced the previous
+    one by compare-and-set. The links and the start of each chain are stored in `blocks`.
+
+    Only the first `call_count` operations are used, which are those called by event number `end`.
+    Returns a violation if two compare-and-sets replaced the same value, and otherwise a
+    NO_VIOLATION result.
     """
     call, _, kind, old, new = ops
     state, successor, max_call, heads = (
@@ -202,10 +215,13 @@ def _link_chains(
 
 
 def _check_within_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
-    """Check that each chain of compare-and-sets agrees with real time up to event number `end`.
+    """Check that each chain of compare-and-sets is consistent with real-time order.
 
-    Also records each chain's time bounds in `blocks`. Returns a violation if an operation returned
-    before an earlier one in its chain was called, or if compare-and-sets form a cycle.
+    In a chain, each operation replaced the value that the previous one wrote. Returns a violation
+    if an operation returned before an earlier operation of its chain was called, or if
+    compare-and-sets form a cycle. Otherwise, returns a NO_VIOLATION result.
+
+    Only events up to number `end` count. Each chain's time bounds are stored in `blocks`.
     """
     min_ret, max_call = blocks.min_ret, blocks.max_call
     for head in blocks.heads:
@@ -233,11 +249,14 @@ def _check_within_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> 
 
 
 def _check_between_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
-    """Find two writes that real-time order requires each to come before the other.
+    """Look for two register writes that would each have to precede the other.
 
-    `blocks` groups each write with the reads and compare-and-sets that depend on it, up to event
-    number `end`. This is the zone test of Gibbons and Korach; see the module docstring. The
-    result's kind is NO_VIOLATION if there is no such pair.
+    `blocks` groups each write with the reads and compare-and-sets that depend on it. One group must
+    precede another if one of its operations returned before an operation of the other was called.
+    This is the zone test of Gibbons and Korach.
+
+    Only events up to number `end` count. Returns the violation, or a NO_VIOLATION result if there
+    is no such pair.
     """
     zone, f, s = blocks.zone, blocks.start, blocks.end
     for i in range(len(zone)):
@@ -266,5 +285,8 @@ def _check_between_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) ->
 
 
 def _return_rank(ops: RegisterColumns, call: int, end: int) -> int:
-    """Return the return rank of the operation called at rank `call`, capped at `end`."""
+    """Return the event number at which an operation returned, but at most `end`.
+
+    The operation is identified by `call`, the event number of its invocation.
+    """
     return min(ops.ret[count_called_by(ops.call, call) - 1], end)

@@ -41,17 +41,21 @@ _CALL, _RET = attrgetter("call"), attrgetter("ret")
 
 
 def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
-    """Return whether the key is a set with unique adds, and no removes or no whole-set reads."""
+    """Return whether this module's fast set algorithms can check `ops`.
+
+    The model must be a set, and no element may be added twice. In addition, the history must not
+    contain both removes and successful reads of the whole set.
+    """
     if type(model) is not SetModel or not has_unique_values(ops, "add"):
         return False
     return _is_grow_only(ops) or not any(op.f == "read" and op.is_certain for op in ops)
 
 
 def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch:
-    """Find the return that ends the shortest non-linearizable prefix.
+    """Find the first response at which a set's history stops being linearizable.
 
-    The generator yields periodically, and returns the rank of that return, or None if the key is
-    linearizable.
+    The generator yields periodically, so that the caller can pause it. It returns the event number
+    of that response, or None if the history is linearizable.
     """
     if _is_grow_only(ops):
         return (
@@ -72,10 +76,11 @@ def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch
 
 
 def _check_prefix(levels: GrowOnlySetLevels, end: int) -> int | None:
-    """Check a grow-only set up to event `end`; return an event by which it fails, or None.
+    """Check the history of a grow-only set up to event number `end`.
 
-    A violation is usually complete at the last return of its operations, so that event is tried
-    first.
+    Returns None if that part of the history is linearizable. Otherwise, returns an event number, at
+    most `end`, by which the history is already not linearizable. To speed up the caller's binary
+    search, the last return among the conflicting operations is preferred to `end`.
     """
     violation = levels.check_prefix(end)
     if violation is None:
@@ -98,7 +103,10 @@ def _group_by_element(ops: Iterable[Operation]) -> OpsByElement:
 
 
 def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contradiction | None:
-    """Return why the prefix up to rank `end` is not linearizable, or None if it is."""
+    """Return the contradiction in a set's history up to event number `end`.
+
+    Returns None if that part of the history is linearizable.
+    """
     if _is_grow_only(ops):
         violation = GrowOnlySetLevels(ops).check_prefix(end)
         if violation is None:
@@ -154,10 +162,10 @@ class GrowOnlySetLevels:
     """
 
     def __init__(self, ops: Sequence[Operation]) -> None:
-        """Index the operations on a set without removes, and sort its reads by size.
+        """Prepare a linearizability check of `ops`, the operations on a grow-only set.
 
-        The first read that is impossible in itself, or contradicts another, is kept for
-        `check_prefix` to report.
+        The reads of the whole set are sorted by size, and compared with each other. The first
+        impossible read is saved, and `check_prefix` reports it later.
         """
         self._adds = {strict_key(op.value): op for op in ops if op.f == "add"}
         self._lookups = [op for op in ops if op.f == "contains" and op.is_certain]
@@ -174,10 +182,11 @@ class GrowOnlySetLevels:
         }
 
     def _insert_read(self, read: Operation) -> Contradiction | None:
-        """Record a read of the whole set, or return a contradiction if its result is impossible.
+        """Record a read of the whole set, and return None if its result is possible.
 
-        That is a duplicate element, an element never added, or neither containing nor being
-        contained in another read.
+        Return a contradiction instead in any of these cases: the result has a duplicate element;
+        the result has an element that had not been added; or this read and another read each saw an
+        element that the other missed.
         """
         listed = element_keys(read.result)
         seen = frozenset(listed)
@@ -193,7 +202,11 @@ class GrowOnlySetLevels:
         return None
 
     def _find_phantom(self, observer: Operation, seen: Iterable[Any]) -> Contradiction | None:
-        """Return a contradiction if `observer` saw an element that had not been added by then."""
+        """Return a contradiction if a read or lookup saw an element before it was added.
+
+        `observer` is the read or lookup, and `seen` lists the elements that it saw. Returns None if
+        each element's add was called before `observer` returned.
+        """
         for element in seen:
             add = self._adds.get(element)
             if add is None or add.call > observer.ret:
@@ -201,7 +214,11 @@ class GrowOnlySetLevels:
         return None
 
     def check_prefix(self, end: int) -> Contradiction | None:
-        """Return why the prefix up to rank `end` is not linearizable, or None if it is."""
+        """Check the set's history up to event number `end` for linearizability.
+
+        Returns the contradiction that was found, or None if that part of the history is
+        linearizable.
+        """
         if self._read_violation and self._read_violation.ops[0].ret <= end:
             return self._read_violation
         present = _group_by_element(op for op in self._lookups if op.ret <= end and op.result)
@@ -219,11 +236,13 @@ class GrowOnlySetLevels:
     def _iter_precedence(
         self, present: OpsByElement, absent: OpsByElement, end: int
     ) -> Iterator[tuple[Operation, Operation]]:
-        """Yield `(operation, predecessor)` pairs for the order that a set's responses require.
+        """Yield `(later, earlier)` pairs of set operations that must take effect in order.
 
-        The predecessor is the latest-called operation that must take effect first. `present` and
-        `absent` hold the positive and negative lookups by element. Only responses up to event `end`
-        count.
+        For example, an add must take effect before a read that saw its element. If several
+        operations must precede `later`, then `earlier` is the one that was called last.
+
+        `present` maps each element to the lookups that found it, and `absent` to the lookups that
+        did not. Responses after event number `end` are ignored.
         """
         reads: dict[int, list[Operation]] = {}
         for seen, read in self._reads:
@@ -251,9 +270,10 @@ class GrowOnlySetLevels:
             last_called = max([last_called, *reads.get(level, ())], key=_CALL)
 
     def _order_witnesses(self, earlier: Operation, later: Operation, end: int) -> list[Operation]:
-        """Return the adds and the read, if any, that prove that `earlier` precedes `later`.
+        """Return the set operations that prove that `earlier` took effect before `later`.
 
-        Only reads that returned by event number `end` are used.
+        For example, if both are reads, the proof is the add of an element that only `later` saw.
+        The proof uses only reads that returned by event number `end`.
         """
         if earlier.f == later.f == "read":
             missing = set(element_keys(later.result)) - set(element_keys(earlier.result))

@@ -63,10 +63,13 @@ Frontier = dict[tuple[int, int], list[tuple[int, int]]]
 
 
 def frontier_search(scan: EventScan, progress: SearchProgress) -> ResumableSearch:
-    """Check linearizability by tracking all partial linearizations from return to return.
+    """Check linearizability by keeping every valid order of the operations so far.
 
-    Periodically yields how many are stored. Returns None if the history is linearizable, and
-    otherwise the event number of the first return that none gets past.
+    The search visits the operations' returns in time order. As a generator, it periodically yields
+    the number of orders that it stores.
+
+    Returns None if the history is linearizable. Otherwise, returns the event number of the first
+    return at which no valid order remains.
     """
     frontier: Frontier = {(0, 0): [(0, 0)]}
     for k in range(len(scan.returns)):
@@ -108,15 +111,16 @@ def _satisfy_observers(
 def _split_frontier(
     view: StepView, kind: int, frontier: Frontier
 ) -> tuple[Frontier, list[tuple[int, int, int, int]]]:
-    """Split partial linearizations by whether they include the operation that returns next.
+    """Split partial linearizations by whether they include the next operation to return.
 
-    `view` identifies that operation, and `kind` says whether it is read-only (OBSERVER), an
-    overwrite (BLIND) or another UPDATE.
+    `view` identifies that operation. `kind` says whether the operation is read-only (OBSERVER), an
+    unconditional write (BLIND) or another UPDATE.
 
     Returns:
-        Those that do, and those that must be extended, as `(state, done, good, used)` tuples (see
-            `Frontier`). One in which the operation is a write that may have been overwritten
-            unobserved is in both.
+        A pair `(ready, todo)`. `ready` has the partial linearizations that include the operation.
+            `todo` has those that must still be extended, as `(state, done, good, used)` tuples (see
+            `Frontier`). If the operation is a write that may have been overwritten unobserved, the
+            partial linearization goes into both.
     """
     bit = view.bit
     ready: Frontier = {}
@@ -134,7 +138,11 @@ def _split_frontier(
 
 
 def _retire_bit(frontier: Frontier, bit: int) -> Frontier:
-    """Clear a returned operation's `bit` in every partial linearization, so it can be reused."""
+    """Return a copy of `frontier` with `bit` cleared in every bit mask.
+
+    `frontier` holds partial linearizations, whose masks have one bit per operation in progress.
+    When an operation returns, its bit is cleared so that a later operation can use it.
+    """
     keep = ~bit
     retired: Frontier = {}
     for (state, done), pairs in frontier.items():
@@ -177,10 +185,11 @@ def _search_step(
     ready: Frontier,
     progress: SearchProgress,
 ) -> Iterator[int]:
-    """Extend the partial linearizations in `todo` until they include the `k`-th return.
+    """Extend partial linearizations until they include the `k`-th operation to return.
 
-    The search is best-first, and adds its results to `ready`. It periodically yields the number of
-    partial linearizations stored.
+    A best-first search starts from the partial linearizations in `todo`, and adds the extended ones
+    to `ready`. The generator periodically yields the number of partial linearizations that it
+    stores.
     """
     moves = _StepMoves(scan, scan.view(k))
     queued: Frontier = {}
@@ -213,11 +222,13 @@ class _StepMoves:
     """The operations that can be linearized at one step, and what each satisfies or enables."""
 
     def __init__(self, scan: EventScan, view: StepView) -> None:
-        """Precompute which of the overwrites in progress at one return are worth linearizing.
+        """Prepare the moves that the search may make until the next operation returns.
 
-        `view` lists the operations in progress, and `scan` supplies the model's transitions. An
-        overwrite qualifies if it is identical to the returning operation, or makes a read or
-        conditional update legal.
+        A move linearizes one operation that is in progress. `view` lists those operations, and
+        `scan` supplies the model's state transitions.
+
+        An unconditional write is a candidate only if it is identical to the returning operation, or
+        if it makes a read or a conditional update legal.
         """
         table = scan.table
         self._next_state = table.next
@@ -239,8 +250,9 @@ class _StepMoves:
     def priority(self, good: int, used: int) -> int:
         """Return a heap key for a partial linearization; lower keys are explored first.
 
-        It favors many satisfied reads (bits in `good`), and then few consumed writes (bits in
-        `used`).
+        `good` is a bit mask that includes the reads that are already linearized, and more such
+        reads give a lower key. `used` is a bit mask of the linearized writes. As a tie-breaker,
+        fewer writes give a lower key.
         """
         return used.bit_count() - ((good & self._observers).bit_count() << 20)
 
@@ -270,14 +282,16 @@ class _StepMoves:
         """Return the ways to extend a partial linearization by one in-progress operation.
 
         Args:
-            state: The ID of its model state.
-            done: The bit mask of its finished updates.
-            good: The bit mask of its satisfied reads, and of writes that may have been overwritten.
-            used: The bit mask of the writes that it has used up.
+            state: The ID of the model state after the partial linearization.
+            done: The bit mask of the conditional updates that are linearized.
+            good: The bit mask of the reads that are linearized, and of the writes that may have
+                been overwritten unobserved.
+            used: The bit mask of the unconditional writes and indeterminate updates that are
+                linearized.
 
         Returns:
-            For each extension, the same four values and a flag that says whether the operation that
-                returns next is now included.
+            A tuple `(state, done, good, used, is_final)` for each extension. `is_final` says
+                whether the extension includes the operation that returns next.
         """
         view, bit = self._view, self._view.bit
         seeks_observer = self._kind == OBSERVER

@@ -157,10 +157,11 @@ class LazyInsertScan(EventScan):
                     yield LazyInsertConfig(k, done, pending, used, result[: len(prefix) + 1]), time
 
     def cost(self, config: LazyInsertConfig, t: int) -> tuple[int, ...]:
-        """Return a sort key for a partial linearization; lower keys are explored first.
+        """Return a sort key for the search state `config`; lower keys are explored first.
 
-        It prefers fewer indeterminate operations used, then an earlier time `t`, then more returns
-        passed and, for stacks, more freedom in placing the pending pushes.
+        The criteria, in order, are: fewer indeterminate operations assumed to have happened; an
+        earlier event number `t`; and more progress through the history. For a stack, the last
+        tie-breaker prefers wider time ranges for the pushes that are not linearized yet.
         """
         completed = _count_ended(config.pending, FOREVER)
         indeterminate = self._indeterminate_put_counts[self._puts_called[config.step]] - (
@@ -176,14 +177,15 @@ class LazyInsertScan(EventScan):
     def _take_choices(
         self, config: LazyInsertConfig, value: Hashable, t: int
     ) -> Iterator[_TakeResult]:
-        """Yield the outcomes of removing `value` from the search state `config`, at or after `t`.
+        """Yield the ways to remove `value` from the collection in search state `config`.
 
-        `t` is an event number. There is one outcome per candidate insertion of the value, as
-        `(time, insertions still unplaced, indeterminate removals used)`.
+        The value may have been inserted several times, and each candidate insertion gives one
+        result. A result has the event number of the removal (at least `t`), the insertions that
+        remain, and the number of indeterminate removals used so far.
 
-        Of two insertions of the value, the one that ends first is preferred. The other is only
-        tried if it was called earlier, and so saves time or has fewer elements ahead of it. A stack
-        takes the newer of two that have ended, unless the other lies within its interval.
+        The insertion that ends first is preferred. Another is tried only if it was called earlier,
+        which may allow an earlier or cheaper removal. A stack prefers the newer of two finished
+        pushes, and tries the older push only if it ran entirely during the newer one.
         """
         if self._model_type is StackModel:
             puts = [put for put in config.pending if put.value == value]
@@ -208,10 +210,14 @@ class LazyInsertScan(EventScan):
     def _take(
         self, config: LazyInsertConfig, put: PendingPut | None, t: int
     ) -> Iterator[_TakeResult]:
-        """Yield the outcome of removing the element of `put` at event `t` or later, if possible.
+        """Try to remove one element from the collection in the search state `config`.
 
-        The outcome is `(time, insertions still unplaced, indeterminate removals used)`. A `put` of
-        None stands for a response that found no further element.
+        `put` is the insertion that added the element. None means that the response found no
+        element. The removal takes effect at event number `t` or later.
+
+        Yields nothing if the removal is impossible. Otherwise, yields one tuple: the event number
+        of the removal, the insertions that remain, and the number of indeterminate removals used so
+        far.
         """
         while t < self.return_rank(config.step):
             remaining = self._remaining_puts(config.pending, put, t)
@@ -226,10 +232,12 @@ class LazyInsertScan(EventScan):
     def _remaining_puts(
         self, pending: tuple[PendingPut, ...], put: PendingPut | None, t: int
     ) -> tuple[PendingPut, ...]:
-        """Return the `pending` insertions left after the element of `put` is removed at event `t`.
+        """Return the insertions that stay in `pending` after a removal at event `t`.
 
-        Elements that had to be removed before it are dropped too. If `put` is None, the collection
-        must be empty at `t`.
+        `pending` lists the insertions whose elements have not been removed yet. `put` is the
+        insertion whose element is now removed, or None if the removal found the collection empty.
+        Elements that would have blocked this outcome are dropped too, because they must have been
+        removed earlier.
         """
         if put is None:
             return pending[_count_ended(pending, t) :]
@@ -251,12 +259,13 @@ class LazyInsertScan(EventScan):
         used: int,
         prefix: tuple[Hashable, ...],
     ) -> LazyInsertConfig:
-        """Build a search state, skipping from the `k`-th return past those already linearized.
+        """Build the next search state, positioned at the first return not yet linearized.
 
         Args:
-            k: The index of the next return.
+            k: The index of the return at which to start looking.
             done: The bit mask of the linearized operations that are still in progress.
-            pending: The insertions not yet placed. Those called during the skipped part are added.
+            pending: The insertions that are not linearized yet. Insertions that were called between
+                the `k`-th return and the new position are added.
             used: The number of indeterminate removals used so far.
             prefix: For a list, the elements placed so far.
         """
@@ -318,13 +327,16 @@ def lazy_insert_search(scan: LazyInsertScan, progress: SearchProgress) -> Resuma
 
 
 def _sweep_levels(levels: list[list[Any]]) -> Iterator[tuple[list[Any], list[Any]]]:
-    """Choose the search depth to expand next, yielding its heap and that of the next depth.
+    """Yield the priority queues from which a search should take its next states.
 
-    `levels[n]` is the heap of search states reached in n moves. Iteration ends when all are empty.
+    `levels[n]` is the heap of search states at depth n. Each item is a pair: the heap to pop a
+    state from, and the heap of the next depth, for that state's successors. Iteration ends when all
+    heaps are empty.
 
-    A sweep descends through the levels, and takes one state from each. It starts at the last level;
-    every second sweep starts two levels from the end, every fourth sweep four levels, and so on.
-    Plain backtracking would exhaust everything after an early wrong choice before revising it.
+    The search makes repeated sweeps toward the deepest level, and takes one state per level. A
+    sweep normally starts at the last level. Every second sweep starts two levels from the end,
+    every fourth sweep four levels, and so on. This revises an early wrong choice much sooner than
+    plain backtracking would.
     """
     for sweep in count(1):
         while levels and not levels[-1]:

@@ -297,7 +297,11 @@ def _select_target_failure(
 def _unexpected_signatures(
     results: Mapping[str, CheckOutcome], expect: Mapping[str, str]
 ) -> tuple[FailureSignature, ...]:
-    """Return the failure signatures of the checks whose verdicts differ from those in `expect`."""
+    """Return an identifying signature for each unexpected failure in `results`.
+
+    `results` has a run's check outcomes by name. `expect` has the verdicts that a plan expects, by
+    check name. A failure is unexpected if the check's verdict differs from the expected one.
+    """
     return failure_signatures(
         {
             name: replace(outcome, expected=get_expected_verdict(name, expect))
@@ -418,20 +422,21 @@ class _TrialRunner:
         return run
 
     def _fails_before_recovery(self) -> bool:
-        """Return whether the smallest failing run so far is simulated and fails early.
+        """Return whether the smallest failing run so far fails before its recovery phase.
 
-        Early means within the plan's time limit, before the final phase in which faults are healed.
+        The recovery phase follows the plan's time limit, and heals all faults. The result is always
+        False for a run that is not simulated.
         """
         best = self.best
         is_early = best.failure_time is not None and best.failure_time <= best.plan.time_limit
         return is_early and plan_info.driver_kind(best.plan) is DriverKind.SIM
 
     def _run_skipping_recovery(self, plan: Plan) -> FailingRun | None:
-        """Return a candidate plan's run if it reproduces the failure being shrunk, or else None.
+        """Run a candidate plan, and return the run if it shows the failure being shrunk.
 
-        To save time, the plan first runs without its final recovery phase, and runs in full only if
-        the failure appears. A run that an invariant violation stops before recovery is already
-        complete, and is not repeated.
+        Return None if it does not. To save time, the plan first runs without its final recovery
+        phase. If the failure appears, the plan runs again in full. That second run is unnecessary
+        if an invariant violation stopped the first run before the recovery phase.
         """
         run = self.run_once(
             replace(plan, recovery_time=0, driver_options={**plan.driver_options, "cooldown": 0})
@@ -466,7 +471,11 @@ class _TrialRunner:
         return _make_failing_run(plan, *captured[0], outcome.metrics, self._signature)
 
     def reproduces_failure(self, outcome: RunResult) -> bool:
-        """Return whether a run shows the failure being shrunk, even if its plan expects it."""
+        """Return whether the run `outcome` shows the failure that is being shrunk.
+
+        Verdicts are compared with the expectations of the original plan. The expectations of the
+        run's own plan are ignored.
+        """
         return self._signature in _unexpected_signatures(
             outcome.results, self._original.plan.expect
         )

@@ -39,6 +39,11 @@ class GuestAcceptor:
         seed: int | str,
         fsync: Nanos,
     ) -> None:
+        """Create an acceptor, which connects newly started processes to `simulator`.
+
+        The processes connect through `workspace`. Each one is sent settings that are based on the
+        random `seed` and on `fsync`, the simulated duration of a disk sync.
+        """
         self._simulator = simulator
         self._workspace = workspace
         self._seed = seed
@@ -48,7 +53,13 @@ class GuestAcceptor:
         self._arrivals: dict[int, list[socket.socket]] = {}
 
     def accept_all(self) -> None:
-        """Wait until all pending processes have connected or exited, and schedule the new ones."""
+        """Wait until every newly launched process has connected to the simulator or exited.
+
+        The processes that connected are scheduled to run.
+
+        Raises:
+            InfrastructureError: If a process times out or exits without starting Python.
+        """
         deadline = time.monotonic() + TURN_TIMEOUT_S
         while self.pending:
             process = self.pending[0]
@@ -64,16 +75,24 @@ class GuestAcceptor:
             self._admit_late_arrivals()
 
     def _accept(self, *, wait: bool) -> bool:
-        """Add the next connection to `_arrivals`, and return whether there was one."""
+        """Accept one connection from a new process, and return whether there was one.
+
+        The connection is queued until it can be attached to its simulated process. If `wait` is
+        false, the call does not block.
+        """
         if accepted := self._workspace.accept(wait=wait):
             self._arrivals.setdefault(accepted[0], []).append(accepted[1])
         return accepted is not None
 
     def _try_to_admit(self, process: GuestProcess) -> bool:
-        """Attach the new interpreters of a pending process, or remove it if it has exited.
+        """Try to bring a newly launched process into the simulation.
+
+        Each Python interpreter that `process` has started is attached to the simulator. If
+        `process` has exited, it is removed from the simulator.
 
         Returns:
-            False if the process has yet to start an interpreter.
+            True if the process has been handled. False if it has not started an interpreter yet, so
+                the caller must keep waiting.
         """
         simulator, arrivals = self._simulator, self._arrivals.get(process.sim_pid, [])
         if process.is_connected and not process.has_connected:  # A native server.
@@ -110,9 +129,11 @@ class GuestAcceptor:
         return bool(has_exited or process.is_connected or jobs)
 
     def _wait_for_script(self, process: GuestProcess) -> None:
-        """Wait until a script has started all the interpreters that it starts at this point.
+        """Wait until a launch script is idle, then accept its interpreters' connections.
 
-        The script runs in real time, so their number must not depend on when they connect.
+        `process` may be a shell script that starts several Python interpreters. The script runs in
+        real time, outside the simulation. Waiting keeps the number of accepted interpreters
+        deterministic. After a timeout, the wait ends with a warning.
         """
         deadline = time.monotonic() + SCRIPT_TIMEOUT_S
         while process.session_id and not process_state.is_session_idle(process.session_id):
@@ -124,7 +145,11 @@ class GuestAcceptor:
             pass
 
     def _admit_late_arrivals(self) -> None:
-        """Attach the interpreters that a script has started while the simulation was running."""
+        """Add Python interpreters that connected unexpectedly to the simulation.
+
+        They come from a launch script that kept running in real time, so the run gets a warning. If
+        the script has since been killed, their connections are closed.
+        """
         for sim_pid in sorted(self._arrivals):
             if process := self._simulator.processes.get(sim_pid):
                 self._note_busy_script(process.name)
@@ -133,12 +158,18 @@ class GuestAcceptor:
                 connection.close()
 
     def _note_busy_script(self, name: str) -> None:
-        """Warn that a script keeps running in real time next to the simulation."""
+        """Add a warning to the run that part of process `name` is not simulated.
+
+        This happens when a launch script or a child process keeps running in real time.
+        """
         text = f"{name}: a script or child process keeps running in real time, and is not simulated"
         self._simulator.notes[RunNote(NoteCode.SIMULATED_PROCESS_WARNING, text)] = None
 
     def _attach(self, process: GuestProcess, connection: socket.socket) -> None:
-        """Make `connection` the interpreter of `process`, and schedule its first turn."""
+        """Bind a Python interpreter's `connection` to the simulated `process`.
+
+        Also schedule the message with the interpreter's settings, which lets it start running.
+        """
         process.attach(connection)
         self._simulator.call_at(self._simulator.now, self._send_settings, process)
 

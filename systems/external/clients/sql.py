@@ -107,7 +107,12 @@ class SqlStatement(Struct, frozen=True):
         return cls(restore_braces("".join(pieces)), tuple(parameters))
 
     def must_change_rows(self, *, is_alone: bool) -> bool:
-        """Return whether the transaction is rejected by default if the statement changes no row."""
+        """Return whether changing no rows should make this statement's transaction fail.
+
+        This is the default rule, which a plan can override. It applies to data-modifying statements
+        such as UPDATE. It also applies to any statement that is the only one in its transaction,
+        which `is_alone` indicates.
+        """
         return is_alone or self.text.split(maxsplit=1)[0].lower() in MODIFYING_VERBS
 
     def render_parameters(self, placeholders: Mapping[str, Any]) -> list[Any]:
@@ -176,6 +181,10 @@ class SqlClientFactory:
         options: SqlClientOptions,
         resolve_node: Callable[[str], NodeAddress | None] = lambda name: None,
     ) -> None:
+        """Create a factory for clients that run the SQL statements in `options`.
+
+        `resolve_node` returns the address of the node with a given name, or None.
+        """
         self._url, self._setup = options.url, options.setup
         self.node, self._resolve_node = options.node, resolve_node
         self.library, self._connect = DRIVERS_BY_SCHEME[self._url.partition("://")[0]]
@@ -277,6 +286,11 @@ class SqlRequestExecutor:
     def __init__(
         self, request: ServiceRequest, url: str, node: NodeAddress, placeholders: Mapping[str, Any]
     ) -> None:
+        """Prepare to run the SQL statements of `request` on `node`.
+
+        `url` is the database's connection URL. `placeholders` supplies values for the `{name}`
+        placeholders in the statements.
+        """
         self._request, self._url, self._node = request, url, node
         self._placeholders, self._statements = placeholders, parse_transaction(request.sql)
 
@@ -305,6 +319,15 @@ class SqlRequestExecutor:
     async def _execute(
         self, session: sql.SqlSession, placeholders: Mapping[str, Any], on_no_rows: str | None
     ) -> tuple[list[list[Any]], ServiceResponse]:
+        """Run the statements in `session`, and return the last query's rows.
+
+        The rows are returned twice: as lists of values, and as a ServiceResponse. `on_no_rows` says
+        what to do if a statement finds or changes no row. "fail" rejects the operation, None
+        applies the statement's default rule, and any other value continues.
+
+        Raises:
+            SqlPreconditionError: If the operation is rejected.
+        """
         rows, objects, first_row = list[list[Any]](), list[dict[str, Any]](), dict[str, Any]()
         for statement in self._statements:
             fetched = await session.execute(
@@ -332,6 +355,7 @@ class SqlRequestExecutor:
         return op.f in READ_OPERATIONS
 
     def is_single_read(self, op: Op) -> bool:
+        """Return whether `op` is a single read-only statement, which needs no transaction."""
         return op.f in READ_OPERATIONS and len(self._statements) == 1
 
     async def execute_op(self, session: sql.SqlSession, op: Op) -> ServiceResponse:

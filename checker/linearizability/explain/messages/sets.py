@@ -170,7 +170,11 @@ def _describe_phantom(history: History, violation: Contradiction) -> tuple[str, 
 
 
 def _describe_late(history: History, high: Operation, low: Operation, last_op: Operation) -> str:
-    """State that `low` must precede `high`, although `high` returned before `low` was called."""
+    """Return a sentence about two set operations whose order contradicts real time.
+
+    The responses require `low` to take effect before `high`. However, `high` returned before `low`
+    was called. `last_op` is the operation whose response revealed the violation.
+    """
     if low.op_id == last_op.op_id:
         return phrases.format_after(history, low, high)
     return (
@@ -181,7 +185,11 @@ def _describe_late(history: History, high: Operation, low: Operation, last_op: O
 
 
 def _describe_lost(history: History, violation: Contradiction, last_op: Operation) -> str:
-    """Describe a response that contradicts the adds and removes of one set element."""
+    """Return a sentence about a response that contradicts a set's adds and removes.
+
+    `last_op` is the operation with that response. `violation` holds the conflicting operations,
+    which all concern the same element.
+    """
     removes = [op for op in violation.ops if op.f == "remove"]
     phrase = describe_op(history, last_op)
     value_text = formatting.format_value(violation.ops[0].value)

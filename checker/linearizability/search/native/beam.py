@@ -66,12 +66,14 @@ AbstractSearch = tuple[NativeFrontierSearch, Any]
 def beam_search(
     model: Model, steps: TabulatedSteps, meter: MemoryMeter, progress: SearchProgress
 ) -> ResumableSearch:
-    """Decide linearizability by alternately seeking a linearization and a proof that none exists.
+    """Check one key's history for linearizability, using a beam search.
 
-    `steps` holds one key's operations and transitions as arrays. The generator periodically yields
-    its memory use, which `meter` limits, and updates `progress`. It returns None if the history is
-    linearizable, and otherwise the event number of a return that no linearization gets past, not
-    necessarily the first.
+    The search alternates between looking for a linearization and trying to prove that none exists.
+    `steps` holds the operations and state transitions as arrays. The generator periodically yields
+    its memory use, and updates `progress`. `meter` sets the memory limit.
+
+    Returns None if the history is linearizable. Otherwise, returns the event number of a response
+    that no linearization explains. That response need not be the first such one.
     """
     dfs = None
     if steps.tables.bits <= depth_first.MAX_OPEN_OPS:
@@ -109,9 +111,13 @@ class _BeamSearch:
         self._furthest_failure, self._attempts = -1, 0
 
     def run(self, dfs: depth_first.NativeDepthFirstSearch | None) -> Generator[int, None, int]:
-        """Search for a linearization; return -1 if one exists, else the index of a failing return.
+        """Run the beam search until it decides whether the history is linearizable.
 
-        If `dfs` is given, the search resumes from where that depth-first search gave up.
+        The generator returns -1 if the history is linearizable. Otherwise, it returns the index of
+        an operation's return that no linearization can explain.
+
+        `dfs` is an earlier depth-first search that gave up, or None. The beam search continues from
+        where `dfs` stopped.
         """
         search, step = self._search, -1
         if dfs is not None:
@@ -131,10 +137,12 @@ class _BeamSearch:
         return step
 
     def _handle_dead_end(self, failed_step: int, work: int) -> Generator[int, None, int]:
-        """Try to prove that no linearization gets past return `failed_step`, or else backtrack.
+        """Handle a failed search attempt, by proving a violation or else backtracking.
 
-        Returns the index of a return that provably fails, or -1. `work` is the number of partial
-        linearizations that the failed attempt explored.
+        The attempt got stuck at the return with index `failed_step`, after exploring `work` partial
+        linearizations. If a violation is proved, the generator returns the index of a return that
+        no linearization explains. Otherwise, it rewinds the search for another attempt, and returns
+        -1.
         """
         self._furthest_failure = max(self._furthest_failure, failed_step)
         self._attempts += 1
@@ -146,10 +154,11 @@ class _BeamSearch:
         return step
 
     def _advance_beam(self) -> Generator[int, None, int]:
-        """Advance the search over the next stretch of history, keeping only the best candidates.
+        """Search the next stretch of the history, keeping only the best candidate orders.
 
-        More are kept after each failed attempt. Saves checkpoints, and returns DONE, EXHAUSTED (no
-        candidate is left) or FULL (out of memory).
+        The number of candidates kept (the beam width) grows after each failed attempt. Checkpoints
+        are saved for backtracking. The generator returns DONE if it reached the end of the stretch,
+        EXHAUSTED if no candidate is left, or FULL if memory ran out.
         """
         search = self._search
         is_easy = self._attempts == 0
@@ -190,7 +199,10 @@ class _BeamSearch:
         return status
 
     def _backtrack(self) -> None:
-        """Rewind the search to before the furthest point of failure, further on each attempt."""
+        """Restore a checkpoint from before the furthest point at which the search failed.
+
+        The distance that the search goes back doubles with each failed attempt.
+        """
         distance = (
             BACKTRACK_STEPS << self._attempts if self._attempts < MAX_BEAM_ATTEMPTS else UNLIMITED
         )
@@ -202,7 +214,10 @@ class _BeamSearch:
         self._search.restore(self._checkpoints[-1])
 
     def _add_checkpoint(self, checkpoint: FrontierCheckpoint) -> None:
-        """Store a point that the search can backtrack to, thinning out old ones if needed."""
+        """Save a search state that the search can later backtrack to.
+
+        When there are too many checkpoints, every second one in the older half is discarded.
+        """
         if checkpoint.step <= self._checkpoints[-1].step:
             return  # the checkpoint that this run started from
         self._checkpoints.append(checkpoint)
@@ -213,11 +228,15 @@ class _BeamSearch:
     def _refute_with_windows(
         self, failed_step: int, attempts: int, work: int
     ) -> Generator[int, None, int]:
-        """Try to prove a violation by checking only a short stretch of history near `failed_step`.
+        """Try to prove a violation by checking only a short window of the history.
 
-        Returns the index of a return that no linearization gets past, or -1. More `attempts` mean
-        longer stretches and more simplified models. `work` is the effort of the last failed search,
-        and limits the effort here.
+        The window ends near `failed_step`, the index of the return at which the main search got
+        stuck. `attempts` counts the earlier failures; a higher count selects longer windows and
+        tries more simplified models. `work` is the effort that the main search spent, and limits
+        the effort here.
+
+        The generator returns the index of a return that no linearization explains, or -1 if it
+        found no proof.
         """
         size = INITIAL_WINDOW_STEPS << (2 * (attempts - 1)) if attempts else 0
         for distinguished in range(min(attempts, 3)):  # the exact model, then abstractions
@@ -246,10 +265,11 @@ class _BeamSearch:
     def _abstraction_factories(
         self, distinguished: int
     ) -> Iterator[Callable[[], AbstractSearch | None]]:
-        """Yield functions that each build a search under a simplified version of the model.
+        """Yield factories for linearizability searches that use simplified models.
 
-        Each version keeps `distinguished` states distinct and merges the rest. For 0, the only
-        function returns the search of the exact model.
+        A simplified model keeps some states distinct, and merges all other states into one.
+        `distinguished` is the number of states to keep distinct. As a special case, 0 yields a
+        single factory for the search with the exact model.
         """
         tables = self._steps.tables
         if distinguished == 0:
@@ -262,9 +282,11 @@ class _BeamSearch:
 
 
 def _make_relaxed_search(model: Model, steps: TabulatedSteps) -> AbstractSearch | None:
-    """Build a search under the more permissive model from `Model.relax`, or return None.
+    """Build a linearizability search that uses a more permissive version of `model`.
 
-    The result also maps each return in that search to its index in `steps`.
+    A history that fails under the permissive model also fails under `model`. Returns the search,
+    and an array that maps each of its returns to the corresponding index in `steps`. Returns None
+    if `Model.relax` offers no usable model.
     """
     relaxed = model.relax(steps.ops.classes)
     relaxed_steps = relaxed and tabulate_steps(

@@ -57,9 +57,11 @@ class PendingCleanup:
         self.mapped: set[str] = set()
 
     def apply(self, line: bytes) -> None:
-        """Add or cancel a process, command or shared memory segment to clean up.
+        """Update the list of things to clean up with one instruction from the controller.
 
-        `line` is one instruction from the controller, in the format that the module describes.
+        The first byte of `line` selects the action, and the rest is its argument. For example, "+"
+        registers a process to kill, "-" unregisters a process, and "!" registers a command to run.
+        Other instructions concern shared memory segments, or cancel a command.
         """
         kind, argument = line[:1], line[1:]
         if kind == b"+":

@@ -119,16 +119,20 @@ class Epoll(Poll):
         del self._generations[_to_fd(fd)]
 
     def _edge_state(self, fd: int, bits: int) -> tuple[int, int]:
-        """Return a value that changes when `fd` has a new event, for edge-triggered polling.
+        """Return a snapshot of `fd` that edge-triggered polling uses to detect new events.
 
-        It consists of the ready events `bits` and the number of inputs that the socket has
-        received.
+        The snapshot is a pair: `bits`, the mask of events that are ready, and the number of input
+        events that the socket has received so far.
         """
         state = sockets.by_fd.get(fd)
         return bits, state.event_count if state else 0
 
     def _ready_events(self) -> list[tuple[int, int]]:
-        """Return the ready `(fd, events)` pairs, omitting repeated edge or one-shot events."""
+        """Return `(fd, events)` for each descriptor that `poll` should report now.
+
+        An edge-triggered descriptor is omitted if nothing has changed since it was last reported. A
+        one-shot descriptor is omitted if it has already been reported.
+        """
         self._forget_closed()
         events = Poll._ready_events(self)
         return events and [
