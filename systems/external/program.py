@@ -71,6 +71,8 @@ from weaklink.systems.external.placeholders import NodePlaceholders, render_argv
 from weaklink.systems.external.program_options import HealthcheckOptions, ProgramOptions
 
 # A node listens on its ports only if one of these tells it their numbers.
+# A word of a shell command that may be a path. White space or an operator delimits it.
+_SHELL_PATH = re.compile(r"(?<![^\s;&|<(])[\w./-]*[./][\w./-]*(?![^\s;&|)])")
 _PORT_PLACEHOLDER = re.compile(r"\{(client|members|each_member|n\d+)\}")
 _PUBLIC_ADDRESS_PLACEHOLDER = re.compile(rb"\{(public_\w+|members|each_member)\}")
 _FIRST_PORT = 7000
@@ -496,9 +498,7 @@ def _resolve_argument(arg: str, node_files: Collection[str]) -> str:
     left unchanged.
     """
     if re.search(r"\s", arg):
-        return re.sub(
-            r"(?<!\S)[\w./-]*[./][\w./-]*(?!\S)", lambda m: _resolve_argument(m[0], node_files), arg
-        )
+        return _SHELL_PATH.sub(lambda match: _resolve_argument(match[0], node_files), arg)
     flag, equals, value = arg.partition("=") if arg.startswith("-") else ("", "", arg)
     is_installed = "/" not in value and shutil.which(value)
     if value in node_files or is_installed or not _is_file(value):

@@ -28,6 +28,7 @@ from weaklink.harness.history.op import invoke
 from weaklink.systems.external import protocol_detection
 from weaklink.systems.external.client_config import ClientOptions, make_client_factory
 from weaklink.systems.external.clients.http_transport import NodeHttpConnection
+from weaklink.systems.external.program import ProgramSystem
 from weaklink.systems.external.program_options import ProgramOptions
 
 READ_CLIENT = {"http": {"read": {"get": "/{key}"}}}
@@ -606,3 +607,19 @@ def test_detected_protocols_are_valid_program_options(table: str) -> None:
     for entry in yaml.safe_load(table):
         options = {key: value for key, value in entry.items() if key not in ("speaks", "workload")}
         assert make_program(command=["x", "{client}"], **options).supports
+
+
+@pytest.mark.parametrize(
+    "line", ["echo a && sh PATH", "sh PATH; echo a", "(sh PATH)", "sh <PATH", "sh PATH|cat"]
+)
+def test_script_in_a_shell_command_is_found_from_the_node_directory(
+    line: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    script = tmp_path / "scripts" / "ok.sh"
+    script.parent.mkdir()
+    script.touch()
+    monkeypatch.chdir(tmp_path)
+    options = ProgramOptions(command=["sh", "-c", line.replace("PATH", "scripts/ok.sh")])
+    node = NodeAddress("n1", "127.0.0.1", {})
+    launch = ProgramSystem(1, options, {}).launch(node, {"n1": node}, "/node")
+    assert launch.argv[2] == line.replace("PATH", str(script))
