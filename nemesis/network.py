@@ -63,7 +63,12 @@ class _LinkNemesis:
         raise NotImplementedError
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Report the affected links, or on healing the counts of affected messages."""
+        """Return the history entry that completes the network fault operation `op`.
+
+        `results` are the outcomes of the operation's `actions`. If the operation started the fault,
+        the entry names the affected links. If the operation healed the fault, the entry counts the
+        affected messages.
+        """
         applied = any(result.applied for result in results)
         if op.f.startswith("stop"):
             self._is_active = self._is_active and not applied
@@ -278,7 +283,11 @@ class LinkFaultOptions(FaultOptions):
         return [*dict.fromkeys(link for a, b in self.links or () for link in ((a, b), (b, a)))]
 
     def _check_links(self, targets: object) -> Iterator[OptionError]:
-        """Yield the errors in the `links` option, including a conflict with `targets`."""
+        """Yield an error for each invalid pair of nodes in the fault's `links` option.
+
+        `targets` is the value of the fault's `targets` option. Setting `links` together with
+        `targets` or `clients` is also an error.
+        """
         if self.links is UNSET:
             return
         if targets is not UNSET or self.clients is not UNSET:
@@ -292,7 +301,11 @@ class LinkFaultOptions(FaultOptions):
                 yield OptionError(("links",), f"{a} has no link to itself")
 
     def _links_or_targets(self, targets: object) -> Any:
-        """Return the `links` option as text if it is set, or else `targets` or its default."""
+        """Return what a network fault targets, from its `links` or `targets` option.
+
+        If `links` is set, the result is text such as "n1 - n2". Otherwise the result is `targets`,
+        or the default target if `targets` is UNSET.
+        """
         if self.links is not UNSET:
             return ", ".join(f"{a} - {b}" for a, b in self.links)
         return super().effective_targets() if targets is UNSET else targets
@@ -312,6 +325,7 @@ class PartitionOptions(LinkFaultOptions):
     ) = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error for each invalid or conflicting option of a partition fault."""
         yield from super().find_errors()
         yield from self._check_links(self.targets)
         if self.targets is not UNSET:
@@ -353,6 +367,7 @@ class PacketOptions(LinkFaultOptions):
     reorder: Probability | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error for each invalid or conflicting option of a packet fault."""
         yield from super().find_errors()
         yield from self._check_links(self.targets)
         if self.targets is not UNSET:
@@ -405,7 +420,10 @@ Grudge = dict[NodeId, tuple[NodeId, ...]]  # Maps a node to the nodes whose mess
 
 
 def split_grudge(left: Sequence[NodeId], right: Sequence[NodeId]) -> Grudge:
-    """Return a grudge that cuts all links between `left` and `right`, in both directions."""
+    """Return a partition that cuts all links between `left` and `right`, both ways.
+
+    The result (a grudge) maps each node to the nodes whose messages it drops.
+    """
     return {
         **{node: tuple(right) for node in left},
         **{node: tuple(left) for node in right},
@@ -413,21 +431,32 @@ def split_grudge(left: Sequence[NodeId], right: Sequence[NodeId]) -> Grudge:
 
 
 def one_way_grudge(node: NodeId, others: Sequence[NodeId], rng: Random) -> Grudge:
-    """Return a grudge that cuts either all links to `node` or all links from it, at random."""
+    """Return a one-way partition between `node` and `others`, in a random direction.
+
+    Either `node` cannot receive from the others, or the others cannot receive from `node`. The
+    result (a grudge) maps each node to the nodes whose messages it drops.
+    """
     if rng.random() < 0.5:
         return {node: tuple(others)}
     return dict.fromkeys(others, (node,))
 
 
 def bridge_grudge(nodes: Sequence[NodeId], rng: Random) -> Grudge:
-    """Return a grudge that splits `nodes` in half, with one node connected to both halves."""
+    """Return a partition into two random halves, with one node that reaches both.
+
+    The result (a grudge) maps each node to the nodes whose messages it drops.
+    """
     order = rng.sample(nodes, len(nodes))
     half = len(order) // 2
     return split_grudge(sorted(order[:half]), sorted(order[half + 1 :]))
 
 
 def majorities_ring_grudge(nodes: Sequence[NodeId], rng: Random) -> Grudge:
-    """Return a grudge in which each node receives from a different majority of `nodes`."""
+    """Return a partition in which each node hears from a different majority of nodes.
+
+    The nodes form a random ring, and each node receives only from its nearest neighbors. The result
+    (a grudge) maps each node to the nodes whose messages it drops.
+    """
     order = rng.sample(nodes, len(nodes))
     n = len(order)
     size = n // 2 + 1

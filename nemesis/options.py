@@ -47,9 +47,14 @@ class TargetedOptions(FaultOptions):
     targets: NodeTargets | UnsetType = UNSET
 
     def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error for each invalid option of the fault, including `targets`."""
         yield from super().find_errors()
         yield from target.find_errors(self.effective_targets())
 
     def effective_targets(self) -> Any:
-        """Return the `targets` option; by default the trigger's node, or else one random node."""
+        """Return which nodes the fault should hit: the `targets` option, or a default.
+
+        If a node's event triggers the fault, the default is that node. Otherwise the default is one
+        random node.
+        """
         return super().effective_targets() if self.targets is UNSET else self.targets

@@ -73,11 +73,13 @@ def should_compile(kernel: Kernel, work_us: int) -> bool:
 
 
 def may_compile(work_us: int) -> bool:
-    """Return whether this process has done enough work that using Numba could pay off.
+    """Return whether this process has done enough work that Numba could pay off.
 
     `work_us` estimates the upcoming work in plain Python, in microseconds. If the answer is False,
-    it is added to the running total. Call this before importing a kernel, so that a small check
-    does not even import NumPy.
+    `work_us` is added to the process's total, so a later call may return True.
+
+    Call this before importing any compilable code, so that a small check does not even import
+    NumPy.
     """
     if COMPILE_MODE in ("always", "never"):
         return COMPILE_MODE == "always"

@@ -120,10 +120,10 @@ class RevisionGapFiller:
                         self._puts_read[kv.mod_revision].add((kv.key, hash_if_long(kv.value)))
 
     def explains_first_revision(self) -> bool:
-        """Return whether the report is consistent with a store that was empty at the start.
+        """Return whether the history is consistent with etcd being empty at the start.
 
-        It is if a client saw revision 1 (the empty store), or if a recorded request can have
-        created revision 2.
+        That is true if a client saw revision 1, which is the empty store. It is also true if a
+        recorded request can have created revision 2.
         """
         timeline = self._timeline
         # The lowest revision that a client saw.
@@ -181,10 +181,13 @@ class RevisionGapFiller:
         return None
 
     def _assign_next_candidate(self, revision: int, candidates: Iterator[int]) -> bool:
-        """Choose the next of `candidates` that can have created `revision` as its creator.
+        """Pick the next request in `candidates` that can have created an etcd revision.
 
-        Returns False if none can. Among identical requests, the earliest unassigned one is used,
-        because it fits wherever a later one does.
+        `candidates` yields operation IDs. The choice is recorded as the creator of `revision`. The
+        result is False if no remaining candidate fits.
+
+        Among identical requests, the earliest unassigned one is used, because it fits wherever a
+        later one does.
         """
         timeline = self._timeline
         for candidate in candidates:
@@ -238,7 +241,10 @@ class RevisionGapFiller:
                 yield op_id
 
     def _observed_effects(self, revision: int) -> set[KeyEffect]:
-        """Return the `(key, new value)` changes that watches and reads saw at `revision`."""
+        """Return the `(key, new value)` changes that clients saw at an etcd revision.
+
+        The changes come from both watch events and reads.
+        """
         observations = self._watches.observations.get(revision, ())
         return set().union(
             self._puts_read.get(revision, ()), *(effects for _, effects in observations)
@@ -275,10 +281,13 @@ class RevisionGapFiller:
         )
 
     def _explain_unfillable(self, revision: int) -> EtcdDiscrepancy | None:
-        """Return a discrepancy that says that no request can have created `revision`.
+        """Handle an etcd revision that no recorded request fully accounts for.
 
-        If a request explains part of what the watches saw, the watch is at fault instead. That
-        request is then applied, and the result is None.
+        Normally the result is a discrepancy, which says that no request can have created
+        `revision`.
+
+        If a request accounts for part of the changes that clients saw, the watch events are wrong
+        instead. That request is then applied to the model, and the result is None.
         """
         candidates, observed = (
             list(self._iter_candidates(revision)),

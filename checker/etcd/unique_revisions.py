@@ -39,9 +39,10 @@ class UniqueRevisionChecker:
     name = "revisions"
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the history. The verdict is unknown if no operation has a revision.
+        """Check that no two operations saw different values for a key at one revision.
 
-        The result's `data` counts the distinct and the reused revisions.
+        The verdict is unknown if no operation has a revision. The result's `data` counts the
+        distinct and the reused revisions.
         """
         first_seen: dict[Hashable, Call] = {}
         violations: dict[Hashable, Violation] = {}

@@ -119,10 +119,11 @@ class PriorityQueueModel(CollectionModel):
     put_op, take_op = "insert", "extract-min"
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """Return the elements sorted by priority, or None if the operation is illegal.
+        """Return the priority queue's state after an operation, or None if it is illegal.
 
-        If an indeterminate extraction may have removed one of several values, the state is a
-        frozenset of all possible contents.
+        A state is normally a tuple of the elements, sorted by priority. If an extraction with an
+        unknown result may have removed one of several values, the state is a frozenset of all
+        possible tuples.
         """
         states: dict[Any, tuple[Any, ...]] = {}
         for contents in state if isinstance(state, frozenset) else (state,):

@@ -62,7 +62,11 @@ class CounterModel(Model):
         return UPDATE if is_update else OBSERVER
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
-        """Return the result of an increment if it is known, and otherwise None."""
+        """Return the counter's total after an operation, if the operation reveals it.
+
+        Only an increment with a known result counts, because that result is the new total. For any
+        other operation, return None.
+        """
         return None if f != "increment" or result is UNKNOWN else result
 
 
@@ -90,7 +94,11 @@ class UniqueIdsModel(Model):
         return None if strict_key(result) in state else state | {strict_key(result)}
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Classify an operation as OBSERVER if its ID is unknown, and otherwise as UPDATE."""
+        """Classify an ID request as changing the state (UPDATE) or not (OBSERVER).
+
+        The state is the set of issued IDs. A request whose returned ID is unknown leaves that set
+        unchanged.
+        """
         return OBSERVER if result is UNKNOWN else UPDATE
 
     def format_state(self, state: Any) -> str:

@@ -74,9 +74,10 @@ class KvAppendModel(Model):
         return value[1] if f == "cas" else None
 
     def required_state(self, f: str, value: Any, result: Any) -> Any:
-        """Return the only string for which an operation is legal, or None if there is none.
+        """Return the string that the key must hold for an operation to be legal.
 
-        That is the result of a get, or the expected string of a compare-and-set.
+        A get requires the string that it returned, and a compare-and-set requires its expected
+        string. The result is None if the operation does not require one particular string.
         """
         if f == "cas":
             return value[0]
@@ -152,7 +153,10 @@ class KvModel(CasRegisterModel):
         return UPDATE if f in ("append", "increment") else super().kind(f, value, result)
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:
-        """Return the state after a cas or an increment with a known result, else None."""
+        """Return the state that an operation always leaves behind, or None if it varies.
+
+        The state is known after a compare-and-set, and after an increment whose result is known.
+        """
         if f == "increment":
             return None if result is UNKNOWN or result is None else _IncrementedState((result,))
         return super().resulting_state(f, value, result)
@@ -272,7 +276,12 @@ class MultiKeyModel(Model):
         return OBSERVER if is_read_only else UPDATE
 
     def interpret_failure(self, f: str, value: Any, observed: Any) -> OpClass | None:
-        """Interpret a failure with the model of one key. A failed transaction implies nothing."""
+        """Return an operation that expresses what a failed operation observed, or None.
+
+        For example, a failed compare-and-set reveals something about the key's value. The model for
+        a single key decides the result. A failed transaction reveals nothing, so its result is
+        None.
+        """
         return None if f == "txn" else self._key_model.interpret_failure(f, value, observed)
 
     def validate_op(self, f: str, value: Any, result: Any) -> str | None:
@@ -320,7 +329,12 @@ class MultiKeyModel(Model):
         return cached[2]
 
     def _split_by_key(self, f: str, value: Any, result: Any) -> list[KeyAccess]:
-        """List the single-key accesses of a transaction, multi-key or single-key operation."""
+        """Split an operation into a list of accesses that each touch one key.
+
+        The operation `f` may be a transaction, a multi-key read or write, or a single-key
+        operation. `value` is `(key, argument)`, where the key is None if the operation has no
+        single key. `result` is `(key, response)` or UNKNOWN.
+        """
         op_key, argument = value
         response = UNKNOWN if result is UNKNOWN else result[1]
         if f == "txn" or (op_key is None and _is_txn(argument)):
@@ -336,11 +350,14 @@ class MultiKeyModel(Model):
         ]
 
     def _split_txn(self, op_key: Any, requested: Any, response: Any) -> list[KeyAccess]:
-        """Pair each `(f, key, value)` step of the transaction `requested` with its result.
+        """Split a transaction into a list of accesses that each touch one key.
 
-        `response` is the same list with results filled in; if it is None or UNKNOWN, all results
-        are UNKNOWN. `op_key` is the key of the whole operation. If it is not None, each step's key
-        becomes `(op_key, key)`.
+        Args:
+            op_key: The key of the whole operation, or None. If there is one, each step's key
+                becomes `(op_key, key)`.
+            requested: The transaction's `(f, key, value)` steps, as invoked.
+            response: The same steps with their results filled in. If this is None or UNKNOWN, every
+                result is UNKNOWN.
         """
         has_response = response is not UNKNOWN and response is not None
         responses = response if has_response else requested
@@ -395,7 +412,11 @@ class _UntypedKvModel(KvModel):
     """A KvModel that never specializes to a list or counter, so a missing value reads as null."""
 
     def specialize(self, op_names: Iterable[str]) -> Model:
-        """Return a register model if it supports all of `op_names`, and otherwise `self`."""
+        """Return a simpler, equivalent model for a history with only these operations.
+
+        The result is a register model if registers support all of `op_names`. Otherwise the result
+        is this model.
+        """
         return (
             super().specialize(op_names)
             if set(op_names) <= CasRegisterModel.operations | {"refused"}

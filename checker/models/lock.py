@@ -261,10 +261,12 @@ def _format_owner(owner: tuple[Any]) -> str:
 
 
 def get_client(value: Any, result: Any) -> Any:
-    """Return `(client,)` for the caller of a lock operation whose value is `(process, argument)`.
+    """Return the client that performed a lock operation, as the tuple `(client,)`.
 
-    The caller is the `client` field of the result or argument if there is one, and otherwise the
-    process. The tuple keeps the value from being confused with None, which means illegal.
+    `value` is `(process, argument)`. If `result` or the argument has a `client` field, that field
+    names the client. Otherwise the process is the client.
+
+    The tuple keeps a model's state distinct from None, which marks an illegal operation.
     """
     process, argument = value
     for source in (result, argument):

@@ -333,10 +333,13 @@ def _has_trailing_null(parts: Sequence[Any]) -> bool:
 def _explain_missing_part(
     read: Call, key: Any, parts: Sequence[Any], calls: Sequence[Call]
 ) -> Violation:
-    """Build the violation for a read that found a later insert of a key but not an earlier one.
+    """Build the violation for a read that saw a later insert but not an earlier one.
 
-    `parts` has what the read found for each insert, latest first, with None if it was absent. The
-    key may have been written by one operation for all parts, or by one for each part.
+    In this workload, a client inserts the parts of `key` in order. `parts` has the value that
+    `read` found for each part, latest part first, with None for a missing part.
+
+    `calls` is searched for the inserts. There may be one operation for all parts, or one for each
+    part.
     """
     missing = max(i for i, part in enumerate(parts) if part is None)
     present = max(i for i, part in enumerate(parts[:missing]) if part is not None)
@@ -392,7 +395,11 @@ class CausalChecker(IndependentChecker):
         return super().check(history, budget)
 
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
-        """Check that each call on a key follows its predecessor, and that reads see the last write.
+        """Check that the operations on one key took effect in their causal order.
+
+        Each operation records the position of the operation that it follows. That position must
+        belong to the previous successful operation. Each read must also return the last written
+        value.
 
         The result's `data["error"]` describes the first violation.
         """

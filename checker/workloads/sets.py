@@ -233,10 +233,11 @@ class SetElementHistory(Struct, frozen=True):
 
     @property
     def latency_ms(self) -> int:
-        """How long the element took to become permanently visible, or to be lost.
+        """The milliseconds until the element became permanently visible, or was lost.
 
-        The time runs from the first completed add or read of it. It ends at the last read that
-        lacks the element or, if the element was lost, at the last read that contains it.
+        The interval starts when an add or a read of the element first completed. For a lost
+        element, the interval ends at the last read that contains the element. For any other
+        element, it ends at the last read that lacks the element.
         """
         last = self.last_present if self.outcome == "lost" else self.last_absent
         if last is None or self.first_known is None:
@@ -296,6 +297,7 @@ def _latency_quantiles(items: Iterable[SetElementHistory]) -> dict[str, int]:
 
 
 def _serialize_stale_element(item: SetElementHistory) -> dict[str, Any]:
+    """Return a JSON-compatible summary of a set element that a read missed for a time."""
     assert item.first_known is not None and item.last_absent is not None
     return {
         "element": item.value,
@@ -309,10 +311,10 @@ def _serialize_stale_element(item: SetElementHistory) -> dict[str, Any]:
 def _explain_missed_elements(
     items: Sequence[SetElementHistory], attempted: Sequence[SetElementHistory]
 ) -> Violation:
-    """Build the violation for set elements that a read missed, using the first as the example.
+    """Build one violation for all the set elements in `items`, which reads missed.
 
-    `items` are either all lost or all stale. `attempted` has every element that a client tried to
-    add.
+    The items are either all lost (gone for good) or all stale (missing for a while). The message
+    uses the first item as its example. `attempted` has every element that a client tried to add.
     """
     item, is_lost = items[0], items[0].outcome == "lost"
     assert item.first_known is not None and item.last_absent is not None
@@ -341,10 +343,11 @@ def _explain_missed_elements(
 def _explain_absent_value(
     rule: ConsistencyRule, read: Call, values: Sequence[Any], first_known: Call
 ) -> Violation:
-    """Build the violation for a read of a set that lacks the element `values[0]`.
+    """Build the violation for a read of a set that lacks an expected element.
 
-    `first_known` is an earlier call that added or read it. The other `values` are also missing, and
-    are only listed.
+    `values` lists the missing elements, and the message explains the first one. `first_known` is an
+    earlier call that added or read that first element. `rule` is the consistency rule that `read`
+    violates.
     """
     value = formatting.format_value(values[0])
     verb = "had read it" if first_known.invoke.f == "read" else "had added it"

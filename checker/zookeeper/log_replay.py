@@ -248,10 +248,11 @@ class LogReplayChecker:
     def _check_reply(
         self, req: ZooKeeperCall, differences: Iterable[ReplyDifference]
     ) -> list[Violation]:
-        """Return a list with the violation for the first of a reply's `differences`, if any.
+        """Turn the first difference from a request's expected reply into a violation.
 
-        Differences in a znode's children are skipped if the replay is unsure of those children.
-        Also increments `compared_count`.
+        The result is a list of that one violation, or [] if the reply is acceptable. A difference
+        in a znode's children is ignored if gaps in the log make those children unknown. Each call
+        also increments `compared_count`.
         """
         self.compared_count += 1
         for difference in differences:
@@ -323,10 +324,13 @@ class LogReplayChecker:
     def _find_partial_multi(
         self, req: ZooKeeperCall, difference: ReplyDifference
     ) -> CommittedEntry | None:
-        """Return a multi (ZooKeeper transaction) whose partial application explains a wrong reply.
+        """Find a ZooKeeper transaction (multi) that appears to be only partly applied.
 
-        Returns None if there is none. Every change of a multi carries its zxid, so a Stat reveals
-        whether any of them took effect.
+        `difference` says how the reply to `req` differs from the expected reply. The result is the
+        log entry of a transaction whose partial application would explain the difference, or None.
+
+        Every change of a transaction carries the transaction's zxid. A znode's Stat therefore
+        reveals whether any of the changes took effect.
         """
         position, reported = call_zxid(req), difference.zxids
         for z in reported:
@@ -355,7 +359,10 @@ def _format_after_session_end(subject: str, position: int, close_zxid: int) -> s
 
 
 def _make_cause_edge(cause: ZooKeeperCall, req: ZooKeeperCall) -> DependencyEdge:
-    """Return an edge from an earlier write to the reply that contradicts it."""
+    """Return the plot edge from the write `cause` to the request `req`.
+
+    The reply to `req` contradicts that write. The edge's label compares the zxids of the two calls.
+    """
     cause_at, position = format_zxid(cause.position), format_zxid(req.position)
     if call_zxid(cause) > call_zxid(req):
         return make_edge(cause, req, "wr", f"{cause_at} is after {position}")
@@ -442,10 +449,13 @@ class UncertainPaths:
         return True
 
     def is_outcome_uncertain(self, entry: CommittedEntry, paths: Iterable[str]) -> bool:
-        """Return whether the outcome of an update to `paths` may differ from the replay.
+        """Return whether replaying the log cannot reliably predict an update's outcome.
 
-        An ephemeral znode of an unknown session is always uncertain, because it may vanish at any
-        time.
+        `entry` is the update, and `paths` are the znodes that it accesses. The outcome is uncertain
+        if the state of one of those znodes, its parent or its children is unknown.
+
+        Creating an ephemeral znode in an unknown session is always uncertain, because the znode may
+        vanish at any time.
         """
         if entry.session is None and creates_ephemeral(entry.type, entry.value):
             return True

@@ -89,10 +89,11 @@ class SessionChains:
     """
 
     def __init__(self, requests: Sequence[ZooKeeperCall], *, real_time: bool) -> None:
-        """Sort requests into per-session sequences, for a search for a legal order of all of them.
+        """Arrange ZooKeeper requests into sequences (chains) that are in session order.
 
-        With `real_time`, an update or sync must also follow every request that returned before it
-        was invoked.
+        A later search interleaves the chains to find a legal order of all requests. If `real_time`
+        is true, an update or sync must also follow every request that returned before its
+        invocation.
         """
         self.registers_only = all(req.f in REGISTER_OPS for req in requests)
         self.initial: StoreSnapshot = () if self.registers_only else INITIAL_ZNODES
@@ -112,10 +113,11 @@ class SessionChains:
                     self.writers.setdefault(written, []).append((c, i))
 
     def next_required(self, fronts: Sequence[int]) -> list[SessionStep]:
-        """Return the next request in each session that the search must still place in the order.
+        """Return the next request with a definite outcome in each session's sequence.
 
-        `fronts` has the current position in each session's chain of requests. Indeterminate
-        requests are optional, and are skipped.
+        The search for a legal order must still place these requests. `fronts[i]` is how far the
+        search has advanced in sequence i. Indeterminate requests are skipped, because the order
+        need not include them.
         """
         return [
             step
@@ -124,17 +126,19 @@ class SessionChains:
         ]
 
     def observed_value(self, step: SessionStep) -> LocatedValue | None:
-        """Return the `(register or znode, value)` that a request certainly read.
+        """Return the `(register or znode, value)` pair that a request certainly read.
 
-        Returns None if there is none, or if a create with an unknown path may have written it.
+        The result is None if the request did not certainly read a value. The result is also None if
+        the value may come from a create whose path is unknown.
         """
         seen = step.expected
         return seen if seen and step.is_required and (None, seen[1]) not in self.writers else None
 
     def has_value(self, state: StoreSnapshot, expected: LocatedValue) -> bool:
-        """Return whether, in `state`, the register or znode `expected[0]` holds `expected[1]`.
+        """Return whether a register or znode holds the expected value in `state`.
 
-        One that does not exist holds None.
+        `expected` is a `(location, value)` pair. A register or znode that does not exist holds
+        None.
         """
         current = dict(state).get(expected[0])
         return bool(expected[1] == (current if self.registers_only else current and current.data))
@@ -173,20 +177,21 @@ def session_key(req: ZooKeeperCall) -> Hashable:
 
 
 def _chain_key(step: SessionStep) -> Hashable:
-    """Return a key that groups the requests whose relative order is known.
+    """Return a key that is equal for requests whose relative order is known.
 
-    That is the session if the request has a sequence number, and otherwise the session and the
-    process.
+    Requests with sequence numbers are ordered within their session, so the key identifies the
+    session. For other requests, the key identifies both the session and the client process.
     """
     req = step.request
     return session_key(req), req.invoke.process if req.session is None or req.seq is None else None
 
 
 def _make_step(req: ZooKeeperCall, location: Hashable) -> SessionStep | None:
-    """Describe what a request requires of the store and writes to it, for the order search.
+    """Convert a ZooKeeper request to a step of the search for a legal order.
 
-    `location` is the register or znode that it accesses. Returns None if the request neither
-    observed nor changed anything.
+    The step says which value the request must find, and what the request writes. `location` is the
+    register or znode that the request accesses. The result is None if the request neither observed
+    nor changed anything.
     """
     is_required = not req.is_indeterminate
     if req.f == "cas" and req.is_failed and req.code == "precondition-failed":
@@ -224,7 +229,9 @@ def _make_step(req: ZooKeeperCall, location: Hashable) -> SessionStep | None:
 
 
 def _make_read_step(req: ZooKeeperCall, location: Hashable) -> SessionStep:
-    """Describe the value that a read or sync requires at `location`, for the order search.
+    """Convert a read or sync request to a step of the search for a legal order.
+
+    If the reply has a value, the step requires the register or znode `location` to hold that value.
 
     Raises:
         MalformedHistoryError: If the reply is malformed.
@@ -244,11 +251,14 @@ def _make_read_step(req: ZooKeeperCall, location: Hashable) -> SessionStep:
 
 
 def _make_expiry_chains(chains: Sequence[Sequence[SessionStep]]) -> list[list[SessionStep]]:
-    """Return optional session expirations for the order search to try, one list per session.
+    """Return artificial requests that stand for possible session expirations.
 
-    Only sessions that create ephemeral znodes are included. A known session may expire once. If the
-    session is unknown, it may expire once for each ephemeral create. An expiry is modeled as a
-    close that is invoked after all other requests.
+    The search for a legal order of requests may use an expiration to explain why an ephemeral znode
+    vanished. The result has one list for each session in `chains` that creates ephemeral znodes.
+
+    A known session may expire once. If the session is unknown, it may expire once for each
+    ephemeral create. An expiration is modeled as a close request that is invoked after all other
+    requests.
     """
     updates = (step.request for steps in chains for step in steps if not step.is_read_only)
     expiries = []
@@ -265,11 +275,14 @@ def _make_expiry_chains(chains: Sequence[Sequence[SessionStep]]) -> list[list[Se
 def _add_dependencies(
     chains: Sequence[Sequence[SessionStep]], real_time: bool
 ) -> list[list[SessionStep]]:
-    """Annotate each request with the requests in other chains that must be ordered before it.
+    """Return `chains` with ordering constraints between the chains added to each step.
 
-    A chain is a sequence of requests in session order. A request follows everything that returned
-    before its invocation in the other chains of its session, or in all chains for an update or sync
-    with `real_time`. An expiry depends only on its own session, if that is known.
+    A chain is a sequence of requests in session order, and one session may have several chains. The
+    constraints are:
+
+    - A request follows the requests of its session that returned before its invocation.
+    - With `real_time`, an update or sync follows all requests that returned before its invocation.
+    - A session's expiry follows only the requests of that session, if the session is known.
     """
     rank = {
         step.request.invoke_line: i

@@ -106,7 +106,11 @@ class QueueRecipeChecker:
 
 
 def _find_unknown_reason(calls: Sequence[Call]) -> Finding | None:
-    """Return the reason why the history cannot be checked, or None."""
+    """Return why this queue history is too incomplete for a verdict, or None.
+
+    The possible reasons are that nothing was taken, that item numbers or zxids are missing, or that
+    a queue was not drained.
+    """
     oks = [call for call in calls if call.is_ok]
     if not any(call.invoke.f == "take" for call in oks):
         return FindingCode.NO_SUCCESSFUL_OPERATIONS.finding("nothing was taken", operation="take")
@@ -181,7 +185,10 @@ def _format_prior_action(call: Call) -> str:
 
 
 def _find_duplicate_takes(takes: Sequence[Call]) -> Iterator[Violation]:
-    """Yield a violation for each item that was taken twice (Q1)."""
+    """Yield a violation for each queue item that was taken twice.
+
+    This is rule Q1 in the module docstring.
+    """
     first: dict[str, Call] = {}
     for b in sort_by_completion(takes):
         for label in (f"item {_item_number(b)}", f"value {_item_value(b)}"):
@@ -203,7 +210,11 @@ def _find_duplicate_takes(takes: Sequence[Call]) -> Iterator[Violation]:
 def _find_unexpected_items(
     takes: Sequence[Call], queue_calls: Sequence[Call]
 ) -> Iterator[Violation]:
-    """Yield a violation for each taken item that no put explains (Q2)."""
+    """Yield a violation for each item that was taken without a matching put.
+
+    `takes` are the successful takes, and `queue_calls` has all calls on the queue. This is rule Q2
+    in the module docstring.
+    """
     puts = {str(call.invoke.value): call for call in queue_calls if call.invoke.f == "put"}
     highest_before = index_max_before(ok_calls(puts.values(), "put"), _item_sort_key)
     for take in takes:
@@ -244,7 +255,11 @@ def _find_unexpected_items(
 
 
 def _check_item_order(calls: Sequence[Call]) -> Iterator[Violation]:
-    """Yield puts or takes whose item numbers decrease (Q3). `calls` must be sorted by zxid."""
+    """Yield a violation for each call whose item number is below an earlier call's.
+
+    `calls` are the puts, or the takes, of one queue, sorted by zxid. This is part of rule Q3 in the
+    module docstring.
+    """
     for highest, call in find_regressions(filter(call_zxid, calls), _item_sort_key):
         message = (
             f"{_format_action(call)}, though {_format_prior_action(highest)} the higher-numbered "
@@ -260,7 +275,11 @@ def _check_item_order(calls: Sequence[Call]) -> Iterator[Violation]:
 
 
 def _check_real_time_order(calls: Sequence[Call]) -> Iterator[Violation]:
-    """Yield calls whose zxid is not above that of a call that completed before them (Q3)."""
+    """Yield a violation for each call whose zxid contradicts the real-time order.
+
+    A call must have a higher zxid than every call that completed before it began. This is part of
+    rule Q3 in the module docstring.
+    """
     highest_before = index_max_before(calls, call_zxid)
     for call in filter(call_zxid, calls):
         if (first := highest_before(call)) and call_zxid(first) >= call_zxid(call):
@@ -277,10 +296,14 @@ def _check_real_time_order(calls: Sequence[Call]) -> Iterator[Violation]:
 def _find_lost_items(
     puts: Sequence[Call], takes: Sequence[Call], queue_calls: Sequence[Call]
 ) -> Iterator[Violation]:
-    """Yield a violation for each item that must have been present when a take missed it (Q4).
+    """Yield a violation for each item that a take missed although it was in the queue.
 
-    `puts` and `takes` are the successful calls, and `queue_calls` has all calls on the queue. A
-    take may have deleted its item at any time after its invocation, or any item if it names none.
+    A take misses an item if it returns a later item or finds the queue empty. This is rule Q4 in
+    the module docstring. `puts` and `takes` are the successful calls, and `queue_calls` has all
+    calls on the queue.
+
+    An item may be absent once any take of that item has been invoked. A take that does not record
+    its item may have removed any item.
     """
     attempts = [call for call in filter_calls(queue_calls, "take") if not call.is_failed]
     # The earliest invocation for each item number.
@@ -321,9 +344,9 @@ def _explain_false_empty(put: Call, empty: Call, take: Call) -> Violation:
 
 
 def _explain_skipped_item(put: Call, take: Call) -> Violation:
-    """Build the violation for an item that was still queued when `take` passed it over.
+    """Build the violation for a take that missed the item added by `put`.
 
-    The take either returned a later item or found the queue empty.
+    The item was still in the queue, but `take` returned a later item or found the queue empty.
     """
     if _is_empty_take(take):
         action, order_edge = (

@@ -249,7 +249,11 @@ def find_diverged_nodes(node_states: Mapping[NodeId, NodeState]) -> list[NodeId]
 
 
 def group_replicas(node_states: Mapping[NodeId, NodeState]) -> list[dict[NodeId, NodeState]]:
-    """Group the nodes that should have equal states, by name prefix and `NodeState.group`."""
+    """Split the nodes into groups of replicas that should have equal states.
+
+    Two nodes are in the same group if their names differ only in trailing digits, such as n1 and
+    n2, and their states have the same `group` field.
+    """
     groups: dict[tuple[str, str], dict[NodeId, NodeState]] = {}
     for name, state in sorted(node_states.items()):
         groups.setdefault((name.rstrip("0123456789"), state.group), {})[name] = state

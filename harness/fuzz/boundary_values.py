@@ -74,11 +74,12 @@ def sample_low_thresholds(settings: SettingValues, rng: Random) -> dict[str, Set
 
 
 def perturb_durations(settings: SettingValues, rng: Random) -> dict[str, SettingValue]:
-    """Increase duration settings by up to 3%, so that they are no longer multiples of each other.
+    """Increase duration settings by up to 3%, so that none is a multiple of another.
 
-    Longer durations grow by a larger fraction, so the gap between two durations never shrinks. For
-    the same reason, a duration stays unchanged if it is just below one whose format cannot express
-    a small increase, such as "2s".
+    Longer durations grow by a larger fraction, so the gap between two durations never shrinks.
+
+    Some values, such as "2s", have a format that cannot express a small increase. Such a value
+    stays unchanged. A slightly shorter duration then stays unchanged too, to preserve the gap.
 
     Returns:
         The new values of the settings that changed.
@@ -110,13 +111,15 @@ def perturb_durations(settings: SettingValues, rng: Random) -> dict[str, Setting
 
 
 def resample_durations(settings: SettingValues, rng: Random) -> dict[str, SettingValue]:
-    """Return random new values for duration settings, with very different ratios between them.
+    """Return random new values for duration settings, with very different ratios.
 
-    Use this only for systems that reject unsafe combinations. Either some durations are shortened,
-    or most are moved close to a common value, so that margins are as small as the system allows.
-    None grows much beyond a second, so the system still recovers in time, and a duration that was
-    far below another stays below it. The client timeout may grow much more, so that clients receive
-    responses after a fault.
+    Use this only for systems that reject unsafe combinations of settings. The aim is to make safety
+    margins as small as the system allows. Either some durations are shortened, or most are moved
+    close to a common value.
+
+    No duration grows much beyond a second, so that the system still recovers in time. A duration
+    that was far below another stays below it. Only the client timeout may grow much more, so that
+    clients receive responses after a fault.
     """
     durations = _select_durations(settings)
     short = [time for time in durations.values() if time <= SECOND]
@@ -217,10 +220,11 @@ def _read_user_sources(plan: Plan) -> Iterator[str]:
 def sample_near_boundary(
     boundaries: Sequence[float], low: float, high: float, rng: Random
 ) -> float:
-    """Sample a value from `low` to roughly `high`, half of the time near one of `boundaries`.
+    """Return a random value that is often close to one of `boundaries`.
 
-    "Near" means just under a boundary, or up to a little over twice it, because randomized timeouts
-    often range up to twice their setting.
+    Half of the time, the value is log-uniform between `low` and `high`. Otherwise the value is 0.9
+    to 2.4 times a boundary in that range, and may exceed `high`. The factor reaches beyond 2
+    because randomized timeouts often range up to twice their setting.
     """
     near = [time for time in boundaries if low <= 0.9 * time and time <= high]
     if not near or rng.random() < 0.5:

@@ -40,7 +40,10 @@ class MapGenerator(WrapperGenerator, frozen=True):
 
 
 def map_ops(function: Callable[[Op], Op], source: GeneratorLike) -> Generator:
-    """Apply `function` to every op. It must preserve the op's index, time and process."""
+    """Return a generator that emits `function(op)` for every op of `source`.
+
+    `function` must preserve the op's index, time and process.
+    """
     return MapGenerator(to_generator(source), function)
 
 
@@ -196,7 +199,11 @@ class UntilOk(Struct, frozen=True):
         return result, UntilOk(inner, pending)
 
     def update(self, ctx: Context, event: Op) -> Generator:
-        """Pass on a history event, and finish if it is the ok completion of an emitted op."""
+        """Pass a history event to the wrapped generator, and return the updated generator.
+
+        If `event` is the successful completion of an op from this generator, the returned generator
+        emits no more ops.
+        """
         inner = self.inner.update(ctx, event) if self.inner.wants_events else self.inner
         if event.process not in self.pending or event.type == "invoke":
             return UntilOk(inner, self.pending, self.done)
@@ -317,7 +324,11 @@ def validate(source: GeneratorLike) -> Generator:
 
 
 def check_op(op: Op, ctx: Context) -> None:
-    """Raise AssertionError unless `op` can be invoked in `ctx`."""
+    """Assert that a generator emitted an op that can be invoked now.
+
+    The op must have the current time of `ctx`, a process that is free, and the type of an
+    invocation ("info" for the nemesis).
+    """
     assert op.time == ctx.time, f"{op}: its time must be the current time, {ctx.time}"
     bit = ctx.thread_bit(op.process)
     assert ctx.processes[bit] == op.process, f"{op}: no thread runs process {op.process}"

@@ -115,15 +115,21 @@ class ValueInterner:
         return code
 
     def encode_pair(self, value: Any) -> tuple[int, int]:
-        """Encode a value as two integers: one per element of a pair, or its code and ABSENT."""
+        """Encode a value as two integers.
+
+        A two-element list or tuple becomes the integer codes of its two elements. Any other value
+        becomes its own code, followed by the marker ABSENT.
+        """
         if type(value) in (list, tuple) and len(value) == 2:
             return self.encode_atom(value[0]), self.encode_atom(value[1])
         return self.encode_atom(value), ABSENT
 
     def encode_column(self, values: list[Any]) -> tuple[list[int], list[int]]:
-        """Encode each value as two integers, and return the list of firsts and of seconds.
+        """Encode each of `values` as two integers, and return the integers in two lists.
 
-        The second is ABSENT unless the value is a pair. The first list is `values`, overwritten.
+        A pair has one element in each list. Any other value is in the first list, and the second
+        list then has the marker ABSENT. The list `values` is overwritten, and is returned as the
+        first list.
         """
         seconds = [ABSENT] * len(values)
         for i, value in enumerate(values):

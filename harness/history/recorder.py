@@ -112,9 +112,11 @@ class HistoryRecorder:
             self._record_completion(ok(invocation, snapshot_value(pending.value)), caller)
 
     def _record_completion(self, op: Op, caller: Any = None) -> None:
-        """Append a completion, and let the thread or task `caller` reuse its process number.
+        """Append the completion `op` to the history.
 
-        `caller` is None after an indeterminate outcome, so that the process is retired.
+        `caller` is the thread or task that ran the operation. Its next operation will reuse the
+        same process number. Pass None after an indeterminate outcome, so that the process number is
+        never used again.
         """
         with self._lock:
             self._append(op)

@@ -32,7 +32,10 @@ class DisabledCheck(Struct, frozen=True):
 
 
 def find_disabled_checks(plan: Plan, checks: Collection[str]) -> tuple[DisabledCheck, ...]:
-    """Return what a plan has turned off. `checks` are the names of the checks of its run."""
+    """Return the checks, or parts of checks, that a plan's settings turn off.
+
+    `checks` has the names of the checks that apply to the plan's run.
+    """
     return (
         *(item for item in _find_run_settings(plan) if item.check in checks),
         *_find_zero_thresholds(plan),

@@ -98,10 +98,11 @@ def _parse_component(
 
 
 def _component_type(key: str, implied: Mapping[str, str]) -> ScalarType:
-    """Return the option type that parses and serializes a plan's system, workload or fault.
+    """Return the parser and serializer for a plan's system, workload or fault entry.
 
-    `key` is the YAML key that holds the name. `implied` maps options to the name that they imply if
-    `key` is absent.
+    Such an entry is a name, or a mapping in which `key` holds the name. A mapping may omit `key` if
+    it has one of the options in `implied`, such as "command". `implied` maps each such option to
+    the name that is then assumed.
     """
     return ScalarType(
         f"a name or a mapping with {key!r}",
@@ -504,10 +505,11 @@ def dump_plan(plan: Plan, command: str = "", *, compact: bool = False) -> str:
 
 
 def stable_field_path(field: str) -> str:
-    """Normalize a plan field's dotted path by removing list indexes that may change.
+    """Return a form of a plan field's dotted path that survives rewriting the plan.
 
-    Shrinking reorders faults, and a single log pattern is saved as a list. The result is used in
-    the keys of `Plan.variables`.
+    A fault's list index is removed, because shrinking reorders faults. All log patterns get the
+    path ".logs", because a single pattern is saved as a list. The result is used in the keys of
+    `Plan.variables`.
 
     >>> stable_field_path(".nemesis.3.command.1")
     '.nemesis.command.1'
@@ -520,7 +522,11 @@ def stable_field_path(field: str) -> str:
 
 
 def _to_yaml_data(value: Any, variables: Mapping[tuple[str, str], str], field: str = "") -> Any:
-    """Convert `value` to plain YAML data, restoring the `${NAME}` text of `variables`.
+    """Convert part of a plan to plain data for a YAML file.
+
+    A value that came from a variable is written as its original `${NAME}` text. `variables` maps
+    `(field path, expanded value)` to that text, and `field` is the dotted path of `value` in the
+    plan.
 
     Any other `${` is escaped as `$${`, so that it is not read back as a variable.
     """

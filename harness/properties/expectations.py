@@ -53,13 +53,13 @@ _NOT_FOUND = "the resource was not found; if that means an empty result, set `no
 def assess_evaluation(
     prop: QueryProperty, evaluation: Evaluation, log: OperationLog, baseline: QueryAnswer | None
 ) -> Assessment:
-    """Compare an evaluation with the property's expectation.
+    """Assess whether one execution of a property's query gave the expected result.
 
     Args:
-        prop: The property.
-        evaluation: The result of its query.
+        prop: The property, which is a query with an expected result.
+        evaluation: The result of the query, with the times when it was sent and returned.
         log: The client operations, at least up to the time when the query returned.
-        baseline: The result before the workload began, or None if there is none.
+        baseline: The query's result before the workload began, or None if there is none.
     """
     answer = _read_null(prop.query, evaluation.answer)
     if answer.error is not None:
@@ -82,13 +82,20 @@ def assess_evaluation(
 
 
 def _read_null(query: ServiceRequest, answer: QueryAnswer) -> QueryAnswer:
-    """Read the body `null` as null even without a JSON content type. Go writes it for no items."""
+    """Return `answer` with a plain-text HTTP body of "null" replaced by None.
+
+    Go servers send that body for an empty list, sometimes without a JSON content type.
+    """
     is_null = answer.is_text and answer.value == "null" and query.kind is RequestKind.HTTP
     return replace(answer, value=None) if is_null else answer
 
 
 def _assess_answer(query: ServiceRequest, answer: QueryAnswer, expect: Expectation) -> Assessment:
-    """Compare a result with an expectation that does not refer to operations."""
+    """Compare a query's result with a fixed expectation.
+
+    `expect` is a literal value, a range, or "empty" or "not empty". Expectations that depend on the
+    clients' operations are checked elsewhere.
+    """
     if isinstance(expect, Emptiness):
         return _assess_emptiness(query, answer, expect)
     if isinstance(expect, ExpectRange):
@@ -115,7 +122,11 @@ def _assess_single(
     description: str,
     check: Callable[[Any], Assessment],
 ) -> Assessment:
-    """Apply `check` to a result that must be a single value of the same type as `example`."""
+    """Assess a query's result that should be a single value, by calling `check`.
+
+    `example` is a value of the expected type. A result of another type is reported as having the
+    wrong shape. `description` says what was expected, for that error message.
+    """
 
     def shape_error(if_shape_known: Assessment | None, advice: str = "") -> Assessment:
         return shapes.shape_error(
@@ -150,6 +161,11 @@ def _assess_single(
 
 
 def _check_equal(value: Any, expected: Any) -> Assessment:
+    """Assess whether `value` equals `expected`, and if not, how far off it is.
+
+    All empty values count as equal. The assessment's `distance` is the difference between two
+    numbers, or the number of differing entries in two lists or dicts.
+    """
     if are_equal(value, expected) or (is_empty(value) and is_empty(expected)):
         return HOLDS
     wrong = _wrong_value(value, format_query_value(expected))
@@ -165,6 +181,7 @@ def _check_equal(value: Any, expected: Any) -> Assessment:
 
 
 def _check_range(value: Any, bounds: ExpectRange) -> Assessment:
+    """Assess whether `value` is a number within `bounds`, and if not, how far off."""
     number = _read_number(value)
     if number is None:
         return _wrong_value(value, bounds.describe())
@@ -179,6 +196,7 @@ def _read_number(value: Any) -> float | None:
 
 
 def _wrong_value(value: Any, expected: str) -> Assessment:
+    """Build a failed assessment with the message "found <value>, not <expected>"."""
     found = format_query_value(value)
     return wrong_result(
         FindingCode.PROPERTY_WRONG_VALUE,
@@ -189,7 +207,11 @@ def _wrong_value(value: Any, expected: str) -> Assessment:
 
 
 def _assess_list(query: ServiceRequest, answer: QueryAnswer, expected: list[Any]) -> Assessment:
-    """Compare a result with a literal list. A result with one row may stand for that row."""
+    """Compare a query's result with the list `expected`.
+
+    If the result has exactly one row and `expected` is a flat list, the columns of that row are
+    compared with `expected`.
+    """
     elements = None if answer.path_missing else shapes.list_elements(answer)
     wanted, description = [unwrap_single(item) for item in expected], shapes.show_value(expected)
     if elements and len(elements) == 1 and isinstance(elements[0], list):
@@ -211,6 +233,11 @@ def _assess_list(query: ServiceRequest, answer: QueryAnswer, expected: list[Any]
 
 
 def _assess_emptiness(query: ServiceRequest, answer: QueryAnswer, expect: Emptiness) -> Assessment:
+    """Check that a query's result is empty or not empty, as `expect` requires.
+
+    A result that is not list-like, such as a number, is reported as having the wrong shape, with
+    advice on how to fix the plan.
+    """
     value, wants_empty = answer.value, expect is Emptiness.EMPTY
     description = "an empty list" if wants_empty else "a list that is not empty"
     is_zero_text = answer.is_text and value in ("0", "false") and query.kind != RequestKind.REDIS
@@ -233,6 +260,10 @@ def _assess_emptiness(query: ServiceRequest, answer: QueryAnswer, expect: Emptin
 
 
 def _check_emptiness(answer: QueryAnswer, expect: Emptiness) -> Assessment:
+    """Assess whether a query's result has rows or has none, as `expect` requires.
+
+    A result that is not a list counts as one row.
+    """
     rows = shapes.list_elements(answer)
     rows = [answer.value] if rows is None else rows
     if bool(rows) == (expect is Emptiness.NOT_EMPTY):
@@ -250,6 +281,11 @@ def _check_emptiness(answer: QueryAnswer, expect: Emptiness) -> Assessment:
 def _assess_count(
     prop: QueryProperty, answer: QueryAnswer, states: OperationStates, baseline: QueryAnswer | None
 ) -> Assessment:
+    """Check a count that a query returned against the number of client operations.
+
+    `states` groups the operations by outcome. `baseline` is the query's result from before the
+    workload, if any, and gives the starting count.
+    """
     initial = unwrap_single(baseline.value) if baseline else None
     initial = _read_number(0 if is_empty(initial) else parse_like(initial, 0)) if baseline else None
 
@@ -267,6 +303,14 @@ def _assess_count(
 def _assess_contains_each(
     prop: QueryProperty, answer: QueryAnswer, states: OperationStates, baseline: QueryAnswer | None
 ) -> Assessment:
+    """Check that a query's result lists a value from each acknowledged operation.
+
+    This implements `contains_each`, as in "the result contains the ID of each order". `states`
+    groups the client operations by outcome. `baseline` is the query's result from before the
+    workload, if any.
+
+    If the result is not a list of comparable values, the assessment reports a wrong shape.
+    """
     sent = select_field([*states.acknowledged, *states.open], prop.counted_field)
     such_as = f" such as {shapes.show_value(sent[0])}" if sent else ""
     # Text is read as the type of the operations' values, unless some of these are strings.
@@ -312,7 +356,11 @@ def _assess_contains_each(
 
 
 def _parse_field(states: OperationStates, field: str, example: Any) -> OperationStates:
-    """Return the operations with the text in `field` read as the type of `example`."""
+    """Convert one field of every operation from text to the type of `example`.
+
+    For instance, "7" becomes 7 if `example` is a number. The result is a copy of `states` in which
+    each operation has only the field named `field`.
+    """
     groups = (states.acknowledged, states.open, states.rejected, states.succeeded)
     parsed: list[list[Fields]] = [
         [{field: parse_like(op.get(field), example)} for op in group] for group in groups
@@ -321,7 +369,12 @@ def _parse_field(states: OperationStates, field: str, example: Any) -> Operation
 
 
 def _assess_lookups(prop: QueryProperty, lookups: tuple[QueryLookup, ...]) -> Assessment:
-    """Combine the lookups of an evaluation: losses, wrong results, shape errors, then failures."""
+    """Assess a property whose query runs once for each acknowledged operation.
+
+    Each lookup is one such query with its result. The combined assessment reports only the most
+    serious kind of problem. In order, those are missing items, wrong values, results of the wrong
+    shape, and queries that failed.
+    """
     assessments = [_assess_lookup(prop, lookup) for lookup in lookups]
     has_shape = any(assessment.has_shape for assessment in assessments)
     problems = [
@@ -341,6 +394,11 @@ def _assess_lookups(prop: QueryProperty, lookups: tuple[QueryLookup, ...]) -> As
 
 
 def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
+    """Assess the result of a query that looks up one acknowledged operation's item.
+
+    Placeholders in the expected value are filled in from the operation's fields. If the query
+    wrongly finds nothing, the item is reported as missing.
+    """
     answer, expect = _read_null(prop.query, lookup.answer), prop.expect
     if answer.error is not None:
         return failed_query(answer.error)
@@ -360,7 +418,11 @@ def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
 
 
 def _bind_fields(expected: Any, fields: Mapping[str, Any]) -> Any:
-    """Replace references such as `{order.id}` in an expected value with an operation's fields."""
+    """Return `expected` with each placeholder, such as `{order.id}`, filled in.
+
+    `fields` has the values of one client operation, such as `{"id": 7}`. Placeholders in nested
+    lists and dicts are filled in too.
+    """
     if isinstance(expected, dict):
         return {name: _bind_fields(item, fields) for name, item in expected.items()}
     if isinstance(expected, list):
@@ -373,6 +435,11 @@ def _bind_fields(expected: Any, fields: Mapping[str, Any]) -> Any:
 
 
 def _describe_lost_lookups(prop: QueryProperty, lost: list[QueryLookup], total: int) -> Assessment:
+    """Build the failed assessment for acknowledged items that a query did not find.
+
+    The property's query ran `total` times, once for each acknowledged operation. `lost` lists the
+    queries that found nothing.
+    """
     keys = [[lookup.fields.get(name) for name in prop.lookup_fields] for lookup in lost]
     fraction = f"{len(lost):,} of {total:,}"
     return wrong_result(
@@ -388,6 +455,11 @@ def _describe_lost_lookups(prop: QueryProperty, lost: list[QueryLookup], total: 
 def _describe_wrong_lookups(
     prop: QueryProperty, wrong: list[tuple[QueryLookup, Assessment]], total: int
 ) -> Assessment:
+    """Build the failed assessment for queries that found an item with a wrong value.
+
+    The property's query ran `total` times, once for each acknowledged operation. `wrong` lists the
+    queries with a wrong result, each with its own assessment. The message describes the first one.
+    """
     (lookup, first), fraction = wrong[0], f"{len(wrong):,} of {total:,}"
     suffix = f" ({fraction} in all)" if len(wrong) > 1 else ""
     return replace(

@@ -96,10 +96,13 @@ def load_saved_plan(path: Path, overrides: Sequence[str | FieldOverride] = ()) -
 
 
 def _build_parsed(parsed: ParsedPlan, *, imports_plugins: bool) -> PlanBuilder:
-    """Construct a parsed plan's components, and return the builder that holds them.
+    """Construct the system, workload and faults of a parsed plan.
 
-    Raise PlanError if parsing or construction found any problem. `imports_plugins` allows importing
-    the user code that the plan names.
+    The result is the builder that holds these components. If `imports_plugins` is true, user code
+    that the plan names may be imported.
+
+    Raises:
+        PlanError: If parsing or construction found any problem.
     """
     builder = PlanBuilder(parsed.plan or parsed.require_valid(), imports_plugins=imports_plugins)
     parsed.require_valid(builder.errors)

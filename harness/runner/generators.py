@@ -77,9 +77,13 @@ def build_generator(built: BuiltPlan, faults: NemesisPackage, online: OnlineChec
 
 
 def _client_generators(plan: Plan, workload: Workload, timeout: Nanos) -> tuple[Any, Any]:
-    """Return the generators of the clients' operations and of their final reads.
+    """Return two generators: one for the main workload, and one for the final reads.
 
-    If the plan lists its operations, the final reads end at the first success or after `timeout`.
+    The final reads run after all faults are healed. Their generator is None if the workload has no
+    final reads.
+
+    If the plan spells out each operation in `ops`, the final reads repeat until one succeeds or
+    `timeout` passes.
     """
     rate = plan.rate or workload.rate
     interval = round(SECOND / rate) if rate else 0

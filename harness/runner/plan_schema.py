@@ -103,7 +103,11 @@ def _has_key(key: str, value: JsonSchema) -> JsonSchema:
 
 
 def _require_options_type(factory: Callable[..., Any]) -> type[Options]:
-    """Return the options struct that a built-in component's factory must declare."""
+    """Return the class that defines the options of a built-in component.
+
+    `factory` creates the system, workload or fault. An assertion fails if the factory does not
+    declare its options.
+    """
     cls = options_type(factory)
     assert cls is not None, f"{factory} does not declare its options"
     return cls

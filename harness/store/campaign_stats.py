@@ -158,7 +158,11 @@ class RunTally(Struct, omit_defaults=True):
             self._add_failure_stats(signature, stats)
 
     def reassign_run(self, run: SavedRunSummary, old: str) -> None:
-        """Recount a run under the failure `run.signature` instead of the failure `old`."""
+        """Move one run from the statistics of one failure to those of another.
+
+        A signature is the string that identifies a failure. The run was counted under the signature
+        `old`, and is now counted under `run.signature`.
+        """
         source, target = self.failures[old], RunTally(self.started, self.ended)
         target.add_run(run, run.start_time, run.directory, run.signature)
         moved = target.failures[run.signature]
@@ -178,7 +182,11 @@ class RunTally(Struct, omit_defaults=True):
         )
 
     def rename_generated_plans(self) -> None:
-        """Count the runs of plans that an earlier release generated under their current names."""
+        """Update the old names of fuzzer-generated plans in these statistics.
+
+        Earlier releases named such a plan "explore-raft", for example, and the current name is
+        "fuzz-raft".
+        """
         if any(campaign.startswith("chaos") for campaign in self.campaigns):
             return  # The user named these plans.
         self.passed = _rename_configurations(self.passed)
@@ -194,7 +202,11 @@ class RunTally(Struct, omit_defaults=True):
 
 
 def _rename_configurations(counts: dict[str, int]) -> dict[str, int]:
-    """Return run counts by configuration, with the current names of generated plans."""
+    """Return `counts` with the old names of fuzzer-generated plans updated.
+
+    `counts` maps a run configuration, which starts with the plan's name, to a number of runs. For
+    example, "explore-raft" becomes "fuzz-raft". Counts that end up with the same key are added.
+    """
     renamed: Counter[str] = Counter()
     for configuration, count in counts.items():
         renamed[current_generated_name(configuration)] += count
@@ -258,12 +270,14 @@ def load_tallies(results_dir: Path) -> dict[Path, RunTally]:
 def group_into_sessions(
     campaigns: Iterable[RunTally], runs: Iterable[SavedRunSummary]
 ) -> list[RunTally]:
-    """Group campaigns and single runs into test sessions, and return each one's statistics.
+    """Group campaigns and single runs into test sessions, and return their statistics.
 
-    A session, such as one nightly CI job, consists of runs that are close in time. It extends back
-    from its last run to an idle period of SESSION_GAP, or to an earlier execution of the same
-    campaign. Grouping backwards keeps the latest session whole, whatever ran in the hours before
-    it. The result is ordered oldest first.
+    A session, such as one nightly CI job, consists of runs that are close in time. A new session
+    begins after an idle period of SESSION_GAP, or when a campaign is run again. The result has one
+    entry for each session, oldest first.
+
+    Runs are grouped from newest to oldest. This keeps the latest session whole, whatever ran in the
+    hours before it.
     """
     tallies = [*campaigns]
     counted = {directory for tally in tallies for directory in tally.directories}
@@ -289,12 +303,15 @@ def group_into_sessions(
 def _is_in_earlier_session(
     tally: RunTally, session: Sequence[RunTally], *, is_repeat: bool
 ) -> bool:
-    """Return whether the runs in `tally` belong to a test session before `session`.
+    """Return whether the runs in `tally` are too old to join the test session.
 
-    `session` lists the campaigns grouped so far, latest first. `is_repeat` means that they include
-    a rerun of `tally`'s campaign. A rerun starts a new session, because the user wants to see what
-    has changed. Campaigns that overlap, and long campaigns that a script runs in a loop, are
-    exceptions.
+    A test session is a group of runs that are close in time, such as one nightly CI job. `session`
+    lists the session's campaigns so far, latest first. `tally` is excluded if a long pause followed
+    it, or if the session would become too long.
+
+    `is_repeat` means that `session` already has a rerun of the same campaign. A rerun also starts a
+    new session, because the user wants to see what has changed. That rule does not apply to
+    campaigns that overlap, or to long campaigns that a script runs in a loop.
     """
     gap = session[-1].started - tally.ended
     if gap < timedelta(0):
@@ -317,7 +334,8 @@ def _tally_single_run(run: SavedRunSummary) -> RunTally:
 def _merge_tallies(tallies: Sequence[RunTally]) -> RunTally:
     """Sum the run statistics of several campaigns or single runs, given oldest first.
 
-    A failure's example comes from the newest of them, unless an older one has a better example.
+    Each distinct failure keeps one example run. The newest example is kept, unless an older one is
+    more useful, for instance because its directory still exists.
     """
     exits: Counter[int] = Counter()
     passed: Counter[str] = Counter()

@@ -137,7 +137,11 @@ class ChainInvariants:
                     )
 
     def _is_current(self, node: ChainReplica) -> bool:
-        """Return whether `node` is a synced member in the newest known epoch of its chain."""
+        """Return whether `node` is an up-to-date member of its replication chain.
+
+        The node must have finished syncing its log, and must be in the chain's newest known epoch
+        (configuration number).
+        """
         if not node.position.is_member or not node.is_synced:
             return False
         return node.epoch == self.layouts[max(self.layouts)].chains[node.position.chain_id].epoch
@@ -297,7 +301,11 @@ class SlotOwnershipChecker:
 
     @property
     def unmatched_takeovers(self) -> Sequence[int]:
-        """The IDs of migrations whose takeover has been observed, but whose handover has not."""
+        """The IDs of migrations that the target chain logged, but the source has not.
+
+        A migration moves hash slots between chains. The source chain logs a handover, and the
+        target chain logs a takeover. Only log entries that this checker has observed count.
+        """
         return [
             migration_id for migration_id in self._takeovers if migration_id not in self._handovers
         ]

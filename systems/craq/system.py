@@ -311,10 +311,11 @@ class CraqClient:
                 yield Sleep(RETRY_BACKOFF)
 
     def _choose_node(self, f: str, chain: Sequence[NodeId], is_first_attempt: bool) -> NodeId:
-        """Return the node to send the operation `f` to.
+        """Return the node to which the client should send the operation named `f`.
 
-        A first attempt goes to the head for an update, and to a member of `chain` that serves reads
-        for a read. Retries go through all nodes in turn.
+        `chain` lists the replicas of the key, from head to tail. The first attempt of an update
+        goes to the head. The first attempt of a read goes to a replica that serves reads. Retries
+        go through all nodes in turn.
         """
         if is_first_attempt and chain:
             if f != "read":
@@ -338,12 +339,20 @@ class CraqClient:
         return chain[self.nodes.index(node) % len(chain)]
 
     def _skip_node(self, target: NodeId) -> None:
-        """Move on to the next node for retries, if `target` (which failed) was the current one."""
+        """Stop sending retries to `target`, a node that has failed a request.
+
+        The client moves on to the next node in its list. Nothing changes if the client has already
+        moved past `target`.
+        """
         if target == self.nodes[self.node_index]:
             self.node_index = (self.node_index + 1) % len(self.nodes)
 
     def _adopt_layout(self, layout: ClusterLayout) -> bool:
-        """Adopt `layout` and switch back to the home node; return False if it is not newer."""
+        """Switch to a newer cluster layout, and return whether `layout` was newer.
+
+        The client then also goes back to its preferred (home) replica, if that replica belongs to a
+        chain.
+        """
         if layout.version <= self.layout.version:
             return False
         self.layout = layout

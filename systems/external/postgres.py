@@ -153,7 +153,11 @@ class PostgresSystem(sql.SqlDatabase[PostgresOptions]):
     def adapter_settings(
         self, node: NodeAddress, addresses: NodeAddresses, directory: str
     ) -> Iterator[ServerSetting]:
-        """Yield the settings of postgresql.conf, the options of initdb, and the tables."""
+        """Yield every setting that Weaklink chooses for a PostgreSQL node, with its reason.
+
+        The settings include entries of postgresql.conf, options of initdb, and the workload's table
+        definitions.
+        """
         yield ServerSetting("listen_addresses", node.address, SettingReason.ADDRESS)
         yield ServerSetting("port", node.ports["client"], SettingReason.ADDRESS)
         yield ServerSetting("hba_file", f"{directory}/hba.conf", SettingReason.CREDENTIALS)

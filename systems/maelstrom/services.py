@@ -50,7 +50,11 @@ class KvService:
     """The base class of the key-value services. `execute` defines the consistency model."""
 
     def handle_request(self, source: NodeId, body: MessageBody) -> MessageBody:
-        """Return the response to a request, or error 12 if a required field is missing."""
+        """Execute the key-value request `body` from `source`, and return the response.
+
+        If a required field is missing, the response is Maelstrom's "malformed request" error (code
+        12).
+        """
         try:
             return self.execute(source, json.encode(body["key"]), body)
         except KeyError as missing:
@@ -139,7 +143,11 @@ class LastWriteWinsKvService(KvService):
         self._clocks = [0] * LWW_REPLICA_COUNT
 
     def execute(self, source: NodeId, key: bytes, body: MessageBody) -> MessageBody:
-        """Run one gossip step, and execute the request on a random replica."""
+        """Execute a request on a random replica, and return the response.
+
+        Before that, one random replica copies its newer values to another, so that the replicas
+        converge over time. `body` is the request, and `key` is the request's key, encoded as JSON.
+        """
         sender, receiver, target = (self._rng.randrange(LWW_REPLICA_COUNT) for _ in range(3))
         receiver_data = self._replicas[receiver]
         for gossip_key, entry in self._replicas[sender].items():

@@ -93,10 +93,13 @@ class KvStateMachine:
         return sum(map(_string_size, asdict(command).values()))
 
     def apply(self, entry: RaftEntry[KvCommand], position: int) -> AppliedRequest | None:
-        """Apply a log entry's command at most once, and return its new or cached result.
+        """Apply a Raft log entry's command, unless the request was already applied.
 
-        `position` is the entry's term and index, packed into one integer; it is stored with the
-        result. Return None if the request is so old that its result has been evicted.
+        The result is the command's new result, or the cached result for a repeated request. The
+        result is None for a request so old that its cached result has been evicted.
+
+        `position` is the entry's term and index, packed into one integer. It is stored with the
+        result.
         """
         request_id = (entry.client, entry.seq)
         applied = self.dedup.find(*request_id)

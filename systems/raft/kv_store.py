@@ -261,13 +261,21 @@ class KvReplica(ReplicatedService):
         self._start_read((source, read, self.now))
 
     def _start_read(self, pending: PendingKvRead) -> None:
-        """Request a read index from the leader, and hold the read until it arrives."""
+        """Start a linearizable read by asking the Raft leader for a read index.
+
+        The read index is the log position that this node must apply before it answers. The read
+        `pending` waits until the leader's response arrives.
+        """
         self._reads_awaiting_index[self.request_read_index()] = pending
 
     # --- callbacks from ReplicatedService
 
     def on_applied(self, entry: RaftEntry[Any], result: Any) -> None:
-        """Send `result` to the client of a just-applied log entry, if it contacted this node."""
+        """Reply to the client whose write has just been applied from the Raft log.
+
+        Only a node that has the write pending sends the reply. `result` is the result of applying
+        `entry`. If `result` is None, no reply is sent.
+        """
         request_id = (entry.client, entry.seq)
         self._proposed.discard(request_id)
         pending = self._pending_writes.pop(request_id, None)
@@ -275,9 +283,11 @@ class KvReplica(ReplicatedService):
             self._send_reply(pending[0], entry.seq, result)
 
     def on_read_index(self, token: int, position: int) -> None:
-        """Hold the read that `token` identifies until this node has applied up to `position`.
+        """Handle the Raft leader's read index for the pending read `token`.
 
-        `position` is the read index that the leader confirmed, packed with its term.
+        The read index is the log position that this node must apply before it answers the read.
+        `position` is that index and its term, packed into one integer. The read is queued until
+        then.
         """
         pending = self._reads_awaiting_index.pop(token, None)
         if pending is None:
@@ -286,7 +296,11 @@ class KvReplica(ReplicatedService):
         heappush(self._reads_awaiting_apply, (position_to_index(position), token, source, read))
 
     def on_caught_up(self) -> None:
-        """Serve the reads whose read index has been applied."""
+        """Answer the waiting reads for which this node has now applied enough of the log.
+
+        Each linearizable read waits for its read index, a log position that the Raft leader
+        confirmed.
+        """
         while self._reads_awaiting_apply and self._reads_awaiting_apply[0][0] <= self.last_applied:
             _, _, source, read = heappop(self._reads_awaiting_apply)
             self._send_reply(

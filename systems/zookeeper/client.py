@@ -268,9 +268,10 @@ class SessionLink:
         )
 
     def _fail_unretryable_reads(self) -> None:
-        """Fail the outstanding reads that precede a write, before the session reconnects.
+        """Fail the unanswered reads that cannot be safely resent after a reconnect.
 
-        The write may already be in the log, so a retried read could see it, out of order.
+        These are the reads that were sent before a write that is also unanswered. The write may
+        already have been applied, so a resent read could wrongly see that later write.
         """
         last_write_seq = max(
             (request.seq for request in self._outstanding.values() if request.is_write), default=0
@@ -306,9 +307,10 @@ class SessionLink:
             self._send_request(request, now)
 
     def _on_connection_rejected(self, rejection: SessionRejected, now: Nanos) -> None:
-        """Handle a server's refusal of the session: end it, reconnect, or try the next server.
+        """Handle a server's refusal to accept this client's ZooKeeper session.
 
-        These correspond to the reasons "expired", "moved" and "behind".
+        If the session has expired, end it. If the session has moved to another server, reconnect.
+        If the server is behind what the client has already seen, try the next server.
         """
         if rejection.reason == "expired":
             self._end_session("expired", "session-expired")
@@ -538,6 +540,7 @@ class ZkSessionClient:
         return self._take_effects()
 
     def _take_effects(self) -> list[Effect]:
+        """Return the effects queued so far, such as messages to send, and clear the queue."""
         effects, self.effects = self.effects, []
         return effects
 
@@ -609,8 +612,9 @@ class ZkSessionClient:
     def _time_out_ops(self, now: Nanos) -> None:
         """Complete the operations whose deadline has passed.
 
-        If a write was sent, its session is abandoned, because the outcome is indeterminate and all
-        later writes depend on it.
+        A read, or a write that was never sent, fails. A write that was sent has an indeterminate
+        outcome. Its ZooKeeper session is then abandoned, because all later writes of the session
+        depend on that write.
         """
         deadlines = self._deadlines
         while deadlines and deadlines[0][0] <= now:

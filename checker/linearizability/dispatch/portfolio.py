@@ -93,9 +93,11 @@ def _search_collection(
 ) -> KeyDecision:
     """Start a search for a linearization of the operations on a queue, stack or list.
 
-    These objects have too many states for a transition table, so the lazy-insert search is used. A
-    stack can give that search too many insertion points, so for stacks the stack-DAG search runs in
-    alternation with it.
+    These objects have too many states for a transition table, so `lazy_insert_search` is used. That
+    search postpones choosing the position of each inserted element.
+
+    A stack can have too many such positions. For a stack, a second algorithm, `stack_dag_search`,
+    therefore takes turns with the first.
     """
     searches = {"lazy-insert": lazy_insert_search(LazyInsertScan(model, ops), progress)}
     if type(model) is StackModel:
@@ -182,10 +184,13 @@ def _start_compiled_search(
 def _interleave_searches(
     searches: dict[str, ResumableSearch], ops: OperationTable, meter: MemoryMeter
 ) -> KeyDecision:
-    """Run the named searches round-robin, one slice each, until one reaches a verdict.
+    """Run several linearizability searches in turn, until one reaches a verdict.
 
-    Their memory usage is charged to `meter`. When it is full, searches are dropped from the end
-    until only the first remains.
+    `searches` maps algorithm names to searches over `ops`. This generator advances each search a
+    little, then yields, and finally returns the verdict.
+
+    `meter` tracks the memory of all the searches. While memory is full, the last search is dropped
+    after each round. The first search is never dropped.
     """
     usage = dict.fromkeys(searches, 0)
     try:

@@ -23,9 +23,11 @@ class KernelBackend:
     """
 
     def __init__(self, kernel: Kernel, work_us: int) -> None:
-        """Use compiled code if the accumulated work justifies compiling the function `kernel`.
+        """Choose whether numeric code will run compiled with Numba or as plain Python.
 
-        `work_us` estimates how long the upcoming work would take in plain Python, in microseconds.
+        Compiled code is chosen if enough work has accumulated to justify compiling the function
+        `kernel`. `work_us` estimates how long the upcoming work would take in plain Python, in
+        microseconds.
         """
         self.is_compiled = should_compile(kernel, work_us)
         self._np: Any = import_module("numpy") if self.is_compiled else None
@@ -35,11 +37,18 @@ class KernelBackend:
         return (compile_kernel(kernel) if self.is_compiled else kernel)(*args)
 
     def empty(self, size: int, dtype: str = "int64") -> IntColumn:
-        """Allocate an uninitialized column. Kernels must write each entry before reading it."""
+        """Allocate space for `size` integers, which the caller must write before reading.
+
+        The result is an uninitialized NumPy array if this backend runs compiled code, and otherwise
+        a list.
+        """
         return self._np.empty(size, dtype) if self.is_compiled else [0] * size
 
     def convert(self, numbers: IntColumn, dtype: str = "int64") -> IntColumn:
-        """Convert a column to this backend's representation: an array if compiled, else a list."""
+        """Convert a sequence of integers to the type that this backend's code works on.
+
+        Numba-compiled code uses a NumPy array of `dtype`. Plain Python uses a list.
+        """
         return self._np.asarray(numbers, dtype) if self.is_compiled else as_list(numbers)
 
     def new_row_table(self, max_rows: int, width: int) -> RowTable:

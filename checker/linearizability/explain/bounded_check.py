@@ -54,10 +54,14 @@ class BoundedChecker:
 
 
 def to_checkable_history(model: Model, candidate: Counterexample) -> tuple[Model, list[Operation]]:
-    """Convert a candidate counterexample to a model and operations for the regular checker.
+    """Convert a possible counterexample to input for the linearizability checker.
 
-    Optional operations become pending, and extra operations choose among the possible start states.
-    If the result is not linearizable, neither is the candidate.
+    The result is `(model, operations)`. If those operations are not linearizable, neither is
+    `candidate`.
+
+    Optional operations become pending operations, which may or may not take effect. A candidate
+    that starts in the middle of the history has several possible start states. Artificial
+    operations are then added, which let the checker choose one of those states.
     """
     if not candidate.starts_mid_history:
         return model, candidate.relaxed_ops
@@ -95,7 +99,11 @@ class AnyStartStateModel(ModelWrapper):
         return None
 
     def kind(self, f: str, value: Any, result: Any) -> int:
-        """Classify an operation as the wrapped model does; choosing a start state is an UPDATE."""
+        """Classify an operation as read-only, an overwrite or another update.
+
+        The wrapped model classifies real operations. The artificial operation that chooses the
+        start state is an UPDATE.
+        """
         return UPDATE if f == CHOOSE_START_OP else self.model.kind(f, value, result)
 
     def resulting_state(self, f: str, value: Any, result: Any) -> Any:

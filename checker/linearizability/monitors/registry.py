@@ -30,17 +30,22 @@ class LinearizabilityMonitor(Protocol):
         ...
 
     def find_first_violation(self, model: Model, ops: Sequence[Operation]) -> PrefixSearch:
-        """Find the return that ends the shortest non-linearizable prefix.
+        """Find the earliest point at which the history `ops` stops being linearizable.
 
-        The generator yields periodically. It returns the rank of that return, None if the key is
-        linearizable, or UNDECIDED if a search is needed.
+        This is a generator that yields periodically, so that the caller can pause it.
+
+        Returns:
+            The position (rank), among the key's events, of the return that first makes the history
+                non-linearizable. None if the history is linearizable. UNDECIDED if this monitor
+                cannot tell, and a general search is needed.
         """
         ...
 
     def explain_violation(self, model: Model, ops: Sequence[Operation], end: int) -> Any:
-        """Return why the prefix up to rank `end` is not linearizable, or None.
+        """Explain why the history `ops` is not linearizable up to the event `end`.
 
-        The result is usually a `Contradiction`.
+        `end` is the position that `find_first_violation` returned. The result is usually a
+        `Contradiction`. It is None if this monitor has no explanation.
         """
         ...
 

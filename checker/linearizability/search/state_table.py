@@ -75,10 +75,11 @@ class StateTable(TransitionCache):
     """
 
     def __init__(self, model: Model, classes: Sequence[OpClass]) -> None:
-        """Create a transition table whose state 0 is the model's initial state.
+        """Create a table of `model`'s state transitions. State 0 is the initial state.
 
-        `classes` lists the distinct `(f, argument, result)` tuples. Each is classified as
-        read-only, overwrite or other update. If the model does not define `kind`, this explores its
+        `classes` lists the distinct operations, as `(f, argument, result)` tuples. Each operation
+        is classified as read-only, an overwrite or another update. The model's `kind` method does
+        that if it is defined. Otherwise the classification is inferred by exploring the model's
         states.
         """
         super().__init__(model, classes)

@@ -115,7 +115,11 @@ class LiveEnvironment:
             )
 
     async def query_baselines(self) -> None:
-        """Run the queries that must precede the workload, without using up its time limit."""
+        """Run the properties' queries once before the workload, to get starting values.
+
+        The start of the run is moved forward by the time taken, so these queries do not count
+        against the time limit.
+        """
         if self.property_poller:
             started = time.monotonic_ns()
             await self.property_poller.query_baselines()

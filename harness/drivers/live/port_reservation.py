@@ -45,10 +45,13 @@ class PortReservation:
                 raise InfrastructureError(message, code=code, node=address.name, port=port)
 
     def enable_sharing(self) -> None:
-        """Keep the ports reserved even while the node runs, if its program sets SO_REUSEPORT.
+        """Keep the ports reserved while the node runs, if the node's program allows that.
 
-        Other users can then never bind them. Call this once the node listens on its client port. A
-        program that shares that port is assumed to share all its ports.
+        The program must set SO_REUSEPORT, so that its sockets and the placeholder sockets can share
+        a port. Other users can then never bind the ports.
+
+        Call this once the node listens on its client port. Only that port is tested, and the
+        program is assumed to treat its other ports in the same way.
         """
         address, client_port = self._address.address, self._address.ports.get("client")
         if (
@@ -66,10 +69,12 @@ class PortReservation:
             _can_share(address, port, reuse=False)
 
     def set_bindable(self, bindable: bool) -> None:
-        """Allow or forbid programs that do not set SO_REUSEPORT to listen on the reserved ports.
+        """Allow or forbid other programs to listen on the reserved ports.
 
-        This must be allowed for as long as the node is up, because a ZooKeeper node opens a port
-        when it becomes the leader.
+        This affects only programs that do not set SO_REUSEPORT.
+
+        Keep the ports bindable for as long as the node is up. A node may open a port late, as
+        ZooKeeper does when it becomes the leader.
         """
         for sock in () if self._is_shared else self._sockets.values():
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(bindable))

@@ -108,7 +108,11 @@ class StateMachineCluster(LiveCluster):
         return metrics
 
     def _on_message(self, member: ClusterMember, message: control_channel.FromNode) -> None:
-        """Handle a node's control message: record a report, or complete the pending request."""
+        """Handle a message that a node's process sent to the controller.
+
+        Reports of roles, fault triggers, membership and rejected connections are recorded. Any
+        other message is the response to the controller's pending request.
+        """
         if isinstance(message, control_channel.RoleReport):
             self.roles.set_role(member.name, Role(message.role, message.epoch, message.group))
         elif isinstance(message, control_channel.TriggerReport):

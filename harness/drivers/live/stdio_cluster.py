@@ -317,7 +317,11 @@ class StdioLauncher:
         await self._handshake(member, self._system.init_messages(member.name)[:1])
 
     async def activate(self, member: ClusterMember, origin: Nanos) -> None:
-        """Send a node its remaining initialization messages, then those queued while it started."""
+        """Finish initializing a node, and then deliver the messages queued for it.
+
+        This sends the initialization messages that follow `init`, such as `topology`. `origin` is
+        ignored.
+        """
         await self._handshake(member, self._system.init_messages(member.name)[1:])
         self.stdin[member.name].flush_backlog()
 
@@ -405,7 +409,8 @@ class StdinWriter:
     def write_or_queue(self, line: bytes, *, immediate: bool) -> None:
         """Write a line to the program's stdin, or queue it while the program initializes.
 
-        An `immediate` line skips the queue once the program has been sent its first line.
+        If `immediate` is true, the line is written even during initialization, provided that the
+        program has already been sent its first initialization message.
         """
         if self._backlog is None or (immediate and self._handshake_started):
             self.write_now(line)

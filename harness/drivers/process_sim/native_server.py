@@ -136,6 +136,11 @@ class NativeServer(GuestProcess):
     is_connected = True
 
     def __init__(self, sim_pid: int, host: VirtualHost, parent_pid: int, name: str) -> None:
+        """Create the simulator's handle for a real server, without starting the server.
+
+        `sim_pid` and `parent_pid` are process IDs within the simulation. `host` is the simulated
+        machine that the server runs on.
+        """
         super().__init__(sim_pid, host, parent_pid, name)
         self._current_turn: Generator[GuestFrame, Any, None] | None = None
         self._next_frame: GuestFrame | None = None
@@ -192,7 +197,11 @@ class NativeServer(GuestProcess):
         }
 
     def send(self, now: Nanos, events: Sequence[Any]) -> None:
-        """Run the server until it blocks, given new input or the response to its request."""
+        """Deliver `events` to the server at time `now`, and run it until it blocks.
+
+        If the server is waiting for the simulator to answer a request, `events[0]` is that answer.
+        Call `receive` afterwards to get the server's output.
+        """
         if self._current_turn is None:
             self._current_turn = self._run_turn(now, events)
             self._next_frame = next(self._current_turn)
@@ -200,10 +209,14 @@ class NativeServer(GuestProcess):
             self._next_frame = self._current_turn.send(events[0])
 
     def receive(self) -> GuestFrame:
-        """Return the output of the last `send` call, in the form of `GuestProcess.receive`.
+        """Return what the server did in response to the last `send` call.
+
+        The result is `(kind, until, messages)`, as in `GuestProcess.receive`. `kind` says what the
+        server does next, such as "wait" until the time `until`. `messages` is the server's output
+        for the simulator.
 
         Raises:
-            EOFError: If there is none, because the server has exited.
+            EOFError: If there is no result, because the server has exited.
         """
         frame, self._next_frame = self._next_frame, None
         if frame is None:
@@ -231,8 +244,9 @@ class NativeServer(GuestProcess):
     def _run_turn(self, now: Nanos, events: Sequence[Any]) -> Generator[GuestFrame, Any, None]:
         """Deliver `events` to the server at time `now`, and run it until it is idle.
 
-        This yields `(kind, until, messages)` tuples for the simulator, as in
-        `GuestProcess.receive`. After an "ask", the simulator sends the response into the generator.
+        This generator yields `(kind, until, messages)` tuples to the simulator. The kind "ask" is a
+        request, whose response the simulator sends back into the generator. The last tuple has the
+        kind "wait" if the server is idle until the time `until`, or "end" if the server has exited.
         """
         assert self._page is not None
         struct.pack_into("2q", self._page, 0, now, self.host.start_time + self._clock_offset(now))
@@ -309,7 +323,11 @@ class NativeServer(GuestProcess):
             self._close_connection(args[0])
 
     def _connect_client(self, port: int, endpoint_id: int, peer: tuple[str, int]) -> None:
-        """Open a real connection to the server for a client that was just accepted."""
+        """Open a real socket connection to the server on behalf of a simulated client.
+
+        `port` is the server's listening port, and `peer` is the client's simulated address.
+        `endpoint_id` identifies the connection within the simulator.
+        """
         name = f"{self._shim_dir}/from/{peer[0]}:{peer[1]}"
         try:
             self._connections[endpoint_id] = _ServerConnection(
@@ -323,9 +341,10 @@ class NativeServer(GuestProcess):
             )
 
     def _send_response(self, endpoint_id: int, data: bytes) -> None:
-        """Queue data from the server for the client of the connection `endpoint_id`.
+        """Queue the server's response `data` for the client connection `endpoint_id`.
 
-        If the server was chosen to crash before this response, request the kill instead.
+        A fault may have scheduled a crash just before this response. In that case, drop the
+        response and ask the simulator to kill the server.
         """
         if self._responses_until_kill == 1:
             self._outbox.append(("doomed", "before answering"))
@@ -369,10 +388,11 @@ class NativeServer(GuestProcess):
     # Timers and scheduling
 
     def _pending_wakeups(self) -> Iterator[tuple[Nanos, int, int, int]]:
-        """Yield `(time, pid, signal, offset)` for each wakeup that a server process waits for.
+        """Yield `(time, pid, signal, offset)` for each wakeup that the server requested.
 
-        `pid` is in the server's PID namespace. `offset` locates the request in the memory shared
-        with the server. The time is -1 for a process that is ready and only waits to be scheduled.
+        The simulator must send `signal` to the process `pid` at `time`. A time of -1 means that the
+        process can run immediately. `pid` is in the server's PID namespace. `offset` locates the
+        request in the memory that is shared with the server.
         """
         assert self._page is not None
         end_offset = PAGE_HEADER.size + PAGE_HEADER.unpack_from(self._page)[3] * PAGE_SLOT.size
@@ -391,7 +411,9 @@ class NativeServer(GuestProcess):
     def _plan_suspension(self, now: Nanos) -> None:
         """Randomly schedule a brief suspension of a server process, to vary interleavings.
 
-        The preloaded shim suspends the process after the chosen number of steps.
+        This writes a random step count and a duration to shared memory. The library that is
+        preloaded into the server counts the steps down, and then suspends the process for that
+        duration.
         """
         assert self._page is not None
         if self._next_suspend_at is None or now < self._next_suspend_at:

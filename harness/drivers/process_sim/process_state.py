@@ -72,7 +72,11 @@ def is_session_idle(session_id: int) -> bool:
 
 
 def _read_idle_switch_counts(session_id: int) -> dict[int, list[str]] | None:
-    """Return the context switch counts of a session's processes, or None if one is active."""
+    """Return the context switch counts of each process in a Unix session, by PID.
+
+    The result is None unless all the processes are blocked. A process in a timed sleep does not
+    count as blocked.
+    """
     counts = {}
     for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
         with suppress(ProcessLookupError, PermissionError):

@@ -91,7 +91,10 @@ class QuiescenceDetector:
         }
 
     def _track(self, pids: Iterable[int]) -> None:
-        """Start monitoring those of `pids` that are new, and look up their namespace PIDs."""
+        """Start monitoring each process in `pids` that is not monitored yet.
+
+        This also looks up the PID that the process has inside the server's PID namespace.
+        """
         for pid in pids:
             if pid not in self._processes:
                 status = Path(f"/proc/{pid}/status").read_bytes()

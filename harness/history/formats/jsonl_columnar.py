@@ -99,12 +99,14 @@ class VectorCursor:
         self._cached_words: Any = None
 
     def __len__(self) -> int:
+        """Return the number of lines that this cursor parses at once."""
         return len(self.offsets)
 
     def select(self, rows: Any) -> VectorCursor:
-        """Return a cursor for a subset of the lines. Use `merge` to apply its progress.
+        """Return a new cursor that parses only some of this cursor's lines.
 
-        `rows` is a NumPy array that indexes this cursor's lines.
+        `rows` is a NumPy array that selects the lines. Advancing the new cursor does not move this
+        cursor. Call `merge` afterwards to copy the new positions back.
         """
         subset = VectorCursor.__new__(VectorCursor)
         subset._buffer, subset._windows, subset._cached_words = self._buffer, self._windows, None
@@ -117,7 +119,11 @@ class VectorCursor:
         self._cached_words = None
 
     def is_at(self, text: bytes) -> Any:
-        """Return a boolean mask of the lines that continue with `text`."""
+        """Return, for every line, whether `text` comes next at the cursor's position.
+
+        The cursor parses many lines at once, so the result is a boolean array. The cursor does not
+        move.
+        """
         words = self._current_words()
         matches = _starts_with(words[0], text[:_WORD_BYTES])
         if len(text) > _WORD_BYTES:
@@ -127,14 +133,19 @@ class VectorCursor:
         return matches
 
     def skip(self, text: bytes) -> None:
-        """Advance past `text`, and mark the lines that do not continue with it as failed."""
+        """Advance past the expected bytes `text` in every line.
+
+        The cursor parses many lines at once. A line that has other bytes at the cursor's position
+        is marked in the array `failed`.
+        """
         self.failed |= ~self.is_at(text)
         self.advance(len(text))
 
     def read_string(self, table: StringTable) -> Any:
-        """Read a JSON string from each line, and return an int8 array of indices into `table`.
+        """Parse a JSON string from every line, and return an int8 array of string codes.
 
-        Strings that `table` lacks are added to it.
+        The cursor parses many lines at once. A string's code is its index in `table`. New strings
+        are added to `table`.
         """
         codes = np.full(len(self), -1, np.int8)
         for code in range(MAX_DISTINCT_STRINGS + 1):
@@ -154,9 +165,11 @@ class VectorCursor:
         return codes
 
     def read_value(self) -> tuple[Any, Any]:
-        """Read an integer, null or pair from each line, and return two int64 arrays.
+        """Parse an integer, null or two-element list from every line.
 
-        They hold each value's first and second element. The second is ABSENT unless it is a pair.
+        The cursor parses many lines at once, and the result is two int64 arrays, `(first, second)`.
+        A list has one element in each array. Any other value is in `first`, and `second` then has
+        the marker ABSENT.
         """
         is_pair = self.is_at(b"[")
         second = np.full(len(self), ABSENT, np.int64)
@@ -178,12 +191,15 @@ class VectorCursor:
         return first, second
 
     def read_micro_ops(self, f_names: StringTable) -> Iterator[tuple[Any, ...]]:
-        """Read a list of `[f, key, value]` micro-operations in each line.
+        """Parse a transaction, a list of `[f, key, value]` steps, from every line.
+
+        The cursor parses many lines at once. It first parses step 1 of all lines, then step 2 of
+        the lines that have one, and so on. `f_names` maps operation names to integer codes.
 
         Yields:
-            `(rows, f, key, value, size, elements)` for the first micro-operation of all lines, then
-                for the second of the lines that have one, and so on. The arrays are as in
-                `MicroOpColumns`, except that indices into `elements` restart at 0 each time.
+            The arrays `(rows, f, key, value, size, elements)` for each step number. `rows` says
+                which lines have that step. The other arrays are as in `MicroOpColumns`, except that
+                indices into `elements` restart at 0 each time.
         """
         rows = np.arange(len(self))
         text, closing_offsets = self._buffer.tobytes(), np.flatnonzero(self._buffer == ord("]"))
@@ -204,13 +220,16 @@ class VectorCursor:
             rows = rows[has_more]
 
     def _read_scalar_or_list(self, text: bytes, closing_offsets: Any) -> tuple[Any, Any, Any]:
-        """Read an integer, null or list of integers from each line.
+        """Parse an integer, null or list of integers from every line.
 
-        `closing_offsets` has the offset of every "]" in `text`.
+        The cursor parses many lines at once. `text` is the whole input, and `closing_offsets` has
+        the offset of every "]" in `text`.
 
         Returns:
-            Three arrays: each line's scalar value or its list's start index in the third array;
-                each list's length, or -1 for a scalar; and the elements of all lists, concatenated.
+            The arrays `(values, sizes, elements)`. `elements` has the contents of all lists,
+                concatenated. For a line with a list, `values` has the list's start in `elements`,
+                and `sizes` has its length. For any other line, `values` has the value, and `sizes`
+                has -1.
         """
         is_list = self.is_at(b"[")
         values = np.empty(len(self), np.int64)
@@ -235,7 +254,10 @@ class VectorCursor:
         return values, sizes, np.array(list(chain.from_iterable(decoded)), np.int64)
 
     def read_scalar(self) -> Any:
-        """Read an integer or null from each line into an int64 array, with NULL for null."""
+        """Parse an integer or null from every line, and return an int64 array.
+
+        The cursor parses many lines at once. A JSON null becomes the reserved integer NULL.
+        """
         is_null = self.is_at(b"null")
         if not is_null.any():
             return self.read_int()
@@ -276,10 +298,10 @@ class VectorCursor:
         return np.where(is_negative, -values, values) if has_negative else values
 
     def try_skip_value(self, table: StringTable) -> bool:
-        """Skip a value in each line, and return whether that succeeded.
+        """Try to advance past one JSON value in every line, and return whether that worked.
 
-        It succeeds if all values are numbers or null, or if all are strings that fit in `table`.
-        Otherwise the cursor does not move.
+        The attempt works if all values are numbers or null, or if all values are strings that fit
+        in `table`. Otherwise the cursor does not move.
         """
         offsets, failed = self.offsets, self.failed.copy()
         with suppress(FastPathError):
@@ -320,7 +342,10 @@ class VectorCursor:
         return text
 
     def _current_words(self) -> Any:
-        """Return the next 16 bytes of each line as two 64-bit words, shape (2, n)."""
+        """Return the next 16 bytes of every line that the cursor is parsing.
+
+        The result has the shape (2, number of lines), with two 64-bit words for each line.
+        """
         if self._cached_words is None:
             self._cached_words = self._words_at(self.offsets)
         return self._cached_words
@@ -330,7 +355,10 @@ class VectorCursor:
         return np.ascontiguousarray(self._windows[offsets].view("<u8").reshape(-1, 2).T)
 
     def advance(self, byte_counts: Any) -> None:
-        """Advance by a number of bytes, given as a scalar or per line."""
+        """Move the cursor forward in every line that it is parsing.
+
+        `byte_counts` is either one number for all lines, or an array with a number for each line.
+        """
         self.offsets = self.offsets + byte_counts
         self._cached_words = None
 
@@ -503,8 +531,11 @@ class _ColumnReader:
     ) -> VectorCursor:
         """Parse the next JSON field of each line, and return a cursor positioned after it.
 
-        `prefixes` caches the `(leading bytes, field name)` pairs seen at this position in a line.
-        `lines` is an array of the indexes of the lines that `cursor` covers.
+        `lines` has the indexes of the lines that `cursor` is parsing. The next field may differ
+        from line to line.
+
+        `prefixes` is a cache of the fields that earlier lines had at this position. Each entry is
+        the text before a value, such as `, "f": `, and the field's name.
         """
         after: VectorCursor | None = None
         is_unmatched = np.ones(len(lines), np.bool_)
@@ -533,7 +564,15 @@ class _ColumnReader:
         return cursor if after is None else after
 
     def _parse_prefix(self, data: bytes) -> tuple[bytes, str]:
-        """Return the bytes before the next JSON value, such as `, "f": `, and the field's name."""
+        """Parse the punctuation and the JSON field name at the start of `data`.
+
+        Returns:
+            `(prefix, field name)`. The prefix is all bytes before the field's value, such as `,
+                "f": `. If the line has no more fields, the name is _END_OF_LINE.
+
+        Raises:
+            FastPathError: If `data` needs a full JSON parser.
+        """
         match = _MEMBER_PREFIX.match(data)
         if match is None:
             raise FastPathError
@@ -543,9 +582,11 @@ class _ColumnReader:
             raise FastPathError from None
 
     def _read_value(self, name: str, cursor: VectorCursor, lines: Any) -> None:
-        """Read the value of the field `name` in each line, and store it if it has a column.
+        """Parse the value of the JSON field `name` in many lines at once.
 
-        `lines` is an array of the indexes of the lines that `cursor` covers.
+        `cursor` is positioned at the values, and `lines` has the indexes of the cursor's lines. The
+        values of a known field are stored in that field's arrays. The values of an unknown field
+        are skipped.
         """
         arrays: tuple[Any, ...] = ()
         if name == _END_OF_LINE:
@@ -568,7 +609,9 @@ class _ColumnReader:
     def _read_micro_ops(self, cursor: VectorCursor, lines: Any) -> tuple[Any, Any]:
         """Parse and store the transaction on each line, such as `[["r", 1, null]]`.
 
-        Returns filler arrays for the two value columns, which transactions do not use.
+        `lines` has the indexes of the lines that `cursor` is parsing. Transactions are stored apart
+        from ordinary values. The result is therefore two arrays of placeholders, to store where
+        each line's ordinary value would go.
         """
         for rows, f, key, value, size, elements in cursor.read_micro_ops(self._micro_op_names):
             value = np.where(size >= 0, value + self._element_count, value)
@@ -697,9 +740,13 @@ class _ColumnReader:
 
 
 def _is_present(column: Any) -> bool:
-    """Return True if every line has a value in `column`, and False if none has.
+    """Return whether a JSON field is present in all lines of the history.
 
-    Raises FastPathError if only some lines have one.
+    `column` has the field's value for each line, or ABSENT. The result is False if no line has the
+    field.
+
+    Raises:
+        FastPathError: If only some lines have the field.
     """
     present = int(np.count_nonzero(column != ABSENT))
     if 0 < present < len(column):

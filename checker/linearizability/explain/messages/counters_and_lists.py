@@ -54,11 +54,14 @@ def format_headline(context: HeadlineContext, lower: int, upper: int) -> str | N
 
 
 def counter_bounds(context: HeadlineContext) -> tuple[int, int] | None:
-    """Return the lowest and highest counter value that the offending operation could have seen.
+    """Return the lowest and highest counter value that an operation could have seen.
 
-    The lower bound sums the increments acknowledged before its call, and the upper bound those
-    called before its return. An increment also counts itself. Returns None unless the object is a
-    grow-only counter.
+    The operation is `context.culprit`, at which the history stops being linearizable. The lower
+    bound sums the increments that were acknowledged before the operation began. The upper bound
+    sums the increments that began before the operation returned. If the operation is itself an
+    increment, both bounds include it.
+
+    The result is None unless the object is a counter that only grows.
     """
     model, ops, culprit = context.model, context.ops, context.culprit
     increments = [op for op in ops if op.f == "increment"]
@@ -82,7 +85,11 @@ def counter_bounds(context: HeadlineContext) -> tuple[int, int] | None:
 
 
 def counter_bounds_suffix(context: HeadlineContext) -> str:
-    """Return a suffix that states the possible range of a counter, or "" if none applies."""
+    """Return text that adds a counter's possible range to a violation's headline.
+
+    An example is "; by then 5 had certainly been added, and up to 2 more may have been". The result
+    is "" if the range is unknown or does not explain the violation.
+    """
     bounds = counter_bounds(context)
     if not bounds or (context.culprit.f != "read" and (context.culprit.result or 0) <= bounds[1]):
         return ""

@@ -138,7 +138,10 @@ class SearchPacer:
     """Divides a search's work into slices, and tracks how much memory it may use."""
 
     def __init__(self, meter: MemoryMeter) -> None:
-        """Start the first time slice of a search whose memory is limited by `meter`."""
+        """Create a pacer, which makes a search yield after each fixed amount of work.
+
+        `meter` tracks the memory that this search shares with other searches.
+        """
         self.work_left = CONFIGS_PER_SLICE  # in the current slice
         self._meter, self._used = meter, 0
 
@@ -148,10 +151,11 @@ class SearchPacer:
         return (self._meter.limit - self._meter.used + self._used) * BYTES_PER_CONFIG
 
     def spend(self, work: int, memory_bytes: int = 0) -> Iterator[int]:
-        """Count `work` against the current time slice, and yield once if the slice is used up.
+        """Record that the search did `work` units of work, and yield if a pause is due.
 
-        The yielded value reports `memory_bytes` to the scheduler, as an equivalent number of stored
-        search states.
+        A search pauses after each fixed amount of work, so that other searches can run. The yielded
+        value is the search's memory use: `memory_bytes`, converted to a number of stored search
+        states.
         """
         self.work_left -= work
         if self.work_left <= 0:
@@ -177,7 +181,10 @@ class NativeFrontierSearch:
 
     @property
     def step(self) -> int:
-        """The index of the next return to process; after a failure, one past the failing one."""
+        """The number of operation returns that the search has processed so far.
+
+        If the search has failed, the count includes the return at which it failed.
+        """
         return int(self._regs[STEP])
 
     @property
@@ -209,18 +216,22 @@ class NativeFrontierSearch:
         ]
 
     def window_start(self, k: int) -> FrontierCheckpoint:
-        """Return a checkpoint that starts the search at return `k` with no assumption on the past.
+        """Return a checkpoint from which to search only the later part of the history.
 
-        If the search fails from there, the whole history is not linearizable. For `k` = 0, it is
-        the exact initial frontier.
+        The search then starts at return number `k`, and assumes nothing about earlier operations.
+        If even that search fails, the whole history is not linearizable. For `k` = 0, the
+        checkpoint is the exact initial state of the search.
 
-        It has a row for each state, with all observers satisfied, all writes settled and nothing
-        used. Each open update may or may not have happened.
+        The checkpoint has one partial linearization (row) for each model state. Each row is as
+        permissive as possible about the operations in progress. Reads count as satisfied.
+        Overwrites may return without effect, but are still available. Each other update may or may
+        not have happened.
 
-        Proof (compare R5): any completion of a real configuration also works for the row with the
-        same state. Observers that are already satisfied are skipped. A write that was used returns
-        as settled, and an update that has happened returns because it is CROSSING. Everything that
-        the completion linearizes is unused in this row too.
+        Proof (compare rule R5 in search/frontier.py): any completion of a real partial
+        linearization also works for the row with the same state. Reads that are already satisfied
+        are skipped. An overwrite that was used returns without effect. An update that has happened
+        may return because it is marked CROSSING. Everything that the completion linearizes is still
+        available in this row too.
         """
         tables = self._tables
         rows = np.zeros((len(tables.next) if k else 1, 3 * self._width + 2), np.uint64)
@@ -321,7 +332,8 @@ class NativeFrontierSearch:
     def report_progress(self, progress: SearchProgress, steps: TabulatedSteps) -> None:
         """Record in `progress` how far the search got and where it did the most work.
 
-        Do not call this after a search in MERGE mode, whose progress proves nothing.
+        `steps` lists the returns that the search processes. Do not call this after a search that
+        merged partial linearizations (MERGE mode). Such a search can get past a real violation.
         """
         regs = self._regs
         progress.record_explored(steps, int(regs[PEAK_STEP]), int(regs[PEAK]))
@@ -329,7 +341,11 @@ class NativeFrontierSearch:
         progress.record_reached(steps, self.step if regs[FRONT] else self.step - 1)
 
     def _grow(self) -> None:
-        """Double the space for partial linearizations, and restart the return being processed."""
+        """Double the capacity of the arrays that hold the partial linearizations.
+
+        If the search was partway through an operation's return, it processes that return again from
+        the start.
+        """
         old = self._workspace.front
         self._workspace = self._workspace._replace(**_allocate_rows(2 * len(old), old.shape[1]))
         self._workspace.front[: len(old)] = old
@@ -386,14 +402,24 @@ def frontier_kernel(
     tables: SearchTables,
     workspace: FrontierWorkspace,
 ) -> int:
-    """Extend all partial linearizations up to return number `until`, for about `limit` work.
+    """Run the main loop of the compiled linearizability search.
 
-    Returns DONE on reaching `until`, EXHAUSTED if none is left, PAUSED at `limit`, or FULL if the
-    arrays in `workspace` must grow. Partial linearizations beyond `max_rows` are dropped (TRUNCATE)
-    or merged (MERGE), according to `mode`.
+    The search visits the operations in the order in which they returned. At each return, it extends
+    a set of partial linearizations. The amount of work done is left in `workspace.regs[WORK]`.
 
-    Saves a checkpoint every `interval` returns (none if 0), and leaves the work done in
-    `regs[WORK]`. After EXHAUSTED, the failing return is `regs[STEP] - 1`.
+    Args:
+        limit: The work limit, roughly in partial linearizations explored.
+        until: The index of the return at which to stop.
+        interval: The number of returns between checkpoints, or 0 for no checkpoints.
+        max_rows: The maximum number of partial linearizations kept after each return.
+        mode: Whether any excess is dropped (TRUNCATE) or merged (MERGE).
+        tables: The history and the model, as arrays.
+        workspace: The state of the search, which is updated in place.
+
+    Returns:
+        DONE on reaching `until`, PAUSED at `limit`, FULL if the arrays must grow, or EXHAUSTED if
+            no partial linearization is left. After EXHAUSTED, the failing return is `regs[STEP] -
+            1`.
     """
     regs, masks, groups, active, slots, reopened, counts, saved_info, saved_rows = workspace[:9]
     front, kept, queue, heads, heap = workspace[9:]
@@ -508,11 +534,13 @@ def _toggle_masks(op: Any, tables: SearchTables, masks: Any) -> Any:
 def _open_op(
     op: Any, regs: Any, tables: SearchTables, masks: Any, groups: Any, active: Any, slots: Any
 ) -> None:
-    """Register the newly called operation with index `op` as in progress.
+    """Record that operation number `op` has been invoked, and is now in progress.
 
-    It is added to `masks`, and to the linked list of identical operations, in return order. `regs`,
-    `masks`, `groups`, `active` and `slots` are arrays of the search's FrontierWorkspace, and are
-    updated in place.
+    The operation's bit is set in `masks`. Unless the operation is read-only, it also joins a linked
+    list of identical in-progress operations, which is sorted by return time.
+
+    `regs`, `masks`, `groups`, `active` and `slots` are arrays of the search's FrontierWorkspace,
+    and are updated in place.
     """
     group = _toggle_masks(op, tables, masks)
     if group < 0:
@@ -565,11 +593,13 @@ def _satisfy_observer(slot: int, configs: Any, rows: int, masks: Any) -> None:
 
 
 def _try_retire_in_all(configs: Any, rows: int, field: int, word: int, bit: Any) -> bool:
-    """If every partial linearization includes a returning operation, clear its bit in all.
+    """Process an operation's return quickly, if it is already linearized everywhere.
 
-    Returns whether that was so. `field`, `word` and `bit` locate the operation in each of
-    `configs[:rows]`. This fast path needs no redundancy check, because the rows still differ in the
-    same bits.
+    `configs[:rows]` are the partial linearizations. `field`, `word` and `bit` locate the
+    operation's bit in each row. If every row already includes the operation in the same way, clear
+    the bit in all rows and return True. Otherwise change nothing and return False.
+
+    No row can become redundant here, because the rows still differ in the same bits.
     """
     width = configs.shape[1] // 3
     for j in range(rows):
@@ -586,13 +616,15 @@ def _begin_step(
     regs: Any, field: int, word: int, bit: Any, masks: Any, front: Any, kept: Any, queue: Any,
     heads: Any, heap: Any,
 ) -> None:  # fmt: skip
-    """Start processing a return by sorting the partial linearizations in `front` into two sets.
+    """Prepare to process the return of one operation in the linearizability search.
 
-    Those that include the returning operation go to `kept`, and the others go to `queue` to be
-    extended. One in which it is a write that may have been overwritten unobserved goes to both.
+    Each row of `front` is a partial linearization. A row that already includes the returning
+    operation is copied to `kept`. Any other row is copied to `queue`, to be extended. If the
+    operation is a write that may have been overwritten before any read, the row is copied to both
+    arrays.
 
-    Each row has three bit masks. `field` selects the one that marks the returning operation as
-    linearized, and `word` and `bit` locate the operation in it. The other arguments are the
+    Each row has three bit masks. `field` selects the mask that marks the returning operation as
+    linearized, and `word` and `bit` locate the operation in that mask. The other arguments are the
     FrontierWorkspace arrays of the same names.
     """
     width = masks.shape[2]
@@ -611,10 +643,11 @@ def _begin_step(
 
 
 def _enqueue(regs: Any, queue: Any, heap: Any, masks: Any) -> None:
-    """Schedule the newest partial linearization in `queue` for expansion, via `heap`.
+    """Add the newest partial linearization in `queue` to the priority heap `heap`.
 
-    Those with more satisfied reads come first, and then those that have consumed fewer writes. All
-    arguments are the FrontierWorkspace arrays of the same names.
+    The search extends partial linearizations in priority order. Those that satisfy more reads come
+    first. Ties go to those that have used up fewer writes. All arguments are the FrontierWorkspace
+    arrays of the same names.
     """
     j, priority, width = regs[QUEUED], _PRIORITY_OFFSET, masks.shape[2]
     for w in range(width):
@@ -637,10 +670,12 @@ def _next_candidate(i: Any, configs: Any, j: int, slots: Any) -> Any:
 
 
 def _can_update(state: Any, configs: Any, j: int, masks: Any) -> bool:
-    """Return whether the partial linearization `configs[j]` can apply an update in `state`.
+    """Return whether any conditional update could be linearized next in `state`.
 
-    Only in-progress conditional updates, such as compare-and-sets, that it has not used yet count.
-    `state` is a state ID, and `masks` says which in-progress operations are legal in each state.
+    A conditional update is an operation such as compare-and-set. The update must be in progress,
+    and must not yet be part of the partial linearization `configs[j]`.
+
+    `state` is a state ID. `masks` says which in-progress operations are legal in each state.
     """
     width = masks.shape[2]
     for w in range(width):
@@ -663,10 +698,11 @@ def _is_useful(state: Any, configs: Any, j: int, masks: Any) -> bool:
 
 
 def _coarsen_row(configs: Any, j: int, word: int, bit: Any, masks: Any) -> None:
-    """Make the partial linearization `configs[j]` more permissive, so that it subsumes others.
+    """Relax the partial linearization `configs[j]`, so that it can replace many others.
 
-    All in-progress reads and overwrites count as satisfied, except the returning operation (at
-    `word` and `bit`), and no write counts as consumed.
+    Every in-progress read and overwrite is marked as free to return. The exception is the operation
+    that is now returning, which `word` and `bit` locate. Every overwrite and optional update also
+    becomes available again. `masks` says which operations are in progress.
     """
     width = masks.shape[2]
     old_bit = configs[j, width + word] & bit
@@ -680,13 +716,24 @@ def _end_step(
     regs: Any, field: int, word: int, bit: Any, max_rows: int, mode: int, counts: Any, front: Any,
     kept: Any, heads: Any,
 ) -> None:  # fmt: skip
-    """Finish processing a return: copy the surviving partial linearizations from `kept` to `front`.
+    """Finish processing the return of one operation in the linearizability search.
 
-    Any beyond `max_rows` are dropped or merged, according to `mode`. The returned operation's bit,
-    located by `word` and `bit`, is cleared for reuse. `field` says which of a row's three masks
-    marked it; only for an optional or overwritten write (2) can rows become redundant, so only then
-    are they compared again. `regs`, `counts` and `heads` are the search's scalar variables, scratch
-    histogram and hash table.
+    The surviving partial linearizations (rows) are copied from `kept` to `front`. The returned
+    operation's bit is cleared in each row, so that another operation can reuse the bit.
+
+    Args:
+        regs: The search's scalar variables.
+        field: Which of a row's three bit masks marked the operation as linearized. Mask 2 holds
+            overwrites and optional updates. Only clearing a bit of that mask can make rows
+            redundant, so only then are the rows compared again.
+        word: The index of the operation's 64-bit word in each mask.
+        bit: The operation's bit in that word.
+        max_rows: The maximum number of rows to keep.
+        mode: Whether excess rows are dropped (TRUNCATE) or merged (MERGE).
+        counts: Scratch space for a histogram.
+        front: Receives the rows.
+        kept: The surviving rows.
+        heads: The hash table that finds redundant rows.
     """
     regs[GENERATION] += 1
     rows: Any = np.int64(0)  # With a literal, Numba would compile each callee a second time.
@@ -741,8 +788,9 @@ def _keep_best_rows(configs: Any, rows: int, max_rows: int, counts: Any) -> Any:
 def _score_row(configs: Any, j: int) -> Any:
     """Score how promising the partial linearization `configs[j]` is; higher is better.
 
-    Finished updates and satisfied reads raise the score, and consumed writes lower it. The range is
-    0 to 448 for each word of mask width.
+    Each in-progress operation that is already accounted for raises the score. Each overwrite or
+    optional update that is no longer available lowers the score. The range is 0 to 448 for every 64
+    operations that a row can track.
     """
     width = configs.shape[1] // 3
     score = 64 * width
@@ -753,11 +801,13 @@ def _score_row(configs: Any, j: int) -> Any:
 
 
 def _save_checkpoint(regs: Any, configs: Any, saved_info: Any, saved_rows: Any) -> None:
-    """Copy the current partial linearizations, `configs`, to `saved_rows` for later backtracking.
+    """Save the search's current partial linearizations, for later backtracking.
 
-    `regs` holds the search's scalar variables, and `saved_info` receives the return index, row
-    count and lossy flag. Does nothing if the rows do not fit, or if a checkpoint for the current
-    return exists already.
+    The rows of `configs` are copied to `saved_rows`. `saved_info` receives the position in the
+    history, the number of rows, and whether rows were ever dropped or merged. `regs` holds the
+    search's scalar variables.
+
+    Nothing is saved if the rows do not fit, or if this position already has a checkpoint.
     """
     n, rows = regs[CHECKPOINTS], regs[FRONT]
     if (

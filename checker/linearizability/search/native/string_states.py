@@ -65,10 +65,16 @@ def string_offsets(chars: Any) -> Any:
 def string_table_kernel(
     classes: Any, f_codes: Any, chars: Any, offsets: Any, max_entries: int
 ) -> StateArrays:
-    """Build the transition table of a string key, merging strings that no operation tells apart.
+    """Build the state transition table for a key that holds a string.
 
-    `classes` has the columns of an `OpClassTable`, `f_codes` the codes of OP_NAMES, and `chars` and
-    `offsets` the packed strings. The result has no rows if it would exceed `max_entries` entries.
+    All strings that no operation can tell apart share one state.
+
+    Args:
+        classes: The distinct operations, as the columns of an `OpClassTable`.
+        f_codes: The integer code of each operation name in OP_NAMES.
+        chars: The bytes of all strings in the history, concatenated.
+        offsets: The start of each string in `chars`.
+        max_entries: The size limit. If the table would be larger, the result has no rows.
     """
     count = classes.shape[1]
     max_states = max(MERGED, max_entries // max(1, count))
@@ -168,10 +174,11 @@ def _find_state(chars: Any, spans: Any, n: int, begin: int, end: int) -> int:
 
 
 def _add_state(spans: Any, table: Any, state: int, begin: int, end: int) -> None:
-    """Initialize state ID `state` for the string at offsets `begin:end` of the string buffer.
+    """Initialize the new model state `state`, which stands for one string.
 
-    The offsets are stored in `spans`. Its row in the transition `table` leads to MERGED, the state
-    for all strings that no operation tells apart.
+    `begin` and `end` locate the string in the buffer of all strings, and are stored in `spans`.
+    Every transition from the new state in `table` initially leads to MERGED. MERGED is the shared
+    state of all strings that no operation can tell apart.
     """
     spans[state, 0], spans[state, 1] = begin, end
     for c in range(table.shape[1]):
@@ -179,10 +186,11 @@ def _add_state(spans: Any, table: Any, state: int, begin: int, end: int) -> None
 
 
 def _intern_state(chars: Any, spans: Any, table: Any, n: int, begin: int, end: int) -> int:
-    """Return the state ID of the string `chars[begin:end]`, adding it as state `n` if it is new.
+    """Return the ID of the model state for the string `chars[begin:end]`.
 
-    `spans` locates the string of each of the `n` known states, and `table` has their transitions.
-    If those arrays are full, the last state ID is returned.
+    There are `n` known states, and a new string becomes state number `n`. `spans` has the start and
+    end of each state's string, and `table` has each state's transitions. If those two arrays are
+    full, a new string gets the last available ID.
     """
     state = min(_find_state(chars, spans, n, begin, end), len(spans) - 1)
     if state == n:
@@ -191,10 +199,13 @@ def _intern_state(chars: Any, spans: Any, table: Any, n: int, begin: int, end: i
 
 
 def _state_for_value(chars: Any, offsets: Any, spans: Any, n: int, code: int) -> int:
-    """Return the ID of a string key's state after writing the value with the integer `code`.
+    """Return the ID of the state that a key has after a value is written to it.
 
-    The result is ILLEGAL unless the value is a string or null. The byte array `chars` holds all
-    strings; `offsets` locates them by code, and `spans` by state ID for the `n` known states.
+    Each state stands for a string. `code` is the integer encoding of the written value. The result
+    is ILLEGAL unless the value is a string or null.
+
+    The byte array `chars` holds all strings. `offsets` locates a string by its code. `spans`
+    locates the string of each of the `n` known states.
     """
     if code == NULL or code >= ABSENT:
         return EMPTY if code == NULL else ILLEGAL

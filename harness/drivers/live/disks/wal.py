@@ -223,11 +223,14 @@ class WalWriter:
         return self._schedule_flush()
 
     def compact(self, record: WalRecord) -> int:
-        """Replace the log in the background with a record that summarizes all earlier ones.
+        """Start replacing the whole log with the snapshot `record`, in the background.
+
+        The snapshot must summarize all earlier records. If an earlier snapshot is still being
+        written, this call falls back to `replace`.
 
         Returns:
-            0 if the caller need not wait. If another snapshot is still being written, this falls
-                back to `replace` and returns the sequence number to wait for.
+            Normally 0, which means that the caller need not wait. After the fallback, the sequence
+                number that must become durable before the caller continues.
         """
         if self._since_compaction is not None or self._pending_replaces_log:
             return self.replace(record)
@@ -250,9 +253,10 @@ class WalWriter:
         self._loop.call_soon_threadsafe(self._on_compacted, staged, compaction_id)
 
     def _on_compacted(self, staged: StagedWalFile, compaction_id: int) -> None:
-        """Arrange for a written snapshot to replace the log, or delete it if it is obsolete.
+        """Handle the news that a background thread has written the snapshot `staged`.
 
-        It is obsolete if `compaction_id` is not that of the compaction in progress.
+        The snapshot file will replace the log with the next batch of writes. If `compaction_id` is
+        not the ID of the compaction in progress, the snapshot is obsolete and is deleted instead.
         """
         if self._since_compaction is None or compaction_id != self._compaction_id:
             self._file.discard_staged(staged)
@@ -378,8 +382,9 @@ def _has_record_after(data: bytes, start: int) -> bool:
 
     This distinguishes a corrupt record in the middle of the log from an incomplete last record.
 
-    For speed, only offsets with a zero byte are tried. A length that starts with another byte is at
-    least 16 MB, which only the snapshot at the start of the log reaches. No record is empty.
+    For speed, only offsets with a zero byte are tried. A record begins with its length, whose first
+    byte is zero for any record under 16 MB. Only the snapshot at the start of the log can be
+    larger. No record is empty.
     """
     offset = start
     while 0 <= (offset := data.find(b"\0", offset + 1)) <= len(data) - RECORD_HEADER.size:
@@ -458,9 +463,11 @@ def set_disk_full(wal_path: str, full: bool) -> dict[str, int]:
 def _set_fault(
     wal_path: str, slot: int, value: int, counter_slot: int, counter_name: str
 ) -> dict[str, int]:
-    """Set a disk fault in the node's control file, and read and reset the fault's counter.
+    """Set a node's disk fault, and return how often the fault has taken effect.
 
-    `slot` and `counter_slot` are indices in that file, which is an array of integers.
+    The node reads its faults from a control file next to `wal_path`. That file is an array of
+    integers. `value` is written at index `slot`. The fault's counter, at index `counter_slot`, is
+    read and then reset to 0.
 
     Returns:
         `{counter_name: count}`, or {} if the count was 0.

@@ -104,11 +104,15 @@ class NftablesFabric(NetworkFabric):
         match_ports: bool,
         no_netem_reason: str = "",
     ) -> None:
-        """Create a network layer that injects link faults with the kernel's nftables and netem.
+        """Create a network layer that injects link faults with nftables and netem.
 
-        Each node in `names` gets two ports, counting from `base_port` (0 selects a default). With
-        `match_ports`, a fault affects only those ports, and otherwise all traffic between the
-        addresses. `no_netem_reason` says why the hosts lack netem, or is "" if they have it.
+        Args:
+            names: The nodes. Each node gets two ports, for peers and for clients.
+            hosts: The hosts on which the nodes run.
+            base_port: The first port to assign, or 0 for the default.
+            match_ports: Whether a fault affects only the nodes' ports. Otherwise a fault affects
+                all traffic between the nodes' addresses.
+            no_netem_reason: Why the hosts lack netem, or "" if they have it.
         """
         self._hosts = hosts
         self._table = f"weaklink_{hosts.token}"

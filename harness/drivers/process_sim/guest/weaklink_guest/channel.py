@@ -100,7 +100,12 @@ def write_frame(fd: int, message: "Any") -> None:
 def send(kind: str, until: "int | None" = None) -> None:
     """Send all queued messages to the simulator, and say what this process does next.
 
-    `kind` is "wait" (idle until the time `until`), "ask" (needs a response), "exec" or "end".
+    `kind` is one of:
+
+    - "wait": The process is idle until the time `until`.
+    - "ask": The process needs a response.
+    - "exec": The process is about to execute another program.
+    - "end": The process is about to exit.
     """
     messages = outbox[:]
     del outbox[: len(messages)]  # Garbage collection may append "close" messages meanwhile.
