@@ -20,6 +20,7 @@ from weaklink.checker.linearizability.checker import LinearizabilityChecker
 from weaklink.checker.linearizability.initial_state import (
     MODELS_WITH_INITIAL_VALUE,
     create_model_with_initial,
+    match_initial_value,
     parse_user_value,
 )
 from weaklink.checker.models import MODELS
@@ -44,6 +45,7 @@ def check(
     split: str | None = "key",
     cas_mismatch: bool = False,
     explain: bool = True,
+    find_linearization: bool = False,
 ) -> CheckResult:
     """Check whether a history is linearizable with respect to a model.
 
@@ -61,6 +63,8 @@ def check(
             differed from the expected one.
         explain: Whether to find a counterexample for an invalid history. This can take longer than
             reaching the verdict.
+        find_linearization: Whether to add a verified linearization of each key to a valid result,
+            as `data["linearization"]`.
 
     Returns:
         The result. Its verdict is unknown if a limit was exceeded, or if the model cannot interpret
@@ -82,7 +86,7 @@ def check(
         raise UserError(f"memory_limit: {error}") from None
     history = _coerce_history(history)
     checker = LinearizabilityChecker(
-        resolve_model(model, value_format=history.value_format)
+        resolve_model(match_initial_value(model, history), value_format=history.value_format)
         if isinstance(model, str)
         else _coerce_model(model),
         split=split,
@@ -90,6 +94,7 @@ def check(
         cas_mismatch=cas_mismatch,
         imported=True,
         explain=explain,
+        find_linearization=find_linearization,
     )
     budget = default_budget(
         time_limit_ns, memory_limit_bytes, lazy_baseline=len(history) < SHORT_HISTORY_OPS

@@ -71,6 +71,8 @@ class LinearizabilityChecker:
             the history.
         jobs: The number of worker processes for keys that are not decided quickly.
         on_progress: Called with the number of decided keys and the total number of keys.
+        find_linearization: Whether to add a verified linearization of each key to a valid result,
+            as `data["linearization"]`.
     """
 
     name = "linearizable"
@@ -87,6 +89,7 @@ class LinearizabilityChecker:
         imported: bool = False,
         jobs: int = 1,
         on_progress: KeyProgressCallback | None = None,
+        find_linearization: bool = False,
     ) -> None:
         """Create a linearizability checker for `model`.
 
@@ -103,6 +106,7 @@ class LinearizabilityChecker:
         self.imported = imported
         self.jobs = jobs
         self.on_progress = on_progress
+        self.find_linearization = find_linearization
 
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Check whether a history is linearizable.
@@ -172,6 +176,11 @@ class LinearizabilityChecker:
             "algorithms": count_sorted(verdict.algorithm for verdict in verdicts.values()),
         }
         if not invalid and len(verdicts) == len(ops_by_key):
+            if self.find_linearization:
+                from weaklink.checker.linearizability.witness import find_linearizations
+
+                found = find_linearizations(history, model, encoded, budget)
+                data["linearization"] = msgspec.to_builtins(found)
             return CheckResult(Verdict.VALID, None, data)
         if not invalid:
             undecided_keys = [

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from typing import Any
 
 from msgspec import UNSET
@@ -101,6 +101,54 @@ def parse_user_value(text: str, value_format: str = "json") -> Any:
     except ValueError:
         return text
     return text if parse_number and isinstance(value, bool) else value
+
+
+def match_number_types(text: str, history: History) -> str:
+    """Rewrite the numbers in an initial value, such as 0.0, as the history spells them.
+
+    In JSON and EDN histories, 0 and 0.0 are different values. A user who types one of them means
+    the other if only the other occurs.
+    """
+    value = parse_user_value(text)
+    missing = {(type(number), number) for number in _iter_numbers(value)}
+    if history.value_format != "json" or not missing:
+        return text
+    if history.columns is not None and all(type_ is int for type_, _ in missing):
+        return text  # The columnar reader accepts no floats.
+    replacements = {}
+    for number in (number for op in history for number in _iter_numbers(op.value)):
+        missing.discard((type(number), number))
+        if not missing:
+            return text
+        if (other := (int if type(number) is float else float, number)) in missing:
+            replacements[other] = number
+
+    def respell(item: Any) -> Any:
+        if isinstance(item, dict):
+            return {key: respell(member) for key, member in item.items()}
+        if isinstance(item, list):
+            return [respell(member) for member in item]
+        return replacements.get((type(item), item), item) if (type(item), item) in missing else item
+
+    return json.dumps(respell(value))
+
+
+def match_initial_value(model_spec: str, history: History) -> str:
+    """Apply `match_number_types` to the initial value in a spec such as "register:0.0"."""
+    name, _, text = model_spec.partition(":")
+    if not text or name not in MODELS_WITH_INITIAL_VALUE or name == "kv-append":
+        return model_spec
+    return f"{name}:{match_number_types(text, history)}"
+
+
+def _iter_numbers(value: Any) -> Iterator[int | float]:
+    pending = [value]
+    while pending:
+        item = pending.pop()
+        if type(item) in (int, float):
+            yield item
+        elif isinstance(item, (dict, list, tuple, frozenset)):
+            pending += item.values() if isinstance(item, dict) else item
 
 
 def create_model_with_initial(name: str, value: Any) -> Any:

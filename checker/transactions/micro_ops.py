@@ -345,6 +345,11 @@ def _intern_values(values: Sequence[Any]) -> Column:
     return np.fromiter(map(ids.__getitem__, keys), np.int64, len(keys))
 
 
+def _is_micro_op_list(value: Any) -> bool:
+    """Return whether a value is a list of lists, which makes any operation a transaction."""
+    return isinstance(value, (list, tuple)) and all(isinstance(p, (list, tuple)) for p in value)
+
+
 def _validate(history: History, write_f: str) -> None:
     """Raise MalformedHistoryError for the first malformed transaction in the history.
 
@@ -353,9 +358,9 @@ def _validate(history: History, write_f: str) -> None:
     """
     for index in history.invocation_indices:
         op, completion = history.ops[index], history.partner[index]
-        if op.f != TXN:
+        if op.f != TXN and not _is_micro_op_list(op.value):
             raise MalformedHistoryError(
-                f"{op.f} is not a transaction: the operation must be named {TXN}", index
+                f"{op.f} is not a transaction: its value must be {EXPECTED_FORMAT}", index
             )
         if op.key is not UNSET:
             key_text = f"key {formatting.format_value(op.key)}"

@@ -24,3 +24,24 @@ WORKLOAD_CHECKERS: dict[str, str] = {
     "total-queue": "weaklink.checker.workloads.queues:TotalQueueChecker",
     "unordered-queue": "weaklink.checker.workloads.queues:UnorderedQueueChecker",
 }
+
+# The other checkers that `weaklink check --model` can apply to a file.
+OTHER_CHECKERS: dict[str, str] = {
+    "broadcast": "weaklink.checker.workloads.maelstrom:BroadcastChecker",
+    "echo": "weaklink.checker.workloads.maelstrom:EchoChecker",
+    "g-counter": "weaklink.checker.workloads.maelstrom:FinalSumChecker",
+    "g-set": "weaklink.checker.workloads.sets:SetFullChecker",
+    "pn-counter": "weaklink.checker.workloads.maelstrom:FinalSumChecker",
+    "lock": "weaklink.checker.workloads.mutex:MutexChecker",
+    "lost-writes": "weaklink.checker.run.lost_writes:LostWritesChecker",
+    "revisions": "weaklink.checker.etcd.unique_revisions:UniqueRevisionChecker",
+    "availability": "weaklink.checker.run.availability:AvailabilityChecker",
+    "convergence": "weaklink.checker.run.convergence:ConvergenceChecker",
+    "stats": "weaklink.checker.run.stats:StatsChecker",
+    "zookeeper-barrier": "weaklink.checker.zookeeper_recipes.barrier:DoubleBarrierChecker",
+    "zookeeper-config": "weaklink.checker.zookeeper_recipes.configuration:ConfigRecipeChecker",
+    "zookeeper-counter": "weaklink.checker.zookeeper_recipes.counter:CounterRecipeChecker",
+    "zookeeper-leader": "weaklink.checker.zookeeper_recipes.leader_election:LeaderElectionChecker",
+    "zookeeper-lock": "weaklink.checker.zookeeper_recipes.lock:LockRecipeChecker",
+    "zookeeper-queue": "weaklink.checker.zookeeper_recipes.queue:QueueRecipeChecker",
+}

@@ -92,7 +92,7 @@ class EchoChecker(IndependentChecker):
     def check_key(self, calls: Sequence[Call], history: History) -> KeyResult:
         """Compare each response with its request. `data["errors"]` counts the mismatches."""
         echoes = ok_calls(calls, "echo")
-        mismatches = [call for call in echoes if call.result != call.invoke.value]
+        mismatches = [call for call in echoes if _echoed_value(call) != call.invoke.value]
         data = {"errors": len(mismatches)}
         if not mismatches:
             no_echoes = FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(
@@ -112,6 +112,13 @@ class EchoChecker(IndependentChecker):
         )
 
 
+def _echoed_value(call: Call) -> object:
+    """Return the value that an echo returned. Maelstrom's own histories have the whole message."""
+    body = call.result
+    is_message = isinstance(body, dict) and body.get("type") == "echo_ok"
+    return body.get("echo") if is_message and body != call.invoke.value else body
+
+
 class BroadcastChecker(SetFullChecker):
     """Checks the `broadcast` workload as `set-full`, treating each broadcast as an add."""
 
@@ -120,7 +127,9 @@ class BroadcastChecker(SetFullChecker):
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Check that no broadcast message was lost, and report the time until all reads had it."""
         ops = [replace(op, f="add") if op.f == "broadcast" else op for op in history.ops]
-        result = super().check(History(ops), budget)
+        result = super().check(
+            History(ops, line_numbers=history.line_numbers, is_timed=history.is_timed), budget
+        )
         latencies = result.data.get("stable-latencies")
         if not latencies or result.verdict != Verdict.VALID:
             return result
@@ -135,8 +144,9 @@ class FinalSumChecker(IndependentChecker):
     """Checks the `g-counter` and `pn-counter` workloads.
 
     `add` takes an amount, and `read` returns the sum. Only the final reads are checked, which are
-    those addressed to a specific node. Each must equal the sum of all acknowledged adds and some
-    subset of the indeterminate ones.
+    those marked `final?`, as in Maelstrom's own histories, or else those addressed to a specific
+    node. Each must equal the sum of all acknowledged adds and some subset
+    of the indeterminate ones.
     """
 
     name = "counter"
@@ -156,11 +166,20 @@ class FinalSumChecker(IndependentChecker):
             sum_bits |= sum_bits << abs(delta)
             lowest += min(delta, 0)
         possible = {lowest + i for i in range(sum_bits.bit_length()) if sum_bits >> i & 1}
-        final_reads = [call for call in ok_calls(calls, "read") if call.invoke.node is not UNSET]
+        marked = {index for index, fields in history.details.items() if fields.get("final?")}
+        final_reads = [
+            call
+            for call in ok_calls(calls, "read")
+            if (
+                marked & {call.invoke.index, call.last_op.index}
+                if marked
+                else call.invoke.node is not UNSET
+            )
+        ]
         bad_reads = [call for call in final_reads if parse_amount(call.last_op) not in possible]
         data = {
             "acceptable": [list(run) for run in consecutive_ranges(possible)],
-            "errors": [[call.last_op.node, call.result] for call in bad_reads],
+            "errors": [[call.served_by or None, call.result] for call in bad_reads],
         }
         if not bad_reads:
             no_final_read = FindingCode.NO_FINAL_READ.finding(
@@ -170,8 +189,8 @@ class FinalSumChecker(IndependentChecker):
         first = bad_reads[0]
         ranges = ", ".join(f"{a}" if a == b else f"{a} to {b}" for a, b in data["acceptable"])
         message = (
-            f"{first.last_op.node} returned {first.result} at the end, but the sum of the "
-            f"additions is {ranges}"
+            f"{first.served_by or format_process(first)} returned {first.result} at the end, but "
+            f"the sum of the additions is {ranges}"
         )
         headline = f"the counter ended at {first.result}, but the additions come to {ranges}"
         return KeyResult(

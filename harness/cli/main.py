@@ -325,7 +325,8 @@ def check(
         typer.Argument(
             metavar="HISTORY...",
             help="History files (JSON Lines, EDN, jepsen.log, CSV or OpenTelemetry spans), run "
-            "directories, or etcd robustness reports. Use - for standard input.",
+            "directories, Jepsen store directories, or etcd robustness reports. Use - for "
+            "standard input.",
         ),
     ],
     model: Annotated[
@@ -340,7 +341,11 @@ def check(
             "semaphore[:PERMITS], or your own module:Class. Transactions: list-append, "
             "rw-register. Weaker guarantees: zookeeper, bounded-staleness. Jepsen workloads: adya, "
             "bank[:TOTAL], causal, causal-reverse, comments, kafka, long-fork, sequential, "
-            "set-full, total-queue, unordered-queue, jepsen:counter, jepsen:set.",
+            "set-full, total-queue, unordered-queue, jepsen:counter, jepsen:set. Maelstrom "
+            "workloads: broadcast, echo, g-counter, g-set, pn-counter, lin-kv, txn-list-append, "
+            "txn-rw-register. Other checks: lock, lost-writes, revisions, availability, "
+            "convergence, stats, zookeeper-barrier:SIZE, zookeeper-config, zookeeper-counter, "
+            "zookeeper-leader, zookeeper-lock, zookeeper-queue.",
         ),
     ] = None,
     consistency_models: Annotated[
@@ -368,7 +373,8 @@ def check(
         typer.Option(
             metavar="FIELD=COLUMN,...",
             help="Map operation fields to CSV columns or span attributes, such as "
-            "f=verb,value=body. Also accepts a file with one pair per line.",
+            "f=verb,value=body. In any format, f.NEW=OLD renames an operation, as in "
+            "f.acquire=lock. Also accepts a file with one pair per line.",
         ),
     ] = "",
     partition_by: Annotated[
@@ -402,6 +408,13 @@ def check(
             "--failed-cas-means-mismatch",
             help="Assume that a compare-and-set that failed without a reason saw a different "
             "value. By default, such a failure implies nothing about the value.",
+        ),
+    ] = False,
+    show_linearization: Annotated[
+        bool,
+        typer.Option(
+            "--show-linearization",
+            help="For a valid history, print an order of the operations that explains all results.",
         ),
     ] = False,
     timeout: Annotated[
@@ -448,6 +461,7 @@ def check(
                 "--plot-dir": plot_dir,
                 "--require-unique-values": require_unique_values or None,
                 "--failed-cas-means-mismatch": failed_cas_means_mismatch or None,
+                "--show-linearization": show_linearization or None,
             }
         )
         return commands.check_directories(histories, timeout, memory_limit, as_json=json)
@@ -465,6 +479,7 @@ def check(
         initial_value=initial_value,
         allowed_anomalies=allow_anomalies,
         columns=columns,
+        show_linearization=show_linearization,
     )
     return commands.check_files(histories, options, as_json=json, plot_dir=plot_dir)
 

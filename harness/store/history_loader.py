@@ -1,4 +1,4 @@
-"""Load a history from a file in any supported format, or from a run directory."""
+"""Load a history from a file in any supported format, a run directory or a Jepsen store."""
 
 from __future__ import annotations
 
@@ -6,9 +6,12 @@ from pathlib import Path
 
 from weaklink.harness.base.errors import HistoryError, UserError
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
-from weaklink.harness.history.formats.file_loader import load_file
+from weaklink.harness.history.formats.file_loader import load_file, rename_operations
 from weaklink.harness.history.history import History
 from weaklink.harness.history.node_state import NodeState
+
+# The files of a Jepsen test that contain its history, most informative first.
+_JEPSEN_FILES = ("history.edn", "history.json", "history.txt", "jepsen.log")
 
 
 def load(
@@ -18,24 +21,55 @@ def load(
     split_key: bool = False,
     columns: str | Path | ColumnMapping | None = None,
 ) -> History:
-    """Read the history in a file or in a run directory.
+    """Read the history in a file, a run directory or a Jepsen store.
 
     If no operation has a time, or all have the same time, they are ordered as in the file.
 
     Args:
-        path: A history file, or a run directory under results/.
+        path: A history file, a run directory under results/, or the directory of a Jepsen test. A
+            directory with a `latest` link stands for the target of that link.
         format: "jsonl", "edn", "log" (Jepsen's), "csv" or "spans" (OpenTelemetry). None detects
             the format from the content.
         split_key: Split `[key value]` pairs, as written by `jepsen.independent`.
         columns: Maps columns or attributes to fields, like `weaklink check --columns`.
+            In any format, a pair such as `f.acquire=lock` renames operations.
 
     Raises:
         HistoryError: If the content cannot be read. The message has the file and line.
         UserError: If the file is missing or the format is unknown.
     """
-    if Path(path).is_dir():
-        return _load_run(Path(path))
-    return load_file(path, format, split_key=split_key, columns=columns)
+    if not Path(path).is_dir():
+        return load_file(path, format, split_key=split_key, columns=columns)
+    file = find_history_file(Path(path))
+    if file is None:
+        raise UserError(
+            f"{path}: no history.jsonl, {', '.join(_JEPSEN_FILES)} or `latest` link in this "
+            "directory. Give the directory of one run or test"
+        )
+    needs_split = split_key and not (file.parent / "plan.yaml").is_file()
+    if file.name not in _JEPSEN_FILES and not needs_split:
+        mapping = columns if isinstance(columns, ColumnMapping) else ColumnMapping(columns or "")
+        return rename_operations(_load_run(file.parent), mapping, str(file))
+    is_independent = (file.parent / "independent").is_dir()
+    history = load_file(file, format, split_key=split_key or is_independent, columns=columns)
+    history.assumptions += (f"read {file}",)
+    if is_independent and not split_key:
+        history.assumptions += (
+            "the test has an `independent` directory: reading values as [key value] pairs",
+        )
+    return history
+
+
+def find_history_file(directory: Path) -> Path | None:
+    """Return the history file of a run or a Jepsen test, following a `latest` link, or None."""
+    from weaklink.harness.store.run_directory import HISTORY_FILE
+
+    candidates = (
+        parent / name
+        for parent in (directory, directory / "latest")
+        for name in (HISTORY_FILE, *_JEPSEN_FILES)
+    )
+    return next((file for file in candidates if file.is_file()), None)
 
 
 def _load_run(run_dir: Path) -> History:
@@ -47,8 +81,6 @@ def _load_run(run_dir: Path) -> History:
         load_node_states,
     )
 
-    if not (run_dir / HISTORY_FILE).is_file():
-        raise UserError(f"{run_dir}: no {HISTORY_FILE} in this directory")
     node_states = load_node_states(run_dir) or {  # Other tools may have saved only the logs.
         path.parent.name: NodeState(load_log(path), None, "")
         for path in sorted(run_dir.glob("*/log.jsonl"))

@@ -36,7 +36,12 @@ from weaklink.harness.contracts.checker import (
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formats.import_assumptions import describe_assumptions
-from weaklink.harness.history.formatting import pluralize, sanitize_line, strip_control_chars
+from weaklink.harness.history.formatting import (
+    format_value,
+    pluralize,
+    sanitize_line,
+    strip_control_chars,
+)
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK
 from weaklink.harness.report.ascii_timeline import anomaly_to_dict, format_timeline
@@ -53,6 +58,12 @@ STDIN_PATH = Path("/dev/stdin")
 ZOOKEEPER_MODEL = "zookeeper"
 # Multi-key transactions, which are checked against an isolation level.
 TRANSACTION_MODELS = ("list-append", "rw-register")
+# Maelstrom's names for workloads that other models check.
+MODEL_ALIASES = {
+    "lin-kv": "cas-register",
+    "txn-list-append": "list-append",
+    "txn-rw-register": "rw-register",
+}
 STALENESS_MODEL = "bounded-staleness"
 ETCD_MODEL = "etcd"  # The model shown for reports of etcd's robustness tests.
 JEPSEN_PREFIX = "jepsen:"  # Marks a workload that has the same name as a model.
@@ -81,6 +92,7 @@ class CheckOptions(Struct, frozen=True):
         cas_mismatch: Whether a failed compare-and-set means that the value did not match.
         checker_options: Keyword arguments for a transaction checker.
         columns: The meaning of the columns of a tabular history.
+        show_linearization: Whether to print a linearization of a valid history.
     """
 
     model: str
@@ -94,6 +106,7 @@ class CheckOptions(Struct, frozen=True):
     cas_mismatch: bool = False
     checker_options: dict[str, str] = {}
     columns: ColumnMapping | None = None
+    show_linearization: bool = False
 
 
 class HistoryReport(Struct, frozen=True, omit_defaults=True):
@@ -118,6 +131,7 @@ class HistoryReport(Struct, frozen=True, omit_defaults=True):
     log_excerpts: tuple[LogExcerpt, ...] = ()  # Errors that nodes reported.
     error: ErrorInfo | None = None  # Set if the file is unreadable.
     findings: tuple[Finding, ...] = ()
+    linearization: tuple[dict[str, Any], ...] = ()  # For each key, with --show-linearization.
 
 
 def parse_check_options(
@@ -135,6 +149,7 @@ def parse_check_options(
     initial_value: str | None = None,
     allowed_anomalies: str = "",
     columns: str = "",
+    show_linearization: bool = False,
 ) -> CheckOptions:
     """Validate the flags of `weaklink check` and convert them to options.
 
@@ -144,6 +159,9 @@ def parse_check_options(
     Raises:
         UserError: If a flag is invalid or does not apply to the model.
     """
+    if model == "lin-kv":  # Its values are [key value] pairs, unless operations have a key.
+        partition_by = partition_by or "key"
+    model = MODEL_ALIASES.get(model, model)
     if consistency_models and model not in TRANSACTION_MODELS:
         raise UserError(f"--consistency-models: requires --model {' or '.join(TRANSACTION_MODELS)}")
     model, checker_options = _resolve_model_options(
@@ -169,6 +187,8 @@ def parse_check_options(
         raise UserError(f"--max-staleness: requires --model {STALENESS_MODEL}")
     if cas_mismatch and (workload or model in (ZOOKEEPER_MODEL, STALENESS_MODEL)):
         raise UserError(f"--failed-cas-means-mismatch: cannot be used with --model {model}")
+    if show_linearization and (workload or model in (ZOOKEEPER_MODEL, STALENESS_MODEL)):
+        raise UserError(f"--show-linearization: --model {model} does not check linearizability")
     if max_staleness_versions is not None and max_staleness_versions < 0:
         raise UserError(
             "--max-staleness-versions: expected an integer of at least 0, "
@@ -194,7 +214,12 @@ def parse_check_options(
         require_unique_values,
         cas_mismatch,
     )
-    return replace(options, checker_options=checker_options, columns=column_mapping)
+    return replace(
+        options,
+        checker_options=checker_options,
+        columns=column_mapping,
+        show_linearization=show_linearization,
+    )
 
 
 def _resolve_model_options(
@@ -262,11 +287,12 @@ def _find_model(model: str, options: Mapping[str, str], value_format: str = "jso
 
 
 def jepsen_workload_names() -> list[str]:
-    """Return the names of the Jepsen workloads as `--model` accepts them."""
+    """Return the names of the workloads and other checkers as `--model` accepts them."""
     from weaklink.checker.models import MODELS
-    from weaklink.checker.workloads import WORKLOAD_CHECKERS
+    from weaklink.checker.workloads import OTHER_CHECKERS, WORKLOAD_CHECKERS
 
-    return [JEPSEN_PREFIX + name if name in MODELS else name for name in WORKLOAD_CHECKERS]
+    names = *WORKLOAD_CHECKERS, *OTHER_CHECKERS
+    return [JEPSEN_PREFIX + name if name in MODELS else name for name in names]
 
 
 def _build_workload_checker(
@@ -284,17 +310,18 @@ def _build_workload_checker(
         UserError: If the checker rejects the arguments.
     """
     from weaklink.checker.linearizability.initial_state import parse_user_value
-    from weaklink.checker.workloads import WORKLOAD_CHECKERS
+    from weaklink.checker.workloads import OTHER_CHECKERS, WORKLOAD_CHECKERS
 
     spec = model.removeprefix(JEPSEN_PREFIX)
     name, _, options_text = spec.partition(":")
-    if name not in WORKLOAD_CHECKERS or (spec == model and name not in jepsen_workload_names()):
+    checkers = WORKLOAD_CHECKERS | OTHER_CHECKERS
+    if name not in checkers or (spec == model and name not in jepsen_workload_names()):
         return None
     kwargs = {
         key: parse_user_value(raw, value_format) if key == "initial" else raw
         for key, raw in extra_options.items()
     }
-    factory = partial(import_object(WORKLOAD_CHECKERS[name]), **kwargs)
+    factory = partial(import_object(checkers[name]), **kwargs)
     argument = parse_user_value(options_text) if options_text else {}
     try:
         return factory(**argument) if isinstance(argument, dict) else factory(argument)  # type: ignore[no-any-return]
@@ -334,8 +361,9 @@ def _print_result(checked: _CheckedFile, as_json: bool, plot_dir: Path | None) -
     if as_json:
         anomalies = serialize_anomalies(history, result) if has_anomalies else ()
         echo_json(replace(report, anomalies=anomalies))
-    elif checked.exit_code != EXIT_OK or not is_quiet():
+    elif checked.exit_code != EXIT_OK or report.linearization or not is_quiet():
         lines = _format_report(report, checked.checker_name)
+        lines += _format_linearization(report.linearization)
         lines += ["", *format_anomalies(history, result)] if has_anomalies else []
         _print_summary(report, lines)
     if plot_dir is not None and has_anomalies:
@@ -371,10 +399,14 @@ def check_directories(
     """
     from weaklink.checker.models import MODELS
     from weaklink.harness.cli.commands.report import check_saved_run
+    from weaklink.harness.store.history_loader import find_history_file
 
     known_models = ", ".join([*MODELS, ZOOKEEPER_MODEL, STALENESS_MODEL, *jepsen_workload_names()])
     for name in names:
-        if name == "-" or (Path(name).is_file() and Path(name).name != "plan.yaml"):
+        file = find_history_file(Path(name))
+        is_foreign = file is not None and not (file.parent / "plan.yaml").is_file()
+        is_file = name == "-" or (Path(name).is_file() and Path(name).name != "plan.yaml")
+        if is_file or (is_foreign and not _is_etcd_report(Path(name))):
             raise UserError(f"{name}: a history needs --model, one of {known_models}")
         if not _is_etcd_report(Path(name)):
             reject_without_model({"--memory-limit": memory_limit})
@@ -525,6 +557,7 @@ def _check_file(file: str, options: CheckOptions) -> _CheckedFile:
             *result.findings,
             *(finding for failure in node_failures.values() for finding in failure.findings),
         ),
+        linearization=tuple(result.data.get("linearization", ())),
     )
     return _CheckedFile(report, _EXIT_CODES[result.verdict], history, result, checker_name)
 
@@ -610,6 +643,7 @@ def _build_checker(
         imported=True,
         jobs=options.jobs,
         on_progress=on_progress,
+        find_linearization=options.show_linearization,
     )
 
 
@@ -626,6 +660,7 @@ def _run_checker(file: str, history: History, options: CheckOptions) -> tuple[Ch
     with show_count_progress(file, "keys decided") as progress:
         try:
             budget = default_budget(options.time_limit, options.memory_limit)
+            options = _match_initial_value(options, history)
             checker = _build_checker(options, history.value_format, progress.update)
             result = checker.check(history, budget)
         except MemoryError:
@@ -647,6 +682,18 @@ def _run_checker(file: str, history: History, options: CheckOptions) -> tuple[Ch
         message = "nothing to check: no operation succeeded"
         result = CheckResult.unknown(FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message))
     return with_limit_hint(result, *LIMIT_HINTS), checker.name
+
+
+def _match_initial_value(options: CheckOptions, history: History) -> CheckOptions:
+    """Return the options with the numbers of the initial value spelled as in the history."""
+    from weaklink.checker.linearizability import initial_state
+
+    checker_options = {
+        name: initial_state.match_number_types(text, history) if name == "initial" else text
+        for name, text in options.checker_options.items()
+    }
+    model = initial_state.match_initial_value(options.model, history)
+    return replace(options, model=model, checker_options=checker_options)
 
 
 def _has_ok_op(history: History) -> bool:
@@ -731,6 +778,27 @@ def _format_report(report: HistoryReport, checker_name: str) -> list[str]:
         *summary.format_rows({checker_name or _format_model(report.model): row}),
         *(f"Note: {note}" for note in report.notes),
     ]
+
+
+def _format_linearization(linearization: Sequence[Mapping[str, Any]]) -> list[str]:
+    """Format the linearization of each key, with one operation and its resulting state per line."""
+    lines = []
+    for entry in linearization:
+        subject = "" if entry["key"] is None else f" of key {format_value(entry['key'])}"
+        if entry["steps"] is None:
+            advice = " or ".join(LIMIT_HINTS)
+            lines += ["", f"A linearization{subject} exists, but was not found in time: {advice}"]
+            continue
+        lines += ["", f"Linearization{subject}, verified against the model:"]
+        rows = [
+            (f"line {step['line']}", f"process {step['process']}", step["description"])
+            for step in entry["steps"]
+        ]
+        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+        for number, (row, step) in enumerate(zip(rows, entry["steps"], strict=True), 1):
+            cells = "  ".join(map(str.ljust, row, widths))
+            lines.append(strip_control_chars(f"{number:>4}  {cells}  state: {step['state']}"))
+    return lines
 
 
 def _format_staleness(report: HistoryReport) -> list[str]:

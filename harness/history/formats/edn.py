@@ -261,6 +261,10 @@ class EdnReader:
             if "/" in atom:
                 numerator, denominator = atom.split("/")
                 return int(numerator) / int(denominator)
+            if atom.startswith("0x"):  # Clojure prints the identity of an object in this way.
+                return int(atom, 16)
+            if atom.endswith("M") and atom[:-1].isdigit() and int(atom[:-1]) > 2**53:
+                return int(atom[:-1])  # A float would merge it with its neighbors.
             if any(c in atom for c in ".eEM"):
                 return float(atom.rstrip("M"))
             return int(atom.rstrip("N"))

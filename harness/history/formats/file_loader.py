@@ -7,7 +7,6 @@ operation without a completion may have taken effect.
 from __future__ import annotations
 
 import re
-from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -32,7 +31,14 @@ from weaklink.harness.base.errors import (
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formats.edn import EdnKeyword, EdnReader, loads
 from weaklink.harness.history.formats.otel_spans import SPANS_FILE_START, read_spans
-from weaklink.harness.history.formats.tabular import EventRow, is_csv, read_csv, table_to_events
+from weaklink.harness.history.formats.tabular import (
+    EventRow,
+    is_csv,
+    is_read_only_txn,
+    read_csv,
+    table_to_events,
+)
+from weaklink.harness.history.formats.text_encoding import to_utf8
 from weaklink.harness.history.history import (
     History,
     json_decode_error,
@@ -54,8 +60,8 @@ from weaklink.harness.history.op import (
 )
 
 FORMATS = ("jsonl", "edn", "log", "csv", "spans")
-# Fields of Jepsen's causal and kafka workloads.
-DETAIL_FIELDS = ("link", "rebalance-log", "seek-to-beginning?")
+# Fields of Jepsen's causal and kafka workloads, and of Maelstrom's counters.
+DETAIL_FIELDS = ("link", "rebalance-log", "seek-to-beginning?", "final?")
 
 _JSON_ARRAY_START = re.compile(rb'\s*\[\s*\{\s*"')
 _JSON_LOG_START = re.compile(r'\s*\{(?![^\n]*"process":)[^\n]*"logger_name"')
@@ -103,6 +109,7 @@ def load_file(
         split_key: Whether values are `[key value]` pairs, as jepsen.independent writes them. This
             is never detected automatically.
         columns: Maps columns or span attributes to fields, like `weaklink check --columns`.
+            In any format, a pair such as `f.acquire=lock` renames operations.
 
     Raises:
         HistoryError: If the content is invalid. The message names the file and line.
@@ -112,15 +119,11 @@ def load_file(
     if path.is_char_device():  # Some devices never reach the end of input.
         raise UserError(f"{path}: is a device, not a history", code=ErrorCode.INVALID_HISTORY)
     try:
-        data = path.read_bytes()
+        data = to_utf8(path.read_bytes())
     except OSError as error:
         raise UserError(
             f"{path}: {error.strerror or error}", code=ErrorCode.INVALID_HISTORY
         ) from error
-    if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):  # Written by Excel and PowerShell.
-        with suppress(UnicodeError):
-            data = data.decode("utf-16").encode()
-    data = data.removeprefix(BOM_UTF8)
     if not data or data.isspace():
         raise HistoryError(f"{path}:1: the file is empty", path=str(path), line=1)
     if format is None:
@@ -130,23 +133,19 @@ def load_file(
             f"unknown format {format!r}: {suggest_spelling(format, FORMATS)}",
             code=ErrorCode.INVALID_HISTORY,
         )
+    mapping = columns if isinstance(columns, ColumnMapping) else ColumnMapping(columns or "")
     if format in ("csv", "spans"):
         read = read_csv if format == "csv" else read_spans
-        mapping = columns if isinstance(columns, ColumnMapping) else ColumnMapping(columns or "")
         events, assumptions = table_to_events(
             read(_decode_text(data, str(path)), str(path)), mapping
         )
         history = _history_from_rows(events, str(path), split_key)
         history.assumptions = tuple(assumptions)
-        history.value_format = "text" if "values" in mapping.settings else "cells"
+        history.value_format = "text" if mapping.settings.get("values") == "text" else "cells"
         return history
-    if columns:
-        raise UserError(
-            f"{path}: --columns applies only to CSV files and OpenTelemetry spans",
-            code=ErrorCode.INVALID_HISTORY,
-        )
     if format == "log":
-        return read_jepsen_log(_decode_text(data, str(path)), str(path), split_key)
+        history = read_jepsen_log(_decode_text(data, str(path)), str(path), split_key)
+        return rename_operations(history, mapping, str(path))
     rows: Iterable[EventRow]
     if format == "jsonl":
         history, rows = _load_json(path, data, split_key), _iter_json_rows(data, str(path))
@@ -155,10 +154,39 @@ def load_file(
         history = _history_from_rows(
             rows, str(path), split_key, values_include_keys=_all_values_include_keys(rows)
         )
-        _require_value_field(history, rows, str(path))
+    history = rename_operations(history, mapping, str(path))
+    _require_value_field(history, rows, str(path))
     if any(name.encode() in data for name in DETAIL_FIELDS):
-        history.details = _extract_details(history, list(rows))
+        rows = list(_iter_json_rows(data, str(path)) if format == "jsonl" else rows)
+        history.details = _extract_details(history, rows)
     return history
+
+
+def rename_operations(history: History, mapping: ColumnMapping, source: str) -> History:
+    """Apply the `f.NEW=OLD` pairs of `--columns` to the client operations of a history.
+
+    Raises:
+        UserError: If `mapping` has other pairs, which need a table.
+    """
+    groups = mapping.pattern_groups
+    if mapping.settings or any(groups[name] for name in groups if name != "f"):
+        raise UserError(
+            f"{source}: --columns applies only to CSV files and OpenTelemetry spans, except for "
+            "pairs that rename operations, such as f.acquire=lock",
+            code=ErrorCode.INVALID_HISTORY,
+        )
+    if not groups["f"]:
+        return history
+    names = {f: mapping.translate("f", f) or f for f in {op.f for op in history}}
+    renamed = History(
+        [replace(op, f=names[op.f]) if op.is_client else op for op in history],
+        node_states=history.node_states,
+        source=source,
+        line_numbers=history.line_numbers,
+        is_timed=history.is_timed,
+    )
+    renamed.assumptions = history.assumptions
+    return renamed
 
 
 def _extract_details(history: History, rows: Sequence[EventRow]) -> dict[int, dict[str, Any]]:
@@ -215,16 +243,8 @@ def detect_format(data: bytes, source: str) -> str:
 
 
 def _decode_text(data: bytes, source: str) -> str:
-    """Decode UTF-8 data. Raises HistoryError if it is invalid or contains a NUL byte."""
-    try:
-        text = data.decode("utf-8")
-    except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        raise HistoryError(
-            f"{source}:{line}: not text: invalid UTF-8 byte {data[error.start]:#04x}",
-            path=source,
-            line=line,
-        ) from None
+    """Decode UTF-8 data. Raises HistoryError if it contains a NUL byte."""
+    text = data.decode()
     if "\0" in text:
         line = text.count("\n", 0, text.index("\0")) + 1
         raise HistoryError(
@@ -258,7 +278,6 @@ def _load_json(path: Path, data: bytes, split_key: bool) -> History:
             for line_number, text in _split_json_records(data, source)
         ]
         history = _history_from_rows(rows, source, split_key)
-    _require_value_field(history, _iter_json_rows(data, source), source)
     return history
 
 
@@ -741,7 +760,9 @@ def _insert_invocations(rows: list[EventRow]) -> list[EventRow]:
     invocations: dict[Any, deque[EventRow]] = {}
     for line_number, fields in rows:
         if isinstance(process := fields.get("process"), int):
-            value = None if fields.get("f") in ("read", "get") else fields.get("value")
+            value = fields.get("value")
+            if fields.get("f") in ("read", "get") and not is_read_only_txn(value):
+                value = None
             call = {**fields, "type": INVOKE, "value": value}
             call.pop("error", None)
             invocations.setdefault(process, deque()).append((line_number, call))

@@ -24,6 +24,28 @@ _SPAN_STATUSES = ("unset", "ok", "error")
 _SPAN_MARKER = re.compile(r'"startTimeUnixNano"')
 _WHITESPACE = re.compile(r"\s*")
 
+# The ways in which instrumentation reports a failure without setting the status of the span.
+_FAILURE_EVENT = re.compile(r"exception|error|time[d_ -]*out|deadline|cancel", re.IGNORECASE)
+_FAILURE_ATTRIBUTES = (
+    "error.type",
+    "error.kind",
+    "error.message",
+    "error.msg",
+    "exception.type",
+    "exception.message",
+)
+_FAILURE_FLAGS = ("timeout", "timed_out", "cancelled", "canceled")
+_HTTP_SUCCESS, _RPC_SUCCESS = r"[123]\d\d", "0|OK"
+_SUCCESS_CODES = {
+    "http.response.status_code": _HTTP_SUCCESS,
+    "http.status_code": _HTTP_SUCCESS,
+    "rpc.grpc.status_code": _RPC_SUCCESS,
+    "rpc.response.status_code": _RPC_SUCCESS,
+    "db.response.status_code": r"0|OK|0[012]\w{3}|2\d\d",  # SQLSTATE classes 00 to 02, or HTTP.
+    "otel.status_code": "OK|UNSET",
+}
+_NOT_FOUND = re.compile("404|5|NOT_FOUND", re.IGNORECASE)
+
 
 def read_spans(text: str, source: str) -> HistoryTable:
     """Parse the OpenTelemetry spans in concatenated JSON documents into one table row each.
@@ -84,8 +106,10 @@ def _iter_otlp_spans(document: Any) -> Iterator[dict[str, Any]]:
         for scope in group.get("scopeSpans") or group.get("instrumentationLibrarySpans") or ():
             for span in scope.get("spans", ()):
                 status = span.get("status", {})
-                yield {
-                    "span.id": span.get("spanId", ""),
+                cells = {
+                    "span.id": str(span.get("spanId") or ""),
+                    "span.trace": span.get("traceId"),
+                    "span.parent": str(span.get("parentSpanId") or ""),
                     "span.name": span.get("name"),
                     "span.kind": _enum_name(span.get("kind", 0), _SPAN_KINDS),
                     "span.start": span.get("startTimeUnixNano"),
@@ -95,12 +119,16 @@ def _iter_otlp_spans(document: Any) -> Iterator[dict[str, Any]]:
                     **resource,
                     **_parse_attributes(span.get("attributes")),
                 }
+                links = [link.get("spanId") for link in span.get("links") or ()]
+                yield _add_derived_cells(cells, span.get("events"), links)
 
 
 def _parse_console_span(span: Any) -> dict[str, Any]:
     """Flatten a span from OpenTelemetry's console exporter into a dict of table cells."""
-    return {
-        "span.id": span["context"]["span_id"],
+    cells = {
+        "span.id": str(span["context"]["span_id"]),
+        "span.trace": span["context"].get("trace_id"),
+        "span.parent": str(span.get("parent_id") or ""),
         "span.name": span["name"],
         "span.kind": _enum_name(span["kind"], _SPAN_KINDS),
         "span.start": span["start_time"],
@@ -110,6 +138,37 @@ def _parse_console_span(span: Any) -> dict[str, Any]:
         **span["resource"].get("attributes", {}),
         **(span["attributes"] or {}),
     }
+    links = [link["context"]["span_id"] for link in span.get("links") or ()]
+    return _add_derived_cells(cells, span.get("events"), links)
+
+
+def _add_derived_cells(cells: dict[str, Any], events: Any, links: list[Any]) -> dict[str, Any]:
+    """Add the cells that summarize a span's events, links and status codes.
+
+    `span.failure` is a sign that the operation failed. `span.not_found` is a status code that is a
+    result for a read, and a failure for any other operation. `span.links` has the producers of the
+    messages that a consumer received.
+    """
+    codes = {
+        f"{name} {cells[name]}": str(cells[name])
+        for name, success in _SUCCESS_CODES.items()
+        if cells.get(name) is not None
+        and not re.fullmatch(success, str(cells[name]), re.IGNORECASE)
+    }
+    not_found = [text for text, code in codes.items() if _NOT_FOUND.fullmatch(code)]
+    failures = [text for text in codes if text not in not_found]
+    failures += [str(cells[name]) for name in _FAILURE_ATTRIBUTES if cells.get(name)]
+    failures += [name for name in _FAILURE_FLAGS if str(cells.get(name)).lower() == "true"]
+    if cells["span.status"] != "ok":  # An explicit ok means that the exception was handled.
+        names = (str(event.get("name")) for event in events or ())
+        failures += filter(_FAILURE_EVENT.search, names)
+    derived = {
+        "span.failure": next(iter(failures), None),
+        "span.not_found": next(iter(not_found), None),
+        "span.links": [*map(str, links)] if cells["span.kind"] == "consumer" else [],
+    }
+    built_in = {name: cell for name, cell in cells.items() if name.startswith("span.")}
+    return built_in | derived | {name: cells[name] for name in cells if name not in derived}
 
 
 def _enum_name(code: int | str, names: tuple[str, ...]) -> str:

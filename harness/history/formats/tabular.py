@@ -8,9 +8,10 @@ from __future__ import annotations
 import ast
 import csv
 import io
+import json
 import re
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -20,6 +21,7 @@ from warnings import catch_warnings, simplefilter
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from weaklink.harness.base.errors import HistoryError
 from weaklink.harness.history.formats.column_mapping import (
@@ -27,6 +29,7 @@ from weaklink.harness.history.formats.column_mapping import (
     NANOS_PER_UNIT,
     ColumnMapping,
 )
+from weaklink.harness.history.formats.span_nesting import SpanOperation, merge_nested_spans
 from weaklink.harness.history.formatting import join_truncated
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, JSON_DECODE_ERRORS, OK
 
@@ -49,6 +52,9 @@ _BOOLEANS = {"True": True, "TRUE": True, "False": False, "FALSE": False}
 _LITERALS = dict.fromkeys(_NULL_SPELLINGS.split(",")) | _BOOLEANS
 _BOOLEAN_SPELLINGS = {"true": True, "t": True, "false": False, "f": False}
 _NUMBER = re.compile(r"-?\d{1,30}(?:\.\d*)?(?:[eE][-+]?\d\d?)?")
+_JSON_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?")
+_DECIMAL_MARK = re.compile(r"\d[.eE]")
+_ARITHMETIC_OPS = frozenset({"increment", "transfer", "insert"})
 _FRACTION = re.compile(r"(?:(?<=:\d\d)|(?<=\d{6}))[.,](\d+)")
 _TIME_ZONE = re.compile(r":\d\d(?:[.,]\d+)? ?[-+ZU]")
 _UNIT_SUFFIX = re.compile(r"_(s|ms|us|ns)$")
@@ -163,6 +169,7 @@ class _TableReader:
         self.column_names = list({name: None for record in table.records for name in record.cells})
         self.field_columns: dict[str, str] = {}
         self._find_columns()
+        self._text_numerals: dict[str, set[str]] = {}  # By key. See `_find_text_numerals`.
         used = {
             *self.field_columns.values(),
             *mapping.pattern_groups["only"],
@@ -190,6 +197,8 @@ class _TableReader:
     def read_events(self) -> list[EventRow]:
         """Return the table's invocations and completions as `(line number, fields)`, by time."""
         records = self._select_records()
+        if "values" not in self.mapping.settings:
+            self._find_text_numerals(records)
         are_events = "start" not in self.field_columns
         times = self._read_times(records, ("time",) if are_events else ("start", "end"))
         processes = self._read_processes(records)
@@ -324,7 +333,82 @@ class _TableReader:
         if dropped_counts:
             counts = (f"{name} ({count:,})" for name, count in dropped_counts.most_common())
             self.notes.append(f"ignored: {join_truncated(counts, 20)}")
-        return records
+        is_nestable = self.table.is_spans and "start" in self.field_columns
+        return self._merge_nested_spans(records) if is_nestable else records
+
+    def _merge_nested_spans(self, spans: Sequence[TableRecord]) -> list[TableRecord]:
+        """Return one span for each operation, and add a note that counts the others."""
+        unit = NANOS_PER_UNIT[self.mapping.settings.get("unit", "ns")]
+        records = {
+            SpanOperation(
+                span.cells,
+                self._read_f(span),
+                self._read_node_and_key(span).get("key"),
+                self._read_value(span, "value" if self._has_cell(span, "value") else "output"),
+                self._read_time(span, "start", unit) or 0,
+                self._read_time(span, "end", unit),
+            ): span
+            for span in spans
+        }
+        outermost = merge_nested_spans(list(records), [span.cells for span in self.table.records])
+        if count := len(spans) - len(outermost):
+            self.notes.append(f"merged nested spans that describe the same operation: {count:,}")
+        merged = []
+        for outer in outermost:
+            changes: dict[str, Any] = {}
+            if outer.nested and outer.cells["span.status"] == "unset":
+                attempts = (records[inner] for inner in outer.nested)
+                if all(self._read_type(attempt) != OK for attempt in attempts):
+                    changes["span.failure"] = "every nested span failed"
+            # A message takes effect when it is consumed, which may be after the producer's span.
+            ends = [inner.end for inner in outer.nested if inner.cells["span.kind"] == "consumer"]
+            if ends and outer.end is not None:
+                end = min((end for end in ends if end is not None), default=None)
+                if end is None or (end > outer.end and "process" in self.field_columns):
+                    changes["span.failure"] = "consumed after the producer's span ended"
+                elif end > outer.end:
+                    changes[self.field_columns["end"]] = str(Decimal(end) / unit)
+            merged.append(replace(records[outer], cells={**outer.cells, **changes}))
+        return merged
+
+    def _find_text_numerals(self, records: Sequence[TableRecord]) -> None:
+        """Find the numerals that are labels instead of quantities, such as versions 1.1 and 1.10.
+
+        If a key is written with two spellings of one number, merging them could hide a stale read.
+        They stay merged if a third spelling shows that the store reformats numbers, or if the key
+        is used for arithmetic.
+        """
+        fields = "value", "output", "old"
+        if not any(_DECIMAL_MARK.search(str(self._cell(r, f))) for r in records for f in fields):
+            return
+        written: dict[tuple[str, Any], set[str]] = {}
+        seen: dict[tuple[str, Any], set[str]] = {}
+        names: dict[str, set[str]] = {}
+        scalar_keys = set()
+        for record in records:
+            f, key = self._read_f(record), str(self._cell(record, "key"))
+            names.setdefault(key, set()).add(f)
+            values = [self._parse_cell(record, field, _Numeral) for field in fields]
+            if f in _READ_OPS and _Numeral in map(type, values):
+                scalar_keys.add(key)
+            is_request = "start" in self.field_columns or self._read_type(record) == INVOKE
+            stored = _stored_part(f, values[0]) if is_request else None
+            for spellings, value in (seen, values), (written, stored):
+                for numeral in _iter_numerals(value):
+                    spellings.setdefault((key, _parse_numeral(numeral)), set()).add(str(numeral))
+        examples = []
+        for (key, number), numerals in written.items():
+            is_arithmetic = names[key] & _ARITHMETIC_OPS or (
+                "add" in names[key] and key in scalar_keys
+            )
+            if len(numerals) > 1 and numerals == seen[key, number] and not is_arithmetic:
+                self._text_numerals.setdefault(key, set()).update(numerals - {str(number)})
+                examples.append(" and ".join(sorted(numerals)))
+        if examples:
+            self.notes.append(
+                f"{examples[0]} were each written: treating them as different values (change this "
+                "with --columns values=numbers)"
+            )
 
     def _select_operation_spans(self, spans: Sequence[TableRecord]) -> list[TableRecord]:
         """Return the OpenTelemetry spans that represent operations on the system under test.
@@ -458,7 +542,7 @@ class _TableReader:
         f, value = self._read_f(record), self._read_value(record, "value")
         if not f:
             raise self._record_error(record, f"{self.field_columns['f']} is empty")
-        if f in _READ_OPS:
+        if f in _READ_OPS and not is_read_only_txn(value):
             value = None
         elif f == "cas" and "old" in self.field_columns:
             value = [self._read_value(record, "old"), value]
@@ -505,6 +589,8 @@ class _TableReader:
         completion = invocation | {"type": type_, "f": f}
         if self._has_error(record):
             completion["error"] = self._cell(record, "error")
+        elif type_ != OK and (failure := self._find_span_failure(record)):
+            completion["error"] = failure
         if type_ != OK:
             return completion
         value, output = self._read_value(record, "value"), self._read_value(record, "output")
@@ -512,7 +598,7 @@ class _TableReader:
             return completion | {"type": OK if swapped else FAIL}
         if f == "contains":
             output = _parse_boolean(output)
-        if f in _READ_OPS:
+        if f in _READ_OPS and invocation["value"] is None:
             return completion | {"value": self._resolve_read_result(record, value, output)}
         if output not in (None, "OK", "ok"):
             return completion | {"value": output}
@@ -550,6 +636,13 @@ class _TableReader:
         cell = self._cell(record, "error")
         return not _is_null(cell) and _parse_boolean(cell) not in (False, "0")
 
+    def _find_span_failure(self, record: TableRecord) -> str | None:
+        """Return the sign, other than its status, that a span's operation failed, or None."""
+        failure: str | None = record.cells.get("span.failure")
+        if failure or self._read_f(record) in _READ_OPS:
+            return failure
+        return record.cells.get("span.not_found")
+
     def _read_f(self, record: TableRecord) -> str:
         """Return a row's operation name, mapped by `--columns` or else lowercased, or ""."""
         cell = self._cell(record, "f")
@@ -570,6 +663,8 @@ class _TableReader:
             status = record.cells.get("span.status", "" if has_type_column else "ok")
             if self._has_error(record) and self._translate_type(status) == OK:
                 status = "error"
+            if self._translate_type(status) == OK and self._find_span_failure(record):
+                return INFO
         type_ = self._translate_type(status) if status != "" else INFO
         if not type_:
             raise self._record_error(
@@ -586,11 +681,21 @@ class _TableReader:
         The cell is kept as text if the user's `--columns` option has the `values` setting.
         """
         cell = self._cell(record, field)
-        if "values" in self.mapping.settings:
+        if self.mapping.settings.get("values") == "text":
             text = record.unstripped.get(self.field_columns.get(field, ""), cell)
             return None if _is_empty(text) else str(text)
+        if labels := self._text_numerals.get(str(self._cell(record, "key"))):
+            return self._parse_cell(
+                record, field, lambda text: text if text in labels else _parse_numeral(text)
+            )
+        return self._parse_cell(record, field, _parse_numeral)
+
+    def _parse_cell(
+        self, record: TableRecord, field: str, parse_number: Callable[[str], Any]
+    ) -> Any:
+        """Apply `parse_cell` to a row's cell for an op field such as "value"."""
         try:
-            return parse_cell(cell)
+            return parse_cell(self._cell(record, field), parse_number)
         except RecursionError:
             raise self._record_error(record, "nested too deeply") from None
 
@@ -693,29 +798,85 @@ class _TableReader:
             raise self._record_error(record, f"{message}") from None
 
 
-def parse_cell(cell: Any) -> Any:
+class _Numeral(str):
+    """A number as it is spelled in a cell."""
+
+    __slots__ = ()
+
+
+def _iter_numerals(value: Any) -> Iterator[_Numeral]:
+    if isinstance(value, _Numeral):
+        yield value
+    elif isinstance(value, (list, dict)):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _iter_numerals(item)
+
+
+def _stored_part(f: str, argument: Any) -> Any:
+    """Return the part of an operation's argument that it stores, or None if it stores nothing."""
+    if f in _READ_OPS or f in ("contains", "remove"):
+        return None
+    if f == "cas" and isinstance(argument, list):
+        return argument[1:]
+    if f == "txn" and isinstance(argument, list):
+        parts = (part for part in argument if isinstance(part, list) and len(part) == 3)
+        return [value for name, _, value in parts if name not in ("r", "read")]
+    return argument
+
+
+def is_read_only_txn(value: Any) -> bool:
+    """Return whether a value is a non-empty list of `["r", key, value]` micro-operations."""
+    is_list = isinstance(value, list) and bool(value)
+    return is_list and all(
+        isinstance(part, list) and len(part) == 3 and part[0] == "r" for part in value
+    )
+
+
+def _parse_numeral(text: str) -> int | float | str:
+    """Convert a JSON number to an exact int if it is whole, and otherwise to a float.
+
+    A number beyond the range of a float stays text.
+    """
+    number = float(text)
+    if abs(number) == float("inf"):
+        return text
+    if not number.is_integer() or number == 0:
+        return number or 0
+    exact = Decimal(text)
+    return int(exact) if exact == int(exact) else int(number)
+
+
+def parse_cell(cell: Any, parse_number: Callable[[str], Any] = _parse_numeral) -> Any:
     """Parse a table cell as JSON or a Python literal, so that 1, 1.0 and "1" all become 1.
 
     Without this, a store that is given 1 and returns "1" would cause a false positive.
+    `parse_number` converts the text of each number.
 
     >>> [parse_cell(cell) for cell in ("1", "1.0", '"1"', "007", "NULL", '["1", 2.5]')]
     [1, 1, 1, '007', None, [1, 2.5]]
     """
-    if isinstance(cell, str) and not re.fullmatch(r"\d+[eE]\d+", cell):  # "12e3" may be a hex ID.
-        if re.fullmatch(r"\{[\w,.-]*\}", cell):  # A PostgreSQL array.
-            return parse_cell(re.findall(r"[^{},]+", cell))
-        with suppress(*JSON_DECODE_ERRORS):
-            return parse_cell(msgspec.json.decode(cell))
-        if cell[:1] in ("[", "("):  # A Python list or tuple.
-            with suppress(*JSON_DECODE_ERRORS, *_LITERAL_EVAL_ERRORS), catch_warnings():
-                simplefilter("ignore")
-                return parse_cell(msgspec.json.decode(msgspec.json.encode(ast.literal_eval(cell))))
-        return _LITERALS.get(cell, cell)
+    if type(cell) in (int, float):
+        return parse_number(repr(cell)) if _JSON_NUMBER.fullmatch(repr(cell)) else cell
     if isinstance(cell, list):
-        return [parse_cell(item) for item in cell]
+        return [parse_cell(item, parse_number) for item in cell]
     if isinstance(cell, dict):
-        return {name: parse_cell(item) for name, item in cell.items()}
-    return int(cell) if isinstance(cell, float) and cell.is_integer() else cell
+        return {name: parse_cell(item, parse_number) for name, item in cell.items()}
+    if not isinstance(cell, str):
+        return cell
+    if _JSON_NUMBER.fullmatch(cell):
+        is_id = type(cell) is str and re.fullmatch(r"\d+[eE]\d+", cell)  # "12e3" may be a hex ID.
+        return cell if is_id else parse_number(str(cell))
+    if re.fullmatch(r"\{[\w,.-]*\}", cell):  # A PostgreSQL array.
+        return parse_cell(re.findall(r"[^{},]+", cell), parse_number)
+    with suppress(*JSON_DECODE_ERRORS):
+        msgspec.json.decode(cell)  # This rejects what only Python's decoder accepts, such as NaN.
+        return parse_cell(json.loads(cell, parse_float=_Numeral), parse_number)
+    if cell[:1] in ("[", "("):  # A Python list or tuple.
+        with suppress(*JSON_DECODE_ERRORS, *_LITERAL_EVAL_ERRORS), catch_warnings():
+            simplefilter("ignore")
+            items = msgspec.json.decode(msgspec.json.encode(ast.literal_eval(cell)))
+            return parse_cell(items, parse_number)
+    return _LITERALS.get(cell, cell)
 
 
 def parse_time_ns(text: str, unit: int) -> int:

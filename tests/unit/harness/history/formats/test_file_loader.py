@@ -238,7 +238,7 @@ EDN_INVOKE = "{:process 0, :type :invoke, :f :read}\n"
         ("", ":1: the file is empty"),
         ("\n \n", ":1: the file is empty"),
         ("; nothing\n", ":1: the file contains only blank lines and comments"),
-        (b"\x7fELF\x02\x01\x00\xff\xfe", ":1: not text: invalid UTF-8 byte 0xff"),
+        (b"\x7fELF\x02\x01\x00\xff\xfe", ":1: not text: contains a NUL byte"),
         (b"{:a 1}\n\x00\x00", ":2: not text: contains a NUL byte"),
         (b'{"index":0}\n\xff\xfe\n', ":1: "),
         ("hello world\n", ":1: not a history: expected JSON, EDN, CSV or a jepsen.log"),
@@ -301,7 +301,7 @@ def test_invalid_input_gives_one_error_with_its_location(
 def test_missing_file_and_unknown_format_are_user_errors(tmp_path: Path) -> None:
     with pytest.raises(UserError, match="No such file"):
         load(tmp_path / "none")
-    with pytest.raises(UserError, match=r"no history\.jsonl in this directory"):
+    with pytest.raises(UserError, match=r"no history\.jsonl, history\.edn"):
         load(tmp_path)
     with pytest.raises(UserError, match="unknown format 'end': did you mean 'edn'"):
         load(write_history(tmp_path, EDN_INVOKE), "end")

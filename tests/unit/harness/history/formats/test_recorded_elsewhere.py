@@ -1,0 +1,279 @@
+"""Tests for histories as other tools record them: spans, numerals, encodings and stores."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from weaklink import check
+from weaklink.checker.workloads import OTHER_CHECKERS
+from weaklink.harness.cli.main import main
+from weaklink.harness.store.history_loader import load
+
+SERVER, CLIENT, PRODUCER, CONSUMER = 2, 3, 4, 5
+VALID, INVALID, UNKNOWN, REJECTED = 0, 1, 2, 254
+
+
+@pytest.fixture(autouse=True)
+def _in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def check_text(text: str | bytes, model: str, *flags: str) -> int:
+    Path("h").write_bytes(text.encode() if isinstance(text, str) else text)
+    return main(["check", "h", "--model", model, *flags])
+
+
+def edn(*ops: str) -> str:
+    """Return a sequential history of "f | argument | result" operations."""
+    lines = []
+    for op in ops:
+        f, argument, result = op.split(" | ")
+        lines += [
+            f"{{:process 0, :type :invoke, :f :{f}, :value {argument}}}\n",
+            f"{{:process 0, :type :ok, :f :{f}, :value {result}}}\n",
+        ]
+    return "".join(lines)
+
+
+def table(*ops: str) -> str:
+    """Return a sequential table of "f|value" operations."""
+    rows = (f"{op}|{2 * i}|{2 * i + 1}\n" for i, op in enumerate(ops))
+    return "op|value|start|end\n" + "".join(rows)
+
+
+def span(
+    name: str, start: int, end: int, value: Any, extra: Any = (), **fields: Any
+) -> dict[str, Any]:
+    """Return a client span on the key "a", whose ID is its start time."""
+    attributes = {"key": "a", "value": value} | dict(extra)
+    return {
+        "spanId": str(start),
+        "name": name,
+        "kind": CLIENT,
+        "startTimeUnixNano": start,
+        "endTimeUnixNano": end,
+        "attributes": [{"key": k, "value": {"stringValue": v}} for k, v in attributes.items()],
+    } | fields
+
+
+def check_spans(model: str, *spans: dict[str, Any]) -> int:
+    return check_text(json.dumps({"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]}), model)
+
+
+@pytest.mark.parametrize(
+    ("attributes", "fields", "expected"),
+    [
+        ({}, {}, INVALID),
+        ({}, {"events": [{"name": "exception"}]}, VALID),
+        ({}, {"events": [{"name": "request timed out"}]}, VALID),
+        ({}, {"events": [{"name": "message"}]}, INVALID),
+        ({}, {"events": [{"name": "exception"}], "status": {"code": 1}}, INVALID),
+        ({"error.type": "timeout"}, {}, VALID),
+        ({"error": "true"}, {}, VALID),
+        ({"otel.status_code": "ERROR"}, {}, VALID),
+        ({"http.response.status_code": "504"}, {}, VALID),
+        ({"http.status_code": "404"}, {}, VALID),
+        ({"http.status_code": "204"}, {}, INVALID),
+        ({"rpc.grpc.status_code": "4"}, {}, VALID),
+        ({"rpc.grpc.status_code": "0"}, {}, INVALID),
+        ({"db.response.status_code": "40001"}, {}, VALID),
+    ],
+)
+def test_span_with_a_sign_of_failure_is_indeterminate(
+    attributes: dict[str, str], fields: dict[str, Any], expected: int
+) -> None:
+    second = span("write", 3, 4, "2", attributes, **fields)
+    spans = span("write", 1, 2, "1"), second, span("read", 5, 6, "1")
+    assert check_spans("register", *spans) == expected
+
+
+def test_not_found_is_the_result_of_a_read() -> None:
+    missing = span("read", 3, 4, None, {"http.status_code": "404"})
+    spans = span("write", 1, 2, "1"), missing, span("read", 5, 6, "1")
+    assert check_spans("register", *spans) == INVALID
+
+
+@pytest.mark.parametrize(("read", "expected"), [("[1]", VALID), ("[1, 1]", INVALID)])
+@pytest.mark.parametrize(
+    "nested",
+    [
+        [span("append", 2, 3, "1", kind=SERVER, parentSpanId="1")],
+        [span("append", 2, 3, "1", kind=SERVER, spanId="1")],
+        [span("append", 2, 3, None, {"key": None}, kind=SERVER, parentSpanId="1")],
+        [
+            span("POST", 2, 5, None, {"key": None}, parentSpanId="1"),
+            span("append", 3, 4, "1", kind=SERVER, parentSpanId="2"),
+        ],
+        [
+            span("append", 2, 3, "1", parentSpanId="1", status={"code": 2}),
+            span("append", 4, 5, "1", parentSpanId="1"),
+        ],
+    ],
+    ids=["server", "shared ID", "no attributes", "grandchild", "retry"],
+)
+def test_nested_spans_are_one_operation(nested: list[Any], read: str, expected: int) -> None:
+    spans = *nested, span("append", 1, 9, "1"), span("read", 10, 11, read)
+    assert check_spans("append-list", *spans) == expected
+
+
+def test_spans_in_a_batch_are_separate_operations() -> None:
+    children = [span("append", t, t + 1, str(t), parentSpanId="1") for t in (2, 4)]
+    spans = span("append", 1, 9, None), *children, span("read", 10, 11, "[2, 4]")
+    assert check_spans("append-list", *spans) == VALID
+
+
+@pytest.mark.parametrize("link", [{"parentSpanId": "1"}, {"links": [{"spanId": "1"}]}])
+def test_message_takes_effect_by_the_end_of_its_consumer(link: dict[str, Any]) -> None:
+    pair = (
+        span("append", 1, 2, "1", kind=PRODUCER),
+        span("append", 5, 6, "1", kind=CONSUMER, **link),
+    )
+    before = span("read", 3, 4, "[]")
+    assert check_spans("append-list", *pair, before, span("read", 7, 8, "[1]")) == VALID
+    assert check_spans("append-list", *pair, before, span("read", 7, 8, "[]")) == INVALID
+
+
+def test_dequeue_is_not_merged_into_its_enqueue() -> None:
+    taken = [span("dequeue", t, t + 1, "1", kind=CONSUMER, parentSpanId="1") for t in (3, 5)]
+    assert check_spans("fifo-queue", span("enqueue", 1, 2, "1", kind=PRODUCER), *taken) == INVALID
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ("1.1", "1.10"),
+        ("1", "1.0"),
+        ("7", "007"),
+        ("1000", "1e3"),
+        ("1", "true"),
+        ("0.1", "0.10000000000000001"),
+        ("9007199254740992.0", "9007199254740993.0"),
+        (str(10**30), str(10**30 + 1)),
+        ("[1.1]", "[1.10]"),
+    ],
+)
+def test_differently_written_values_are_not_merged(first: str, second: str) -> None:
+    writes = f"write|{first}", f"write|{second}"
+    assert check_text(table(*writes, f"read|{first}"), "register") == INVALID
+    assert check_text(table(*writes, f"read|{second}"), "register") == VALID
+
+
+@pytest.mark.parametrize(
+    ("model", "ops", "columns"),
+    [
+        ("register", ["write|2.5", "read|2.50"], ""),
+        ("register", ["write|1", "write|1.0", "read|1.00"], ""),
+        ("register", ["write|1.1", "write|1.10", "read|1.1"], "values=numbers"),
+        ("cas-register", ["write|1", "cas|[1.0, 2]", "read|2.0"], ""),
+        ("counter", ["add|0.5", "add|0.50", "read|1"], ""),
+    ],
+)
+def test_reformatted_numbers_are_equal(model: str, ops: list[str], columns: str) -> None:
+    assert check_text(table(*ops), model, "--columns", columns) == VALID
+
+
+@pytest.mark.parametrize(
+    ("initial", "read", "verdict"),
+    [
+        ("0.0", "0", "valid"),
+        ("0", "0.0", "valid"),
+        ("[1.0]", "[1]", "valid"),
+        ("1", "true", "invalid"),
+    ],
+)
+def test_initial_number_matches_either_spelling(initial: str, read: str, verdict: str) -> None:
+    code = check_text(edn(f"read | nil | {read}"), "register", "--initial-value", initial)
+    assert (code == VALID) == (verdict == "valid")
+    assert check("h", f"register:{initial}").verdict == verdict
+
+
+@pytest.mark.parametrize(
+    "encoding", ["cp1252", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", "shift-jis"]
+)
+def test_values_stay_distinct_in_any_encoding(encoding: str) -> None:
+    old, new = ('"あ"', '"い"') if encoding == "shift-jis" else ('"é"', '"è"')
+    for read, expected in (new, VALID), (old, INVALID):
+        ops = [("write", old), ("write", new), ("read", read)]
+        events = [(f, value, type_) for f, value in ops for type_ in ("invoke", "ok")]
+        for text in (
+            table(*map("|".join, ops)),
+            "".join(f"INFO jepsen.util - 0\t:{t}\t:{f}\t{v}\n" for f, v, t in events),
+            "".join(f'{{"process":0,"type":"{t}","f":"{f}","value":{v}}}\n' for f, v, t in events),
+        ):
+            assert check_text(text.encode(encoding), "register") == expected
+
+
+@pytest.mark.parametrize("directory", ["store", "store/latest", "store/test/1"])
+@pytest.mark.parametrize("file", ["history.edn", "history.txt"])
+def test_jepsen_store_with_independent_keys(directory: str, file: str) -> None:
+    Path("store/test/1/independent/1").mkdir(parents=True)
+    Path("store/latest").symlink_to("test/1")
+    text = edn("write | [1 5] | [1 5]")
+    if file == "history.txt":
+        text = "0\t:invoke\t:write\t[1 5]\n0\t:ok\t:write\t[1 5]\n"
+    Path("store/test/1", file).write_text(text)
+    assert [(op.key, op.value) for op in load(directory)] == [(1, 5), (1, 5)]
+    assert main(["check", directory, "--model", "register"]) == VALID
+    assert main(["check", "store/test", "--model", "register"]) == REJECTED
+
+
+@pytest.mark.parametrize(
+    ("model", "setup", "last", "good", "bad"),
+    [
+        ("broadcast", "broadcast | 1 | 1", "read | nil | {}", "[1]", "[]"),
+        ("g-set", "add | 1 | 1", "read | nil | {}", "[1]", "[]"),
+        ("lost-writes", "add | 1 | 1", "elements | nil | {}", "[1]", "[]"),
+        ("pn-counter", "add | -2 | -2", "read | nil | {}, :final? true", "-2", "0"),
+        ("echo", "echo | 1 | 1", 'echo | 2 | {{:type "echo_ok", :echo {}}}', "2", "1"),
+        ("lin-kv", "write | [0 1] | [0 1]", "read | [0 nil] | [0 {}]", "1", "2"),
+        (
+            "rw-register",
+            "write | [[:w 1 5]] | [[:w 1 5]]",
+            "read | [[:r 1 nil]] | [[:r 1 {}]]",
+            "5",
+            "nil",
+        ),
+    ],
+)
+def test_workload_is_checked_from_a_file(
+    model: str, setup: str, last: str, good: str, bad: str
+) -> None:
+    assert check_text(edn(setup, last.format(good)), model) == VALID
+    assert check_text(edn(setup, last.format(good), last.format(bad)), model) == INVALID
+
+
+@pytest.mark.parametrize("model", sorted({*OTHER_CHECKERS} - {"stats", "availability"}))
+def test_checker_does_not_pass_a_history_of_another_workload(model: str) -> None:
+    model += ":2" if model == "zookeeper-barrier" else ""
+    assert check_text(edn("push | 1 | 1", "pop | nil | 2"), model) == UNKNOWN
+
+
+def test_transaction_named_read_in_a_table() -> None:
+    text = table('write|[["w", 1, 5]]', 'read|[["r", 1, 5]]')
+    assert check_text(text, "rw-register") == VALID
+
+
+@pytest.mark.parametrize(("second", "expected"), [("unlock", VALID), ("lock", INVALID)])
+@pytest.mark.parametrize(
+    "line",
+    [
+        '{{"process": 0, "type": "{}", "f": "{}"}}\n',
+        "{{:process 0, :type :{}, :f :{}}}\n",
+        "0\t:{}\t:{}\tnil\n",
+    ],
+)
+def test_operations_can_be_renamed_in_any_format(line: str, second: str, expected: int) -> None:
+    text = "".join(line.format(t, f) for f in ("lock", second) for t in ("invoke", "ok"))
+    assert check_text(text, "mutex", "--columns", "f.acquire=lock,f.release=unlock") == expected
+
+
+def test_linearization_is_printed_on_request(capsys: pytest.CaptureFixture[str]) -> None:
+    text = "op,value,start,end\nread,1,1,9\nwrite,1,2,3\n"
+    assert check_text(text, "register", "--show-linearization", "--json") == VALID
+    (key,) = json.loads(capsys.readouterr().out)["linearization"]
+    assert [(step["line"], step["state"]) for step in key["steps"]] == [(3, "1"), (2, "1")]
+    assert check_text(text, "bank", "--show-linearization") == REJECTED
