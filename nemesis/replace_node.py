@@ -46,7 +46,11 @@ class ReplaceNemesis:
         self._restart = make_restart_nemesis(grace_period, "replace")
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
-        """Stop the targets, or start new members in their place."""
+        """Return the actions for one of the two steps of a node replacement.
+
+        A "replace" operation stops the target nodes. The operation that ends the fault starts new,
+        empty members in their place.
+        """
         planned = self._restart.plan_actions(op, view, rng)
         if op.f == "replace":
             return planned
@@ -65,7 +69,11 @@ class ReplaceNemesis:
                 yield StartNode(node, wait_until_ready=True)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Report the stopped nodes, or the new members and how many files were wiped."""
+        """Build the history entry that completes one step of a node replacement.
+
+        For a "replace" operation, the entry lists the nodes that were stopped. For the operation
+        that ends the fault, it lists the new members and how many files were wiped.
+        """
         pairs = zip(actions, results, strict=True)
         restart_pairs = [(a, r) for a, r in pairs if isinstance(a, TerminateNode | StartNode)]
         inner_completion = self._restart.complete_op(

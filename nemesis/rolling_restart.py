@@ -110,7 +110,11 @@ class RollingNemesis:
         return self._inner.plan_actions(op, view, rng)
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Let the wrapped nemesis report on `op`; end the rollout if a node did not restart."""
+        """Return the completion of `op` that the wrapped nemesis builds.
+
+        If a node failed to start, or the final administrative operation failed, the fault is not
+        applied to the remaining nodes.
+        """
         failed = [a for a, r in zip(actions, results, strict=True) if not r.applied]
         admin_op_failed = (
             bool(failed) and failed[-1] is actions[-1] and isinstance(failed[-1], RunAdminOp)
@@ -169,7 +173,11 @@ class UpgradeNemesis:
         return () if self._is_permanent else self._upgraded
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionGenerator:
-        """Restart the targets with the new options, or upgraded nodes with the original ones."""
+        """Return the actions that upgrade nodes or roll them back.
+
+        An "upgrade" operation restarts its target nodes with the new options. Any other operation
+        restarts upgraded nodes with their original options.
+        """
         if op.f == "upgrade":
             nodes, no_target_reason = target.select_nodes(op, view, rng)
             self._skip_reason = "" if nodes else no_target_reason

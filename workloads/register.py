@@ -236,7 +236,11 @@ class PinnedReadGenerator:
         self._roles: dict[NodeId, str] = {}
 
     def __call__(self, ctx: gen.Context) -> Op:
-        """Return a read of a random key, sent to the target node or one with the target role."""
+        """Return a read of a random key, addressed to this generator's target.
+
+        The target is either a node's name or a role such as "leader". For a role, a random node
+        with that role is chosen, or any node if none has the role.
+        """
         key, node = self._keys[int(self._rng.random() * len(self._keys))], self._target
         if node not in self._nodes:
             candidates = [

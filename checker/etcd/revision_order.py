@@ -93,10 +93,11 @@ class RevisionTimeline:
         return max(self._compactions, default=(0, 0))[0]
 
     def check_real_time_order(self) -> list[EtcdDiscrepancy]:
-        """Find stale operations: those called after another had returned a later store state.
+        """Find the etcd operations whose revisions contradict real-time order.
 
-        Only the first is described. Its discrepancy is repeated once per stale operation, so that
-        the caller can count them.
+        An operation is stale if it was called after another operation had returned a later state of
+        the store. The result has one entry per stale operation, so that the caller can count them.
+        All entries describe the first stale operation.
         """
         late = [
             (slot, self.call_time[op_id], op_id)
@@ -106,14 +107,15 @@ class RevisionTimeline:
         return [self._explain_stale_response(min(late)[2])] * len(late) if late else []
 
     def earliest_times(self, creators: Mapping[int, int]) -> array[int]:
-        """Return the earliest time at which each slot of the revision order can have been reached.
+        """Return the earliest possible time of each write and read in etcd's revision order.
 
-        Slot 2r is the write of revision r, and slot 2r + 1 holds its reads. The bound is the latest
-        call time of any operation in that slot or an earlier one.
+        The result is indexed by slot. Slot 2r is the write of revision r, and slot 2r + 1 holds the
+        reads at revision r. A slot cannot be reached until all operations in it and in earlier
+        slots have been called.
 
         Args:
             creators: Maps a revision to the unanswered operation that is assumed to have created
-                it.
+                that revision.
         """
         latest = self._last_call_by_slot.copy()
         for revision, op_id in creators.items():
@@ -121,11 +123,11 @@ class RevisionTimeline:
         return array("q", np.maximum.accumulate(latest).tobytes())
 
     def resolve_compactions(self, watched_revision: int) -> list[EtcdDiscrepancy]:
-        """Return the compaction violations that hold no matter which unanswered writes took effect.
+        """Return the violations in etcd's compactions, whichever unanswered writes took effect.
 
-        If a "compacted" error can only be explained by an unanswered compaction of a revision that
-        no client saw, the store must have reached that revision. `self.newest` is then raised to
-        it.
+        This may also raise `self.newest`, the highest revision that the store is known to have
+        reached. That happens if a "compacted" error can only be explained by an unanswered
+        compaction of a higher revision.
 
         Args:
             watched_revision: The highest revision that a watch saw.
@@ -150,11 +152,17 @@ class RevisionTimeline:
     def check_compactions(
         self, earliest: array[int], max_revision: int
     ) -> Iterator[EtcdDiscrepancy]:
-        """Yield compaction discrepancies, assuming that the store never passed `max_revision`.
+        """Yield each contradiction between etcd's compactions and the other responses.
 
-        Each compaction is assumed to happen as early as possible: after the revision that it names,
-        after lower compactions, and after all reads that were served below it. `earliest` is the
-        result of `earliest_times`.
+        Examples are a revision that was compacted twice, and a successful read of a compacted
+        revision.
+
+        Each compaction is assumed to happen as early as possible. It must follow the revision that
+        it names, all lower compactions, and all successful reads of lower revisions.
+
+        Args:
+            earliest: The result of `earliest_times`.
+            max_revision: The highest revision that the store is assumed to have reached.
         """
         acknowledged = {
             revision for revision, op_id in self._compactions if self.return_time[op_id] < INFINITY
@@ -297,16 +305,18 @@ class RevisionTimeline:
         self.discrepancies.append(EtcdDiscrepancy("revision", revision, message, op_ids))
 
     def _read_slot(self, revision: int) -> int:
-        """Return the position in the revision order of reads at `revision`: `2 * revision + 1`.
+        """Return the position of the reads at `revision` in the order of all etcd operations.
 
-        The revision is first clamped to the range that the report can reach.
+        The write of revision r has position 2r, and the reads at r have position 2r + 1. `revision`
+        is first clamped to the range from 1 to `self.revision_limit`.
         """
         return 2 * max(1, min(revision, self.revision_limit)) + 1
 
     def _find_op_returned_at(self, time: int, after_slot: int) -> int:
-        """Return the id of an operation that returned at `time` and is ordered after `after_slot`.
+        """Return the ID of an operation that returned at `time` and follows `after_slot`.
 
-        A slot is a position in the revision order.
+        A slot is a position in etcd's revision order. The write of revision r has slot 2r, and the
+        reads at that revision have slot 2r + 1.
         """
         later = [n for revision, n in self._compactions if self._read_slot(revision) > after_slot]
         later += [n for n, slot in enumerate(self.slot) if slot > after_slot]

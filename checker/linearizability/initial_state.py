@@ -59,7 +59,11 @@ class PrefilledModel(ModelWrapper):
     """
 
     def __init__(self, model: Model, value: Any) -> None:
-        """Compute the initial state by applying the operations that store `value`."""
+        """Wrap `model` so that the object initially holds `value`.
+
+        The initial state is computed by applying the writes or insertions that would store `value`.
+        Raises ValueError if the model cannot hold that value.
+        """
         name, value = model.name, freeze(value)
         if name in COLLECTION_INIT_OPS and type(value) is not tuple:
             raise ValueError("expected a list, such as [1, 2]")
@@ -208,10 +212,13 @@ def initial_value_hints(
 
 
 def _guess_initial_value(prefix: History, model_name: str, op: Op, observed: Any) -> Any:
-    """Guess the object's initial value from `observed`, the result of `op`; None if unknown.
+    """Guess the initial value of a register, counter or collection from one result.
 
-    `prefix` is the history up to the completion of `op`. The guess is the part of the result that
-    no operation in it accounts for.
+    `observed` is the result of `op`, and `prefix` is the history up to the completion of `op`. The
+    guess is the part of `observed` that the operations in `prefix` do not explain, such as set
+    elements that were never added.
+
+    Returns None if no guess is possible.
     """
     if model_name in MULTI_KEY_MODELS:
         has_key = op.key is not UNSET and op.f != "txn"

@@ -66,7 +66,12 @@ class QueryPropertyChecker:
         return CheckResult(Verdict.VALID, None, data | self._summarize_evidence(monitor, last))
 
     def _find_missing_evidence(self, log: OperationLog, compared: int) -> Finding | None:
-        """Return why a property about operations has not compared their values, if it has not."""
+        """Return the reason why a property could not really be tested, or None if it was.
+
+        Some properties compare a query's results with values from client operations. Such a
+        property is untested if successful operations in `log` lack a required field. It is also
+        untested if `compared`, the number of values that were compared, is 0.
+        """
         name = self._property.counted_operation or self._property.for_each
         succeeded = [call for call in log.calls(name) if call.is_ok]
         for field in self._property.required_fields:
@@ -95,7 +100,11 @@ class QueryPropertyChecker:
     def _summarize_evidence(
         self, monitor: PropertyMonitor, last: Evaluation | None
     ) -> dict[str, Any]:
-        """Return the data that says what a valid verdict rests on."""
+        """Return statistics on how thoroughly a property that holds was tested.
+
+        The "evidence" entry is text for the user, such as "12 values compared; evaluated 30 times".
+        `last` is the last evaluation of the property's query.
+        """
         prop, data, parts = self._property, dict[str, Any](), []
         if monitor.compared:
             data["compared"] = monitor.compared

@@ -31,11 +31,14 @@ class TooManyReadsError(Exception):
 def drop_allowed_elements(
     txns: TransactionTable, allowed: Collection[str]
 ) -> tuple[TransactionTable, Counter[str]]:
-    """Remove from list reads the elements whose anomaly the user chose to tolerate.
+    """Remove from each list read the elements whose anomaly is named in `allowed`.
 
-    This applies to elements that were never written, were aborted, were written later by the
-    reader, or repeat an earlier element, if `allowed` names that anomaly. An element that occurs
-    twice in its list is kept unless duplicates are allowed, because that is a separate anomaly.
+    Four kinds of element can be removed: those that were never written, those from aborted
+    transactions, those that the reader itself only wrote later, and repetitions of an earlier
+    element.
+
+    A duplicate is an anomaly of its own. An element that occurs twice in a list is therefore
+    removed only if duplicates are allowed too.
 
     Returns:
         The new table, and the number of affected reads for each anomaly name.
@@ -78,11 +81,14 @@ def drop_allowed_elements(
 
 
 def ignore_element_order(txns: TransactionTable, keys: Collection[int]) -> TransactionTable:
-    """Make the reads of some lists say which appends they contain, but not in which order.
+    """Rewrite transactions so that the order of the elements in the lists `keys` is ignored.
 
-    Each transaction that appends to one of `keys` also appends to a *subkey* of its own, and each
-    read of the key becomes a read of all its subkeys. The appends to the key itself remain, so that
-    its writers still conflict. One more subkey holds the aborted and unwritten elements.
+    Each of these lists is split into synthetic keys, called subkeys, one per appending transaction.
+    One more subkey holds the elements that were aborted or never written. A read of the list
+    becomes a read of all its subkeys. It then shows which appends the reader saw, but not their
+    order.
+
+    The original appends are kept as well, so that the writers of a list still conflict.
 
     Raises:
         TooManyReadsError: If the result would exceed MAX_MEMBERSHIP_READS.
@@ -148,10 +154,13 @@ def ignore_element_order(txns: TransactionTable, keys: Collection[int]) -> Trans
 
 
 def copy_interleaved_reads(txns: TransactionTable, *, in_session: bool) -> TransactionTable:
-    """Check as transactions of their own the lists in which other appends follow the reader's.
+    """Copy each interleaved list read into a separate read-only transaction.
 
-    Such a list is no version that the reader can have started from, so `build_reads_from` derives
-    no dependency from it. `in_session` is as in `detach_reads`.
+    A read is interleaved if its list has another transaction's element after one of the reader's
+    own appends. The reader cannot have started from such a list, so `build_reads_from` derives no
+    dependency from the read. The copy lets the list be checked anyway.
+
+    With `in_session`, each copy must also follow the earlier transactions of its process.
     """
     if not txns.is_list_append:
         return txns
@@ -162,11 +171,14 @@ def copy_interleaved_reads(txns: TransactionTable, *, in_session: bool) -> Trans
 def detach_reads(
     txns: TransactionTable, reads: Sequence[int], *, in_session: bool
 ) -> TransactionTable:
-    """Move each of `reads` to a read-only transaction that is concurrent with its own.
+    """Return a table in which each of `reads` is moved to a new read-only transaction.
+
+    The new transaction is concurrent with the transaction that made the read.
 
     Args:
         txns: The transactions.
-        reads: Micro-operation indices. The reads of all subkeys of one list move together.
+        reads: Micro-operation indices. If `ignore_element_order` has split a read into parts, the
+            parts move together.
         in_session: Whether the reads must also follow the earlier transactions of their process.
             Real-time order implies this, and is cheaper to check.
     """
@@ -180,11 +192,17 @@ def detach_reads(
 def _copy_reads(
     txns: TransactionTable, reads: Column, size: Column, in_session: bool
 ) -> TransactionTable:
-    """Append a read-only transaction for each of `reads`, with the first `size[read]` elements.
+    """Return a table with a new read-only transaction that repeats each of `reads`.
 
-    The copy has the call and return of the original, and a process of its own. With `in_session`, a
-    second copy stays in the process. It starts just before the original and never returns, so
-    session order puts it after the earlier transactions and before none.
+    The new transaction has the call and return times of the original, and runs in a new process.
+
+    Args:
+        txns: The transactions.
+        reads: The micro-operation indices of the reads.
+        size: For each micro-operation, how many leading list elements its copy keeps.
+        in_session: Whether to add a second copy in the original process. That copy starts just
+            before the original and never returns. It therefore follows the process's earlier
+            transactions, and precedes none.
     """
     if not len(reads):
         return txns

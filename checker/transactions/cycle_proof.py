@@ -82,10 +82,11 @@ class CycleProof(Struct, frozen=True):
     steps: tuple[ProofStep, ...]
 
     def open_guesses(self) -> set[tuple[int, int]]:
-        """Return the guessed write orders that this proof still depends on.
+        """Return the assumptions about write order on which this proof depends.
 
-        Each is a pair `(earlier writer, later writer)` of transactions. Guesses that a nested proof
-        refutes are not included.
+        The checker guesses the order of two writes when the history does not reveal it. Each guess
+        is a pair `(earlier writer, later writer)` of transactions. A guess that a nested proof
+        makes only in order to refute it is not included.
         """
         guesses = set()
         for step in self.steps:
@@ -109,11 +110,14 @@ class CycleProof(Struct, frozen=True):
         return ids - {INITIAL_WRITER}
 
     def simplified_cycle(self) -> Sequence[ProofStep]:
-        """Return the cycle to report, with inferred write orders rewritten as anti-dependencies.
+        """Return this proof's dependency cycle in the form that is shown to the user.
 
-        If an "order" step puts W2 before W1, the rest of the cycle leads from W1 to W2. So the
-        reader of W1's value read it before W2 overwrote it, and yet follows W2. This form of the
-        cycle is shorter, and matches the well-known anomaly names.
+        Each inferred write-write edge is rewritten as a read-write edge (an anti-dependency). The
+        resulting cycle is shorter, and matches the well-known anomaly names.
+
+        The rewrite is valid for the following reason. Suppose that an inferred edge puts W2 before
+        W1. The rest of the cycle then puts W1 before W2. So the reader of W1's value precedes W2,
+        which overwrote that value. But the edge was inferred because that reader follows W2.
         """
         cycle = self.cycle
         while inferred := [step for step in cycle if step.rule == "order"]:
@@ -130,10 +134,11 @@ class CycleProof(Struct, frozen=True):
 
 
 def prove_cycle(graph: DependencyGraph, refutations: Sequence[CycleProof] = ()) -> CycleProof:
-    """Find a cycle in `graph`, and return it with a justification for each edge.
+    """Find a cycle in a transaction dependency graph, and justify each of its edges.
 
-    `refutations` has the proofs that certain guessed write orders are impossible. The graph's
-    REFUTED edges cite them by index.
+    The checker may guess the order of two writes, and find that the guess leads to a cycle.
+    `refutations` holds the proofs of those cycles. An edge of kind REFUTED states the opposite
+    order, and cites its proof by index.
     """
     return _CycleProver(graph, refutations).build_proof()
 
@@ -224,7 +229,11 @@ class _CycleProver:
         return path[::-1]
 
     def _premise_path(self, edge: int) -> list[int]:
-        """Return the path from which `edge` was inferred, or [] if it needs none."""
+        """Return the dependency graph edges that justify the inferred edge number `edge`.
+
+        Some edges, such as write orders, are not observed directly. They are inferred from a path
+        of earlier edges. The result is that path, or [] if the edge needs no such justification.
+        """
         graph = self._graph
         source, target, kind, cause = self._edge_fields(edge)
         end_offset = graph.events_per_txn - 1
@@ -255,10 +264,11 @@ class _CycleProver:
                 yield self._step_by_edge[edge]
 
     def _visibility_step(self, writer: int, row: int) -> ProofStep:
-        """Add and return a proof step that shows why a reader must have seen `writer`'s writes.
+        """Add and return a proof step showing that a reader must have seen `writer`'s writes.
 
-        The reader is the transaction that performed read number `row`. The step is another read
-        from `writer`, session order or real-time order.
+        `writer` is a transaction. The reader is the transaction that performed read number `row`.
+        The step gives one of three reasons: the reader read another value from `writer`, follows
+        `writer` in the same session, or follows `writer` in real time.
         """
         reads_from = self._graph.reads_from
         reader = int(reads_from.reads[0][row])

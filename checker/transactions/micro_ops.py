@@ -111,9 +111,10 @@ class TransactionTable(Struct, frozen=True):
         return self.history.ops[int(indices[txn])].value[self.position[micro_op]][2]
 
     def checked_indices(self, read: int) -> Sequence[int]:
-        """Return the positions in the list that `read` returned whose elements are checked.
+        """Return the positions of the elements to check in the result of a list read.
 
-        These are all positions, unless elements with an allowed anomaly were dropped.
+        `read` is the index of the read. The result normally has every position. It omits elements
+        that were dropped because the user allows their anomaly.
         """
         size = self.size[read]
         return (
@@ -123,7 +124,11 @@ class TransactionTable(Struct, frozen=True):
         )
 
     def parent_key(self, key: Any) -> Any:
-        """Return the key of the history for a key or subkey, or for each one in an array."""
+        """Return the ID of the original list to which the key ID `key` belongs.
+
+        `ignore_element_order` splits a list into several synthetic keys. Any other key maps to
+        itself. `key` may also be an array of key IDs.
+        """
         return key if self.parent_keys is None else self.parent_keys[key]
 
     def without_reads(self, reads: Sequence[int]) -> TransactionTable:
@@ -205,14 +210,16 @@ def split_by_key(txns: TransactionTable) -> TransactionTable:
 def apply_initial_values(
     txns: TransactionTable, initial: Any
 ) -> tuple[TransactionTable, dict[int, int]]:
-    """Renumber the values so that value 0 stands for each register's initial value.
+    """Return a table in which value ID 0 stands for each register's initial value.
 
-    `initial` is one value for all registers, or a mapping by key. A read of the initial value is
-    ambiguous if another transaction wrote the same value. It is attributed to that write, unless it
-    returned before the write was called.
+    `initial` is one value for all registers, or a mapping by key.
+
+    A read of the initial value is ambiguous if another transaction wrote the same value. Such a
+    read is attributed to the initial state if it returned before every such write was called.
+    Otherwise it is attributed to a write.
 
     Returns:
-        The new table, and a mapping from each ambiguous read to its alternative value ID.
+        The new table, and a mapping from each ambiguous read to the value ID that was not chosen.
     """
     initial_values = [
         initial.get(name, initial.get(str(name))) if isinstance(initial, Mapping) else initial
@@ -254,11 +261,19 @@ def positions_in_group(group: Column) -> Column:
 def _parse_columns(
     columns: HistoryColumns, invokes: Column, sources: Column
 ) -> tuple[Any, ...] | None:
-    """Parse the micro-operations of a columnar history, as a fast path for `_parse_ops`.
+    """Parse the reads and writes of all transactions with vectorized NumPy operations.
 
-    For each transaction, `invokes` has the index of its invocation, and `sources` that of the entry
-    to parse: the completion if it is ok. Returns the `TransactionTable` fields from `txn` to
-    `is_list_append`, or None if the history is malformed or needs the general parser.
+    This is a faster alternative to `_parse_ops` for a history that is stored as columns.
+
+    Args:
+        columns: The history.
+        invokes: For each transaction, the history index of its invocation.
+        sources: For each transaction, the history index of the entry to parse. That is the
+            completion if the transaction is ok, and otherwise the invocation.
+
+    Returns:
+        The `TransactionTable` fields from `txn` to `is_list_append`. None means that the history is
+            malformed or needs `_parse_ops`.
     """
     micro_ops = columns.micro_ops
     if (

@@ -199,7 +199,11 @@ def _check_by_zxid(
 
 
 def _find_unchecked_clauses(log: CommittedLog, watches: ZooKeeperWatchChecker) -> dict[str, str]:
-    """Map each guarantee (such as "Z7") that the history has no data to check to the reason."""
+    """Return the ZooKeeper guarantees that could not be checked, each with the reason.
+
+    The keys are rule IDs such as "Z7". A rule cannot be checked if the nodes' logs are missing or
+    incomplete, or if the rule concerns watches and none fired.
+    """
     reason = log.missing_reason
     if reason is None and not log.is_complete:
         spans = ", ".join(f"{first} to {last}" for first, last in log.spans)
@@ -219,6 +223,7 @@ def _violation_sort_key(violation: Violation) -> tuple[int, int]:
 
 
 def _first_of_each_rule(violations: Sequence[Violation]) -> list[Violation]:
+    """Return the first violation of each rule that occurs in `violations`."""
     return [group[0] for group in group_by(violations, lambda v: v.rule).values()]
 
 
@@ -257,10 +262,13 @@ SESSION_EDGE = "session", "comes before it in the session"
 
 
 def _group_by_session(index: ZooKeeperHistoryIndex) -> list[list[ZooKeeperCall]]:
-    """Group the requests that have a zxid by session, in session order.
+    """Return one list of requests per ZooKeeper session, each in the order of sending.
 
-    Requests without a sequence number are also grouped by process. If any request names its
-    session, those that do not are omitted, because their process may have switched sessions.
+    Only requests with a zxid are included. Requests without a sequence number are grouped by both
+    session and process, because only the order within a process is known.
+
+    If the history records session IDs, requests without one are omitted, because their process may
+    have switched sessions.
     """
     has_sessions = any(req.session is not None for req in index.requests)
     with_zxid = (req for req in index.with_zxid if req.session is not None or not has_sessions)
@@ -292,10 +300,11 @@ def _find_reused_zxids(writes: Sequence[ZooKeeperCall]) -> Iterator[Violation]:
 def _check_real_time_order(
     index: ZooKeeperHistoryIndex, last_write: LastWriteLookup
 ) -> Iterator[Violation]:
-    """Yield each write or sync whose zxid puts it before one that had already returned (Z1).
+    """Yield a violation for each write or sync whose zxid contradicts real time (Z1).
 
-    `last_write(request)` returns the write with the highest zxid among those that had returned
-    before the request was invoked.
+    A request must not be ordered before a write or sync that had already returned when the request
+    was invoked. `last_write(request)` returns the write with the highest zxid among those that had
+    returned by then.
     """
     syncs = [req for req in index.with_zxid if req.kind == SYNC and req.is_ok]
     last_sync = index_max_before(syncs, call_zxid)
@@ -310,7 +319,10 @@ def _check_real_time_order(
 
 
 def _explain_reordering(first: ZooKeeperCall, later: ZooKeeperCall) -> Violation:
-    """Build the violation for a request whose zxid is too low, given that `first` preceded it."""
+    """Build the violation for two requests whose zxids contradict their real-time order.
+
+    `first` returned before `later` was invoked, yet the zxids do not put `later` after `first`.
+    """
     first_at, later_at = format_zxid(first.position), format_zxid(later.position)
     ended = "had completed" if first.kind == SYNC else "had been acknowledged"
     gap, relation = (
@@ -369,11 +381,16 @@ def _find_future_reads(index: ZooKeeperHistoryIndex) -> Iterator[Violation]:
 def _check_session_order(
     chain: Sequence[ZooKeeperCall], last_write: LastWriteLookup, session_zxid: int
 ) -> Iterator[Violation]:
-    """Yield violations for requests of one session whose zxids are too old.
+    """Yield a violation for each request of a ZooKeeper session whose zxid is too old.
 
-    `chain` has the requests in session order. None may be older than the session's creation
-    (`session_zxid`), an earlier request, or a write that an earlier sync had to include.
-    `last_write(sync)` returns the newest such write.
+    A request's zxid must not be older than the session's creation, or than an earlier request of
+    the session. After a sync, it must also include every write that had returned before the sync
+    was invoked.
+
+    Args:
+        chain: The session's requests, in order.
+        last_write: Returns the newest write that had returned before a given sync was invoked.
+        session_zxid: The zxid at which the session was created.
     """
     highest: ZooKeeperCall | None = None  # The request with the highest zxid so far.
     newest_non_sync: ZooKeeperCall | None = None  # The same, excluding syncs.
@@ -427,9 +444,11 @@ def _explain_older_than_session(req: ZooKeeperCall, session_zxid: int) -> Violat
 
 
 def _is_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> bool:
-    """Return whether the zxid of `req` is too low to follow `newest` in the same session.
+    """Return whether the zxid of `req` goes backwards within a ZooKeeper session.
 
-    An equal zxid is too low only for a write, and only if `newest` is not a sync.
+    `newest` is the session's earlier request with the highest zxid. A lower zxid always counts as
+    going backwards. An equal zxid also counts if `req` is a write, because a write creates a new
+    zxid. That second rule does not apply if `newest` is a sync.
     """
     position, newest_position = call_zxid(req), call_zxid(newest)
     return position < newest_position or (
@@ -438,7 +457,11 @@ def _is_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> bool:
 
 
 def _explain_stale_read(req: ZooKeeperCall, sync: ZooKeeperCall, write: ZooKeeperCall) -> Violation:
-    """Build the violation for a request that missed `write`, despite an earlier `sync`."""
+    """Build the violation for a request whose reply did not reflect an earlier write.
+
+    `write` had returned before the session called `sync`, and `req` followed that sync. The reply
+    to `req` should therefore have included the write.
+    """
     read_at, write_at, gap = (
         format_zxid(req.position),
         format_zxid(write.position),
@@ -495,20 +518,24 @@ def _explain_non_monotonic(req: ZooKeeperCall, newest: ZooKeeperCall) -> Violati
 def find_early_expirations(
     index: ZooKeeperHistoryIndex, close_zxids: Mapping[str, int]
 ) -> Iterator[Violation]:
-    """Yield the sessions that expired less than their timeout after one of their writes.
+    """Yield a violation for each ZooKeeper session that expired before its timeout.
 
-    This is part of Z9: a session expires only if the service has not heard from its client for the
-    whole timeout. The leader that logs a write hears from the client after the write is invoked,
-    and a new leader restarts every session's timeout. A read proves nothing, because a partitioned
-    node still serves reads. The session had ended by the time of the first reply whose zxid is at
-    or after its end.
+    This is part of rule Z9: a session expires only if the service has not heard from its client for
+    the whole timeout.
+
+    The timeout is measured from the invocation of the session's last applied write. The leader that
+    logged the write heard from the client after that time, and a new leader restarts every
+    session's timeout. A read proves nothing, because a partitioned node still serves reads.
+
+    The time of the expiration is bounded by the first reply whose zxid is at or after the session's
+    end.
 
     A clock fault excuses an early expiration, because the leader measures time by its own clock.
 
     Args:
-        index: The history's requests and log.
-        close_zxids: The zxid at which each session ended. The log has the session's timeout, and
-            whether it expired or was closed.
+        index: The history's requests and log. The log has each session's timeout, and whether the
+            session expired or was closed.
+        close_zxids: The zxid at which each session ended.
     """
     log, with_zxid = index.log, index.with_zxid
     expired = {

@@ -202,9 +202,10 @@ def _check_real_time_order(observed: Sequence[Call]) -> Iterator[Violation]:
 
 
 def _may_follow(call: Call, earlier: Call, *, may_grow: bool = True) -> bool:
-    """Return whether the counter value of `call` can come after that of `earlier`.
+    """Return whether the counter values allow `call` to be ordered after `earlier`.
 
-    It can if `call` is a read of the same value or, with `may_grow`, if its value is higher.
+    An equal value is allowed only if `call` is a read. A higher value is allowed only if `may_grow`
+    is true. A lower value is never allowed.
     """
     if _counter_value(call) == _counter_value(earlier):
         return call.invoke.f == "read"
@@ -231,12 +232,15 @@ def _explain_regression(
 def _find_unexplained_value(
     increments: Sequence[Call], observed: Sequence[Call], key_calls: Sequence[Call]
 ) -> Iterator[Violation]:
-    """Yield a violation for the first counter value that no increment can have produced (N4).
+    """Yield a violation for the first counter value that no increment can explain (N4).
 
-    `increments` are the successful ones, `observed` has all successful calls in completion order,
-    and `key_calls` has all calls on the counter. An indeterminate increment that names no value may
-    have produced any one value. A higher value is first seen no earlier than a lower one, so it
-    suffices to count these increments.
+    An increment with an unknown outcome and no recorded value may have produced any one value. A
+    higher value is never reached before a lower one, so it suffices to count these increments.
+
+    Args:
+        increments: The successful increments.
+        observed: All successful reads and increments, in completion order.
+        key_calls: All calls on the counter, whatever their outcome.
     """
     indeterminate = [call for call in filter_calls(key_calls, "increment") if call.is_indeterminate]
     by_value = group_by(indeterminate, lambda call: as_int(call.result))

@@ -140,11 +140,12 @@ def _format_target(value: Any) -> str:
 
 
 def find_fault_intervals(history: History) -> list[FaultInterval]:
-    """Return the intervals of the faults that were applied, sorted by start time.
+    """Return the time interval of each fault in a history, sorted by start time.
 
-    An end operation ends every active fault of its kind and package. If it names nodes, it ends
-    only the faults that affect one of them. A fault that is never ended lasts to the end of the
-    history.
+    A fault lasts from the nemesis operation that starts it to the one that heals it. A healing
+    operation ends all active faults of the same kind from the same nemesis package. If that
+    operation names nodes, it ends only the faults on those nodes. A fault that is never healed
+    lasts to the end of the history.
     """
     active: dict[tuple[str, str], list[NemesisEvent]] = {}
     faults: list[FaultInterval] = []

@@ -165,9 +165,10 @@ def run_catching_errors(runnable: Plan | BuiltPlan, options: RunOptions) -> RunR
 
 
 def _point_to_log(error: ErrorInfo, traceback_path: Path | None) -> tuple[RunNote, ...]:
-    """Return a note that names the log file that explains an error, if there is such a file.
+    """Return a note that tells the user which log file explains `error`, or () if none does.
 
-    If another program failed, Weaklink's own traceback in `traceback_path` does not say why.
+    If another program failed, the note names that program's log, because Weaklink's traceback would
+    not show the cause. Otherwise the note names `traceback_path`.
     """
     if program_log := error.fields.get("log_path"):
         return (RunNote(NoteCode.TRACEBACK_SAVED, f"the program's full log is in {program_log}"),)

@@ -203,8 +203,11 @@ def _current_signatures(
 ) -> dict[Path, str]:
     """Compute the current failure signature of each run that was saved in the old format.
 
-    The signature is "" if it cannot be determined. A run is left out of the result if that would
-    take a replay, and `may_replay` allows none.
+    A signature is the string that groups runs with the same failure. The result is keyed by run
+    directory, and has "" if a signature cannot be determined.
+
+    Some signatures can only be found by running the plan again. Such runs are left out of the
+    result if `may_replay` rejects their plans.
     """
     signatures: dict[Path, str] = {}
     undecided: dict[tuple[str, ...], dict[Path, Plan]] = {}
@@ -294,9 +297,11 @@ def _recorded_results(
 def _rechecked_results(
     run_dir: Path, plan: Plan, saved: Mapping[str, CheckOutcome], checks: Collection[str]
 ) -> dict[str, CheckOutcome]:
-    """Reconstruct an old run's findings by repeating `checks` on its saved history.
+    """Repeat `checks` on the history of an old run, to obtain structured findings.
 
-    Return the saved results with the findings added, except those whose verdict has changed.
+    Runs in the old format saved only a verdict and a message for each check. Returns the entries of
+    `saved` with the new findings added. A check is left out if it cannot be repeated, has no
+    findings, or now gives a different verdict.
     """
     repeatable = [name for name in checks if name in saved and can_recheck(name, plan)]
     rechecked = recheck_run(run_dir, only=repeatable).results if repeatable else {}
@@ -361,10 +366,17 @@ def _read_if_present(path: Path) -> bytes:
 def _rewrite_signature(
     results_dir: Path, old: str, runs: Mapping[Path, _LegacyRun], signatures: Mapping[Path, str]
 ) -> None:
-    """Replace the failure signature `old` in the failure database, statistics and saved runs.
+    """Replace the outdated failure signature `old` throughout a results directory.
 
-    `runs` are all runs with that signature, and `signatures` has their new ones ("" keeps `old`).
-    Runs that are not in `signatures` are left unchanged.
+    A signature is the string that groups runs with the same failure. The failure database, the
+    statistics and the saved runs are all updated.
+
+    Args:
+        results_dir: The results directory.
+        old: The signature to replace.
+        runs: All saved runs that have the signature `old`, by run directory.
+        signatures: The new signature for each run directory. The value "" keeps `old`. A run
+            without an entry is left unchanged.
     """
     signature_by_dir = {
         str(path.relative_to(results_dir)): signatures.get(path) or old for path in runs
@@ -398,10 +410,13 @@ def _rewrite_campaign_stats(
     signature_by_dir: Mapping[str, str],
     successor: str,
 ) -> None:
-    """Move the runs that `stats` counts under the signature `old` to their new signatures.
+    """Update the run counts in `stats` after the failure signature `old` was replaced.
 
-    A saved run gets its signature from `signature_by_dir`. Runs that were only counted follow the
-    saved example of the failure, or else get `successor`.
+    A signature is the string that groups runs with the same failure. `signature_by_dir` gives the
+    new signature of each saved run.
+
+    Runs that were counted but not saved get the new signature of the failure's example run. If that
+    signature is not known, they get `successor`.
     """
     if old in stats.failures:  # The remaining runs stay with the run that represents them.
         successor = signature_by_dir.get(stats.failures[old].directory, successor)
@@ -426,10 +441,16 @@ def _rewrite_failure_db(
     successor: str,
     default: FailureRecord,
 ) -> None:
-    """Split the failure database's record for the signature `old` among its new signatures.
+    """Split the failure database's record for the signature `old` among new signatures.
 
-    Each saved run counts for its signature in `signature_by_dir`, and all other runs count for
-    `successor`. `default` stands in for the old record if the database has none.
+    A signature is the string that groups runs with the same failure.
+
+    Args:
+        path: The database file.
+        old: The outdated signature.
+        signature_by_dir: The new signature of each saved run, by run directory.
+        successor: The new signature of the runs that were counted but not saved.
+        default: The record to split if the database has none for `old`.
     """
     check_replaceable(path, FAILURE_DATABASE)
     records = safe_read_json(path, dict[str, FailureRecord]) if path.exists() else {}

@@ -32,7 +32,10 @@ class SettingReason(StrEnum):
 
     @property
     def is_assigned(self) -> bool:
-        """Whether Weaklink chooses the value for each node and run, so that a plan cannot."""
+        """Whether Weaklink assigns this kind of server setting, so that a plan cannot set it.
+
+        That applies to addresses, directories and credentials, which differ between nodes and runs.
+        """
         return self in (SettingReason.ADDRESS, SettingReason.DIRECTORY, SettingReason.CREDENTIALS)
 
 

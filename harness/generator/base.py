@@ -40,7 +40,10 @@ class Context(Struct, frozen=True, gc=False):
     client_op_count: int = 0
 
     def pick_index(self, n: int) -> int:
-        """Return a deterministic, evenly distributed index in `range(n)`."""
+        """Choose a pseudorandom number in `range(n)` by hashing the current history index.
+
+        The choice is deterministic and evenly distributed.
+        """
         return ((self.index * GOLDEN_RATIO_HASH & 0xFFFFFFFF) * n) >> 32
 
     def restrict(self, mask: int) -> Context:

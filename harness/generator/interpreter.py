@@ -94,10 +94,11 @@ class Interpreter:
         return self._next_commands(now)
 
     def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
-        """Record an observation, such as a role change, and return the next commands.
+        """Record an event that the driver observed, and return the next driver commands.
 
-        Reports from nodes are passed to the generator, which may be waiting for them. Triggers (f
-        "state") are passed on but not recorded.
+        An example is a node's change of role. Reports from nodes are also passed to the generator,
+        which may be waiting for them. An event whose `f` is "state" exists only to trigger the
+        generator, so it is not recorded in the history.
         """
         now = self._now = max(now, self._now)
         event = _with_index_and_time(op, self._index, now)
@@ -172,7 +173,7 @@ class Interpreter:
     def _invoke(self, op: Op, now: Nanos, commands: list[DriverCommand]) -> None:
         """Record the invocation `op`, and append the command that executes it to `commands`.
 
-        A log op is only written to the log.
+        An op of type LOG is only a message for the run's log. It is neither recorded nor executed.
         """
         if op.type == LOG:
             self._log(str(op.value))

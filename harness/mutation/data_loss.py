@@ -35,9 +35,10 @@ class DataLoss(Mutation):
     inapplicable_reason = "no node is killed, or too few nodes are killed at the same time"
 
     def __init__(self, plan: Plan, read_ops: Collection[str] = ()) -> None:
-        """Prepare to wipe the disks of killed nodes, waiting for a majority kill if `plan` has one.
+        """Create a mutation that erases the disks of killed nodes, once per run.
 
-        `read_ops` names the workload's custom read-only operations.
+        If a fault in `plan` targets a majority or all of the nodes, only a kill of a majority
+        triggers the erasure. `read_ops` names the workload's custom read-only operations.
         """
         super().__init__(plan, read_ops)
         self.start_time = 0
@@ -59,7 +60,8 @@ class DataLoss(Mutation):
     def should_wipe(self, nodes: Collection[NodeId], view: ClusterView) -> bool:
         """Return whether to erase the disks of `nodes`, which are about to be killed.
 
-        This happens once per run. If the plan ever kills a majority, it waits for such a kill.
+        Data is erased at most once per run. If a fault in the plan targets a majority or all of the
+        nodes, then `nodes` must be a majority of the cluster.
         """
         is_enough = not self._needs_majority or 2 * len(nodes) > len(view.nodes)
         return bool(nodes) and is_enough and not self.effect
@@ -85,7 +87,11 @@ class _WipingNemesis:
         return getattr(self._inner, name)
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> ActionPlan:
-        """Return the wrapped nemesis's actions, adding disk wipes after the chosen kill."""
+        """Return the wrapped nemesis's actions, possibly followed by disk wipes.
+
+        If the actions kill nodes and `DataLoss.should_wipe` agrees, an action that erases each
+        killed node's disk is appended.
+        """
         planned = self._inner.plan_actions(op, view, rng)
         self._wipe_indexes = ()
         if isinstance(planned, Generator):
@@ -97,7 +103,11 @@ class _WipingNemesis:
         return [*planned, *map(WipeNode, nodes)]
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Build the fault's completion without the added wipes, so the history omits them."""
+        """Return the wrapped nemesis's completion of `op`, hiding the added disk wipes.
+
+        `plan_actions` may have added actions that erase the disks of killed nodes. These are
+        removed from `actions` and `results`, so that the history shows an ordinary kill.
+        """
         wiped = [actions[i].node for i in self._wipe_indexes if any(results[i].evidence.values())]  # type: ignore[union-attr]
         if wiped:  # Wiping an empty disk is not a mutation.
             self._mutation.effect = f"{', '.join(wiped)} lost all stored data"

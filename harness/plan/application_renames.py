@@ -135,10 +135,12 @@ def _merge_override(target: PlanNode, override: PlanNode) -> None:
 
 
 def _quote_literal(finds: PlanNode) -> str | None:
-    """Wrap the value of a query's old `finds` key in `{equals: ...}` if it would be misread.
+    """Keep the old meaning of a query's deprecated `finds` value, which was a literal.
 
-    The key is now `expect`, in which mappings and certain words have special meanings. Return a
-    deprecation warning, or None if the value is unchanged.
+    `finds` has been renamed to `expect`, where mappings and certain words have special meanings.
+    Such a value is therefore wrapped in `{equals: ...}`, in place.
+
+    Returns a deprecation warning, or None if the value is unchanged.
     """
     is_mapping = isinstance(finds.value, dict)
     is_range = is_mapping and finds.value and finds.value.keys() <= _BOUNDS.keys()
@@ -151,8 +153,8 @@ def _quote_literal(finds: PlanNode) -> str | None:
 def _expect_each(query: PlanNode) -> str | None:
     """Upgrade a query's `expect: "{order.id}"` to `expect: {contains_each: "{order.id}"}`.
 
-    A query whose request also refers to such a field is unchanged. Return a deprecation warning, or
-    None if nothing was changed.
+    The query is left unchanged if its request also contains a placeholder such as `{order.id}`.
+    Returns a deprecation warning, or None if nothing was changed.
     """
     expect = query.child("expect")
     if expect is None or not isinstance(expect.value, str):
@@ -166,9 +168,12 @@ def _expect_each(query: PlanNode) -> str | None:
 
 
 def _drop_unused_times(query: PlanNode) -> str | None:
-    """Remove a query's old `times` key if it had no effect, and return a warning or None.
+    """Remove the deprecated `times` key from a plan's query if the key has no effect.
 
-    The key is now `occurs`, which is an error without `contains_each`.
+    The key has already been renamed to `occurs`. That key is valid only together with `expect:
+    {contains_each: ...}`, whereas old plans could use `times` in any query.
+
+    Returns a deprecation warning, or None if nothing was removed.
     """
     occurs, expect = query.child("occurs"), query.child("expect")
     if occurs is None or (occurs.path or ())[-1:] != ("times",):

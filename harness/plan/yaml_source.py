@@ -139,10 +139,11 @@ class PlanNode(Struct):
 
 
 def _implied_keys(node: PlanNode) -> tuple[str | int, ...]:
-    """Return the path steps that refer to `node` itself because it is written in shorthand.
+    """Return the keys and indexes that the shorthand form of a plan value leaves out.
 
-    A single item stands for a list with index 0, and a string for a mapping with a "name" or
-    "fault" key.
+    A plan may write `x` for `[x]`, which leaves out the index 0. It may write a string `s` for
+    `{name: s}` or `{fault: s}`, which leaves out that key. In an option's path, such a key or index
+    refers to `node` itself.
     """
     if isinstance(node.value, str):
         return 0, "name", "fault"
@@ -186,11 +187,14 @@ def expand_in_template(source_text: str, environ: Mapping[str, str]) -> str:
 
 
 def unexpand_variables(text: str, variables: Mapping[tuple[str, str], str]) -> str:
-    """Replace the values of variables in a message with their source text.
+    """Hide the values of environment variables in a message, because they may be secrets.
 
-    `variables` comes from `PlanNode.collect_variables`. A short value such as `true` or `1` may
-    also be a word of the message itself, so it is replaced only where the message quotes it. A
-    value that the plan spells out as a default is not a secret.
+    Each expanded value in `text` is replaced with what the plan wrote, such as `${PASSWORD}`.
+    `variables` comes from `PlanNode.collect_variables`.
+
+    A short value such as `true` or `1` may also be an ordinary word of the message, so it is
+    replaced only where the message quotes it. A default that is written in the plan is not a
+    secret, and is left as it is.
     """
     for (_, value), source_text in variables.items():
         if value not in source_text:

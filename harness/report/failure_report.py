@@ -348,9 +348,11 @@ def _find_failure_time(
 
 
 def _describe_other_failures(check: str, outcomes: Mapping[str, CheckOutcome]) -> tuple[str, ...]:
-    """Return a line for further anomalies of `check`, and for each other unexpected verdict.
+    """Return summary lines for the failures other than the report's main one.
 
-    The other verdicts are omitted if a violated invariant stopped the run.
+    The main failure is the first anomaly of the check named `check`. One line counts that check's
+    remaining anomalies. Each other check with an unexpected verdict also gets a line, unless a
+    violated invariant stopped the run.
     """
     failures = primary_failures(outcomes)
     if not has_invariant_violation(outcomes):
@@ -406,9 +408,10 @@ def _format_position(position: Any) -> str:
 
 
 def _describe_call_in_full(call: Call) -> str:
-    """Describe an operation and its result, with higher length limits than its usual label.
+    """Describe an operation and its result in detail, for the failure report.
 
-    If the usual label is truncated, the operation's error is appended.
+    The text has the format of `format_call_label`, but allows longer values. If the operation has
+    an error and is too long for the default limits of that function, the error is appended.
     """
     description = format_call_label(call, MAX_LINE_CHARS // 2, MAX_OPERATIONS)
     needs_error = call.last_op.error is not UNSET and (

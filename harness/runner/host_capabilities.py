@@ -211,7 +211,11 @@ def evaluate_features(probes: ProbeResults, *, is_controller: bool = True) -> li
 def _evaluate_feature(
     feature: HostFeature, probes: ProbeResults, extra: tuple[Prerequisite, ...] = ()
 ) -> FeatureStatus:
-    """Return whether a host meets a feature's prerequisites and `extra`, with install hints."""
+    """Return a status that says whether a host supports `feature`, with install hints.
+
+    `probes` are the results of inspecting the host. `extra` lists prerequisites in addition to the
+    feature's own.
+    """
     required = [*extra, *feature.prerequisites]
     missing = [item for item in required if not _is_present(item.name, probes)]
     relevant = missing or required

@@ -30,10 +30,13 @@ def build_plan_system(plan: Plan) -> System:
 
 
 def tunable_settings(plan: Plan, workload: Workload | None = None) -> dict[str, SettingValue]:
-    """Return the numeric settings that a plan's `overrides` may change, with their base values.
+    """Return the system's numeric settings that a plan's `overrides` may change.
 
-    Settings that the workload controls are omitted. So are those whose name comes from an
-    environment variable, since it may be part of a secret. This imports a user-defined system.
+    The result maps each name to its value before any overrides. It omits the settings that the
+    workload controls. It also omits names that come from an environment variable, because they may
+    be part of a secret.
+
+    If the system is user-defined, this function imports it.
     """
     system = effective_system(plan)
     all_settings = find_settings(system.name, system.options, partial(system_defaults, plan))

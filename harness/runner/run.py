@@ -324,10 +324,10 @@ def _has_forbidden_patterns(test: build.RunnableTest) -> bool:
 
 
 def disk_full_error(run_dir: RunDirectory, driver_result: DriverResult) -> ErrorInfo | None:
-    """Return an error if the run directory's disk filled up while the nodes were running.
+    """Return a DISK_FULL error if failed writes spoiled the run, and otherwise None.
 
-    That is assumed if the history could not be written, or if another file could not be written and
-    a node failed. Otherwise, return None.
+    The run is spoiled if its history could not be written. It is also spoiled if another file could
+    not be written and a node failed, because the full disk may have caused that failure.
     """
     if HISTORY_FILE not in run_dir.write_errors and not (
         run_dir.write_errors and driver_result.node_failures
@@ -587,7 +587,11 @@ def _replay_failure(run: _FinishedRun, outcome: RunResult, deadline: float) -> R
 
 
 def _summarize_ending(run: _FinishedRun) -> tuple[object, ...]:
-    """Return what a run's verdicts depend on, apart from its operations."""
+    """Return a tuple that describes how a run ended, for comparison with its replay.
+
+    The tuple has whether the run was complete, the nodes' final states, and the driver's errors.
+    Verdicts depend on these as well as on the history.
+    """
     result = run.driver_result
     errors = result.violation, result.node_failures, result.infrastructure_errors
     return run.is_complete, result.node_states, errors

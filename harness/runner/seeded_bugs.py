@@ -17,7 +17,12 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 
 
 def system_bugs(name: str) -> Mapping[str, SeededVariant]:
-    """Return the seeded bugs of a system, by name. Raises OptionError without a checkout."""
+    """Return the deliberate bugs that can be enabled in the system `name`, by bug name.
+
+    Raises:
+        OptionError: If the bugs are unavailable, because Weaklink is not running from a source
+            checkout.
+    """
     from weaklink.systems import SEEDED_BUG_MODULES
 
     return _load_bugs(SEEDED_BUG_MODULES.get(name, ()))

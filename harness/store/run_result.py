@@ -78,9 +78,11 @@ class CheckOutcome(Struct, frozen=True):
 
     @property
     def exit_code(self) -> int:
-        """0 if the verdict is as expected, 1 if it is not, and 2 if it is unknown.
+        """The command-line exit code for this check's outcome.
 
-        It is 255 if the plan's property cannot be compared with the result of its query.
+        The code is 0 for the expected verdict, 1 for an unexpected verdict, and 2 for an unknown
+        verdict. It is 255 if a property in the plan expects a different shape of data than its
+        query returned.
         """
         if self.has_code(FindingCode.PROPERTY_SHAPE_MISMATCH):
             return EXIT_ERROR

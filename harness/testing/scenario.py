@@ -106,13 +106,19 @@ class _ScriptedNemesis:
         self._view: ClusterView | None = None
 
     def plan_actions(self, op: Op, view: ClusterView, rng: Random) -> Sequence[Action]:
-        """Return the actions that are pickled in `op.value`, and remember `view` for the result."""
+        """Return the fault actions that the test scenario has pickled in `op.value`.
+
+        The cluster state `view` is saved, so that `complete_op` can pass it back to the scenario.
+        """
         self._view = view
         actions: Sequence[Action] = pickle.loads(op.value)
         return actions
 
     def complete_op(self, op: Op, actions: Sequence[Action], results: Sequence[ActionResult]) -> Op:
-        """Return `op` with the pickled cluster view and action results as its value."""
+        """Complete a nemesis operation with the data that the test scenario is waiting for.
+
+        The completion's value is the pickled pair `(cluster view, action results)`.
+        """
         return structs.replace(op, value=pickle.dumps((self._view, list(results))))
 
 
@@ -143,7 +149,7 @@ class _ScenarioInterpreter:
         return (self._make_command(0, InjectActions(delayed.actions), now),)
 
     def on_observation(self, op: Op, now: Nanos) -> Sequence[DriverCommand]:
-        """Record an observed event, which causes no commands."""
+        """Add an observed event, such as a role change, to the history. Return no commands."""
         self._record(structs.replace(op, time=now))
         return ()
 

@@ -19,6 +19,7 @@ _SIGNALS = sorted(signal.Signals.__members__)
 
 
 def _parse_signal(name: str) -> str:
+    """Return a signal's name unchanged, or raise ValueError if the name is unknown."""
     if name not in _SIGNALS:
         raise ValueError(f"unknown signal {name!r}: {suggest_spelling(name, _SIGNALS)}")
     return name

@@ -61,6 +61,7 @@ class OneshotRequest(ServiceRequest):
     depends_on: Dependencies = None
 
     def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error for each invalid option, including those for reading a response."""
         yield from super().find_errors()
         unused = ("value_path", "capture", "expect", "next_page")
         yield from self.reject_keys(unused, "does not apply to a one-shot request")

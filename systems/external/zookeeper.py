@@ -244,7 +244,11 @@ class ApacheZooKeeperClient:
         )
 
     async def invoke(self, op: Op) -> Op:
-        """Perform an operation, and classify errors as in docs/reference/databases.md."""
+        """Perform an operation on ZooKeeper, and return its completion.
+
+        A request that ZooKeeper rejects completes as `fail`. Without a definite reply, a read
+        completes as `fail`, and any other operation as `info`. See docs/reference/databases.md.
+        """
         session = self._session
         if not session.is_connected:
             timeout_s = self._database.client_settings.timeout / SECOND * 0.9
@@ -356,7 +360,11 @@ class ApacheZooKeeperClient:
 
 
 def _run_znode_op(op: Op) -> KazooOpCoroutine:
-    """Yield the request for a native ZooKeeper operation, and return its completion."""
+    """Perform a ZooKeeper API operation, such as `create`, `getData` or `multi`.
+
+    This generator yields the request to send, receives the reply, and returns the completion of
+    `op`.
+    """
     value = op.value
     if op.f == "multi":
         reply = yield lambda watcher: _multi_request(value)
@@ -489,7 +497,10 @@ def _complete_without_reply(op: Op, error: BaseException) -> Op:
 
 
 def _error_code(reply: KazooReply) -> str:
-    """Return the error tag of a rejected request, or "" if it was not rejected."""
+    """Return the history's name for the error with which ZooKeeper rejected a request.
+
+    The result is "" if the request succeeded or got no definite reply.
+    """
     return ERROR_CODES.get(type(reply.error).__name__, "")
 
 

@@ -94,8 +94,13 @@ class ListAppendClient(RecipeClient):
     ) -> list[Any]:
         """Return the operations of the ZooKeeper `multi` that commits a transaction.
 
-        Each key in `reads` gets a version-checked write if it is among the modified `lists`, a
-        create if its znode was missing, and otherwise only a version check.
+        There is one operation for each key that was read. A missing znode is created. A modified
+        list is written if its version is unchanged. An unmodified list only has its version
+        checked.
+
+        Args:
+            reads: The `getData` response for each key.
+            lists: The new contents of the modified lists, by key.
         """
         multi_ops: list[Any] = []
         for key, response in reads.items():
@@ -136,6 +141,7 @@ def apply_micro_ops(
 
 
 def list_path(key: Any) -> str:
+    """Return the path of the znode that stores the list `key`."""
     return f"/list-{key}"
 
 

@@ -85,14 +85,22 @@ class CollectionMonitor:
         self._find_conflict = find_conflict
 
     def is_applicable(self, model: Model, ops: Sequence[Operation]) -> bool:
-        """Return whether the model matches and no value is inserted twice."""
+        """Return whether this queue or stack check can decide the history `ops`.
+
+        The check requires that `model` has the class given to the constructor, and that no value is
+        inserted twice.
+        """
         return type(model) is self._model and has_unique_values(ops, self._model.put_op)
 
     def find_first_violation(self, model: Model, ops: Sequence[Operation]) -> PrefixSearch:
-        """Find the return that ends the shortest non-linearizable prefix.
+        """Find the first response at which a queue or stack stops being linearizable.
 
-        The generator yields after each prefix. It returns the rank of that return, None if the key
-        is linearizable, or UNDECIDED if there are too many ways to assign the indeterminate takes.
+        This is a generator, which yields after each prefix of the history that it checks.
+
+        Returns:
+            The event number of that response, or None if the whole history is linearizable. The
+                result is UNDECIDED if there are too many ways to match values to removals with an
+                unknown outcome.
         """
         grouped = element_intervals.group_by_element(model, ops)
         excess_rank = min(map(_excess_take_rank, grouped.elements), default=FOREVER)
@@ -111,7 +119,10 @@ class CollectionMonitor:
     def explain_violation(
         self, model: Model, ops: Sequence[Operation], end: int
     ) -> Contradiction | None:
-        """Return why the prefix up to rank `end` is not linearizable, or None."""
+        """Explain why a queue or stack's history is not linearizable up to event number `end`.
+
+        Returns the contradicting operations, or None if no contradiction is found.
+        """
         grouped = element_intervals.group_by_element(model, ops)
         element = min(grouped.elements, key=_excess_take_rank, default=None)
         if element is None or _excess_take_rank(element) > end:
@@ -177,10 +188,14 @@ class _CollectionPrefix:
         self._conflicts: list[IntervalConflict] = []
 
     def check(self) -> Generator[None, None, IntervalConflict | None]:
-        """Check whether some choice of what the indeterminate removals took is linearizable.
+        """Check whether this prefix of a queue or stack's history is linearizable.
 
-        Returns None if so, a conflict if not, and INCONCLUSIVE if there are too many choices to
-        try. Yields after each one.
+        A removal with an unknown outcome may have taken any value. This generator tries different
+        assignments of values to such removals, and yields after each attempt.
+
+        Returns:
+            None if some assignment is linearizable, a conflict if none is, or INCONCLUSIVE if there
+                are too many assignments to try.
         """
         if not self.indeterminate_takes:
             return self._check_assignment({})
@@ -230,10 +245,14 @@ class _CollectionPrefix:
         ) or conflict
 
     def _assign_takes(self, deadlines: TakeDeadlines) -> dict[ElementOps, int] | None:
-        """Give each value an indeterminate removal that was called before the value's deadline.
+        """Match values to the removals with an unknown outcome that may have taken them.
 
-        Returns the call position of each value's removal, or None if the deadlines cannot all be
-        met.
+        `deadlines` maps each value to the event number before which its removal must be called. The
+        value with the earliest deadline gets the earliest removal, and so on.
+
+        Returns:
+            For each value, the event number at which its removal was called. None means that the
+                deadlines cannot all be met.
         """
         order = sorted(deadlines, key=deadlines.__getitem__)
         assignment = {
@@ -255,10 +274,11 @@ class _CollectionPrefix:
     def _candidate_deadlines(
         self, conflict: IntervalConflict, deadlines: TakeDeadlines
     ) -> Iterator[TakeDeadlines]:
-        """Yield copies of `deadlines` that each require one value in `conflict` to leave sooner.
+        """Yield the next sets of removal deadlines for the search to try after `conflict`.
 
-        A deadline is the event number before which an indeterminate removal of the value must be
-        called. Changes that resolve the conflict come first.
+        A deadline is the event number before which a removal with an unknown outcome must be called
+        in order to take a value. Each result is a copy of `deadlines` with an earlier deadline for
+        one value in `conflict`. Changes that resolve the conflict come first.
         """
         intervals = self._untaken_intervals(conflict)
         resolving = [
@@ -279,10 +299,15 @@ class _CollectionPrefix:
             yield {**deadlines, element: deadline}
 
     def _resolving_deadline(self, conflict: IntervalConflict, interval: PresenceInterval) -> int:
-        """Return how late `interval`'s value can be removed and still resolve `conflict`.
+        """Return the latest deadline for removing a value that makes `conflict` go away.
 
-        The result is the event number before which an indeterminate removal must be called, or -1
-        if none is called early enough.
+        `conflict` is a set of queue or stack operations that cannot be linearized. `interval` is
+        the period in which one of its values was in the collection. A removal with an unknown
+        outcome may have taken that value, which would shorten the period.
+
+        Returns:
+            The event number before which such a removal must be called, or -1 if none was called
+                early enough.
         """
 
         def is_too_late(take: Operation) -> bool:
@@ -299,10 +324,10 @@ class _CollectionPrefix:
         return self.indeterminate_takes[resolving_count - 1].call + 1 if resolving_count else -1
 
     def last_return(self, conflict: IntervalConflict) -> int:
-        """Return the event number of the last return among a conflict's operations.
+        """Return the event number at which the last operation in `conflict` returned.
 
-        The history up to that event is not linearizable either, unless it has removals with an
-        unknown outcome.
+        The history up to that event is already non-linearizable, provided that every removal has a
+        known outcome.
         """
         ranks = [
             rank
@@ -338,7 +363,11 @@ class _CollectionPrefix:
         )
 
     def _put_and_take(self, interval: PresenceInterval) -> PutTakePair:
-        """Return the insertion and removal of an interval's value, as known within this prefix."""
+        """Return the operations that inserted and removed the value of `interval`.
+
+        The history is cut off at the end of the prefix being checked. The removal is None if it was
+        called after that point.
+        """
         put, take, end = interval.element.put, interval.element.take, self._end
         return PutTakePair(
             as_of_rank(put, end), as_of_rank(take, end) if take.call <= end else None

@@ -92,31 +92,41 @@ class RegisterConflict(Struct, frozen=True):
 
     @property
     def indices(self) -> list[int]:
-        """The sorted indices of the conflicting operations and those that prove they happened."""
+        """The sorted indices of all operations that are needed to show this conflict.
+
+        These are the conflicting operations and their witnesses. A witness is an operation whose
+        result proves that a pending write took effect.
+        """
         return sorted({*self.ops, *self.witnesses})
 
     @property
     def is_forced(self) -> bool:
-        """Whether the conflicting operations contradict each other regardless of all others.
+        """Whether the conflicting operations contradict each other whatever else happened.
 
-        If so, a conflict among a subset of the operations also holds in the full history.
+        If so, the conflict can be found in a subset of the history, and still holds in the full
+        history.
         """
         return bool(self.second_edge) or self.kind in (DOUBLE_CAS, CAS_CYCLE, ORDER_WITHIN_BLOCK)
 
 
 def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
-    """Return whether the model is a register, so that this module's fast check may apply.
+    """Return whether `model` is a register, with or without compare-and-set.
 
-    That no value is written twice is verified later.
+    This module's fast check also requires that no value is written twice. The check itself verifies
+    that requirement, so `ops` is unused here.
     """
     return type(model) in (RegisterModel, CasRegisterModel)
 
 
 def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch:
-    """Find the return that ends the shortest non-linearizable prefix.
+    """Find the first response at which a register's history stops being linearizable.
 
-    The generator returns its rank, or None if the key is linearizable. It returns UNDECIDED if a
-    value is written twice, or if the failed compare-and-sets have too many possible placements.
+    This is a generator, so that the caller can interrupt the work.
+
+    Returns:
+        The event number of that response, or None if the whole history is linearizable. The result
+            is UNDECIDED if a value is written twice, or if the failed compare-and-sets have too
+            many possible orders.
     """
     if (values := encode_unique_register(model, ops)) is None:
         return UNDECIDED
@@ -124,9 +134,10 @@ def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch
 
 
 def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> RegisterConflict | None:
-    """Return a minimized conflict in the prefix up to rank `end`.
+    """Explain why a register's history is not linearizable up to event number `end`.
 
-    Returns None if the prefix is linearizable, or if only a search can show that it is not.
+    Returns a minimal set of contradicting operations. The result is None if that part of the
+    history is linearizable, or if only a full search could find the violation.
     """
     values = encode_unique_register(model, ops)
     conflict = _RegisterPrefix(values, end).find_conflict() if values else None
@@ -156,8 +167,10 @@ def _run_zone_check(
 def _check_prefix(values: UniqueValueRegister, end: int) -> int | range | None:
     """Check whether a register's history is linearizable up to event number `end`.
 
-    Returns None if it is, and UNDECIDED if a search is needed. Otherwise returns an event number by
-    which it is not, or a range that estimates where the violation is.
+    Returns:
+        None if the history is linearizable, and UNDECIDED if only a full search can tell. Otherwise
+            the result locates the violation. It is either an event number by which the violation
+            has occurred, or an estimated range of event numbers.
     """
     ops, last, blocks, (kind, rank, _, _) = _run_zone_check(values, end)
     if kind != register_zones.NO_VIOLATION:
@@ -204,7 +217,11 @@ class _RegisterPrefix:
         return replace(conflict, values=self._values) if conflict else None
 
     def _zone_conflict(self) -> RegisterConflict | None:
-        """Build a conflict from the violation that `check_zones` found; None if it found none."""
+        """Return the operations that show the violation found by the fast register check.
+
+        The constructor has already run that check (`check_zones`). Returns None if the check found
+        no violation.
+        """
         kind, _, a, b = self._violation
         if kind == register_zones.IMPOSSIBLE_CAS_FAILURE:
             return RegisterConflict(IMPOSSIBLE_CAS_FAILURE, (a,))
@@ -231,15 +248,22 @@ class _RegisterPrefix:
         return self._rets.index(rank) if rank >= 0 else -1
 
     def _op_value(self, i: int) -> int:
-        """Return the value that operation `i` wrote, or else the value that it read."""
+        """Return the ID of the value that operation `i` wrote, or that it read if it wrote none."""
         return self._new[i] if self._new[i] >= 0 else self._old[i]
 
     def _value_writer(self, i: int) -> int:
-        """Return the index of the writer of the value that operation `i` wrote or read, or -1."""
+        """Return the index of the operation that wrote the value of operation `i`.
+
+        For a read, that is the write whose value the read returned. For a write, it is `i` itself.
+        The result is -1 if no operation wrote the value, or if `i` is -1.
+        """
         return self._writer[self._op_value(i)] if i >= 0 else -1
 
     def _iter_chain(self, value: int) -> Iterator[int]:
-        """Yield the value ID `value`, then each value that a compare-and-set replaced it with."""
+        """Yield the value ID `value`, followed by its successors in order.
+
+        The successor of a value is the value that a compare-and-set replaced it with.
+        """
         while value >= 0:
             yield value
             value = self._blocks.successor[value]
@@ -254,9 +278,11 @@ class _RegisterPrefix:
         return []
 
     def _find_witnesses(self, *indices: int) -> tuple[int, ...]:
-        """Return the operations that prove that the pending ones among `indices` took effect.
+        """Return the indices of the witnesses of the pending operations among `indices`.
 
-        A witness that is itself pending is followed by its witness, and so on.
+        A pending write has no response. Its witness is an operation that observed the written
+        value, which proves that the write took effect. If a witness is pending too, its own witness
+        is included, and so on.
         """
         witnesses: dict[int, None] = {}
         for i in indices:
@@ -266,14 +292,19 @@ class _RegisterPrefix:
         return tuple(i for i in witnesses if i not in indices)
 
     def _pending_witnesses(self, involved: Iterable[int]) -> tuple[int, ...]:
-        """Return the operations that prove that the pending ones in `involved` took effect."""
+        """Return the indices of operations that prove that pending writes took effect.
+
+        `involved` holds operation indices, of which only those without a response are considered.
+        An operation proves that such a write took effect by observing its value.
+        """
         return self._find_witnesses(*[i for i in involved if self._rets[i] == FOREVER])
 
     def _within_block_conflict(self, value: int) -> RegisterConflict:
-        """Build the conflict for a compare-and-set chain whose order contradicts real time.
+        """Build the counterexample for compare-and-sets whose order contradicts real time.
 
-        The writer or a reader of `value` returned before an operation earlier in the chain was
-        called.
+        The compare-and-sets form a chain, in which each expects the value of the previous one.
+        `value` is the ID of a value in that chain. An operation that wrote or read `value` returned
+        before an operation on an earlier value was called.
         """
         later, call = self._writer[value], self._blocks.prior_call[value]
         if self._rets[later] > call:
@@ -291,7 +322,10 @@ class _RegisterPrefix:
         )
 
     def _cas_cycle_conflict(self) -> RegisterConflict:
-        """Build the conflict for compare-and-sets that each expect another's value, in a cycle."""
+        """Build the counterexample for compare-and-sets that depend on each other in a cycle.
+
+        Each of them expects the value that the previous one wrote, so none can have been first.
+        """
         state, block = self._blocks.state, self._blocks.block
         value = next(new for new in self._new if new >= 0 > block[new] and state[new] == NEEDED)
         i, path = self._writer[value], []
@@ -309,10 +343,13 @@ class _RegisterPrefix:
         )
 
     def _between_blocks_conflict(self, late_a: int, late_b: int) -> RegisterConflict:
-        """Build the conflict for two writes that real-time order requires each to come first.
+        """Build the counterexample for two writes that must each precede the other.
 
-        `late_a` and `late_b` are the last-called operations on the value of each write or on its
-        compare-and-set successors.
+        A block consists of a write, the compare-and-sets that build on its value, and the reads of
+        those values. Blocks cannot interleave. Here, each of two blocks has an operation that
+        returned before an operation of the other block was called.
+
+        `late_a` and `late_b` are the indices of the last-called operation in each block.
         """
         early_a, early_b = (
             self._op_returning_at(self._blocks.start[self._blocks.block[self._op_value(late)]])
@@ -332,10 +369,11 @@ class _RegisterPrefix:
         )
 
     def _simplest_edge(self, early: int, late: int) -> tuple[int, int]:
-        """Restate "operation `early` returned before `late` was called" in terms of writes.
+        """Simplify a real-time ordering of two operations by replacing reads with writes.
 
-        Each index is replaced by that of its value's writer if the statement stays true, which
-        keeps reads out of the explanation.
+        Operation `early` returned before operation `late` was called. Each is replaced by the
+        operation that wrote its value, provided that the ordering still holds. Returns the
+        resulting pair of indices.
         """
         for a in (self._value_writer(early), early):
             for b in (self._value_writer(late), late):
@@ -344,14 +382,21 @@ class _RegisterPrefix:
         return early, late
 
     def _find_spurious_failure(self) -> RegisterConflict | None:
-        """Find a failed compare-and-set whose expected value was current throughout.
+        """Find a compare-and-set that failed although the register held its expected value.
 
-        The zone check must have passed. The value was written before the failure was called if an
-        operation on it, or on a later value of its chain, had returned by then. It was still
-        current when the failure returned if an operation on it or on an earlier value, or the next
-        compare-and-set of the chain, was only called afterwards; or if nothing could have replaced
-        it. In other cases several failures conflict with each other, which only the sweep in
-        failed_cas.py can detect.
+        Call this only if `check_zones` found no violation. A failure is reported if both of the
+        following are certain. Here, a chain is a sequence of values that compare-and-sets link
+        together.
+
+        First, the value was written before the failed operation was called. The proof is an
+        operation on that value, or on a later value of its chain, that had returned by then.
+
+        Second, the value was still current when the failed operation returned. The proof is an
+        operation that was called afterwards: one on that value, one on an earlier value, or the
+        chain's next compare-and-set. It also suffices that nothing could have replaced the value.
+
+        Returns None if there is no such failure. Contradictions among several failures are left to
+        failed_cas.py.
         """
         calls, rets, old = self._calls, self._rets, self._old
         failed = [
@@ -372,7 +417,11 @@ class _RegisterPrefix:
         return None
 
     def _written_by_ranks(self) -> dict[int, int]:
-        """Map each value that was certainly written to the event by which that had happened."""
+        """Return, for each value ID, the event number by which the value had been written.
+
+        Only values that were certainly written are included. The event is the earliest return of an
+        operation on the value, or on a later value that compare-and-sets derived from it.
+        """
         written_by, heads = {}, self._blocks.heads
         for head in heads[: heads.index(-1)]:
             rank = FOREVER
@@ -387,10 +436,11 @@ class _RegisterPrefix:
         return max(blocks.prior_call[value], blocks.max_call[value], replaced)
 
     def _is_last_value(self, value: int, ret: int) -> bool:
-        """Return whether nothing can have replaced `value` before event number `ret`.
+        """Return whether `value` must have stayed in the register until event number `ret`.
 
-        This holds if no compare-and-set can replace it, and every other write either must come
-        before it or is called later.
+        `value` is the ID of a written value. Two conditions must hold. First, no compare-and-set
+        can have replaced the value. Second, every other write is either ordered before the value's
+        write or called after `ret`.
         """
         blocks, own_block = self._blocks, self._blocks.block[value]
         for i in range(bisect_left(self._calls, ret)):
@@ -407,11 +457,15 @@ class _RegisterPrefix:
     def _spurious_failure_conflict(
         self, failed: int, written_by: int, late: int | None
     ) -> RegisterConflict:
-        """Build the conflict for a compare-and-set that failed although its value matched.
+        """Build the counterexample for a compare-and-set that should not have failed.
 
-        `failed` is its operation index. The expected value was written by event number
-        `written_by`, and stayed until the operation at index `late` was called. `late` is None if
-        nothing could have replaced the value.
+        The register held the expected value for the whole duration of the compare-and-set.
+
+        Args:
+            failed: The index of the failed compare-and-set.
+            written_by: The event number by which the expected value had been written.
+            late: The index of a later operation that shows that the value was still there. None
+                means that nothing could have replaced the value.
         """
         old, early = self._old[failed], self._op_returning_at(written_by)
         writer = self._writer[old]
@@ -449,13 +503,20 @@ MAX_GROUNDED_OPS = 400  # limit on the size of a conflict with its chains
 def standalone_ops(
     conflict: RegisterConflict, end: int, indices: Sequence[int] | None = None
 ) -> list[Operation]:
-    """Return a conflict's operations (or those at `indices`) as a self-contained history.
+    """Return the operations of a register conflict as a history that can be checked alone.
 
-    A chain may start before these operations. A compare-and-set whose expected value none of them
-    wrote therefore becomes a write. If the conflict depends on the chain starting at the initial
-    value, it becomes a compare-and-set from that value instead. Any contradiction in the result
-    also holds with the original comparisons. The operations are in call order, and cut off at rank
-    `end`.
+    A compare-and-set may expect a value whose write is not among these operations. Such a
+    compare-and-set is converted to a plain write. However, if the conflict relies on its descent
+    from the initial value, it is changed to expect the initial value. Any contradiction in the
+    result also holds in the original history.
+
+    Args:
+        conflict: Operations that cannot be linearized together.
+        end: The event number at which the history is cut off.
+        indices: The indices of the operations to include. Defaults to all in `conflict`.
+
+    Returns:
+        The operations in call order.
     """
     values, indices = conflict.values, conflict.indices if indices is None else indices
     writer = {values.new[i]: i for i in indices if values.new[i] >= 0}
@@ -473,11 +534,14 @@ def standalone_ops(
 
 
 def _find_initial_cas(conflict: RegisterConflict, writer: dict[int, int]) -> int:
-    """Return the index of the compare-and-set that must be linked to the initial value.
+    """Return the index of a conflict's first compare-and-set after the initial value.
 
-    It is the first one in `conflict` on the chain that starts at that value. Returns -1 if there is
-    none, or if the conflict does not depend on that chain coming first. `writer` maps value IDs to
-    operation indices.
+    Compare-and-sets form a chain when each expects the value of the previous one. Some conflicts
+    rely on a chain that starts at the register's initial value, because that chain precedes all
+    other writes. The result is the earliest operation of that chain within `conflict`, or -1 if the
+    conflict relies on no such operation.
+
+    `writer` maps each value ID to the index of the operation that wrote the value.
     """
     values, last = conflict.values, -1
     if conflict.second_edge and min(conflict.first_edge[0], conflict.second_edge[0]) < 0:
@@ -513,10 +577,13 @@ def _minimize(conflict: RegisterConflict, end: int) -> RegisterConflict:
 
 
 def _add_source_writes(conflict: RegisterConflict) -> RegisterConflict | None:
-    """Extend each compare-and-set in the conflict back to a plain write or the initial value.
+    """Return `conflict` plus the writes of the values that its compare-and-sets expect.
 
-    Without these writes, the compare-and-set would appear to be the anomaly. Returns None if the
-    result would exceed MAX_GROUNDED_OPS.
+    If such a write is itself a compare-and-set, the search continues back to a plain write or the
+    initial value. Without these writes, a compare-and-set would appear to have matched a value that
+    was never written.
+
+    Returns None if the result would have more than MAX_GROUNDED_OPS operations.
     """
     values, involved = conflict.values, set(conflict.indices)
     writer = {new: i for i, new in enumerate(values.new) if new >= 0}
@@ -546,10 +613,13 @@ def _drop_unwritten(values: UniqueValueRegister, indices: list[int]) -> list[int
 def _recheck_subset(
     conflict: RegisterConflict, indices: Sequence[int], end: int
 ) -> RegisterConflict | None:
-    """Return the same type of conflict among only the operations at `indices`, or None.
+    """Check whether a subset of a conflict's operations still shows the same violation.
 
-    Only events up to number `end` count. The smaller conflict must hold regardless of all other
-    operations.
+    `indices` selects the operations, and events after number `end` are ignored.
+
+    Returns:
+        The smaller conflict, if it has the same kind and holds regardless of all other operations.
+            Otherwise None.
     """
     values = encode_unique_register(conflict.values.model, standalone_ops(conflict, end, indices))
     result = _RegisterPrefix(values, WHOLE_HISTORY).find_conflict() if values else None

@@ -73,10 +73,14 @@ def is_applicable(model: Model, ops: Sequence[Operation]) -> bool:
 
 
 def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch:
-    """Find the return that ends the shortest non-linearizable prefix.
+    """Find the first response at which a versioned register stops being linearizable.
 
-    The generator yields after each prefix. It returns the rank of that return, None if the key is
-    linearizable, or UNDECIDED (see the module docstring).
+    This is a generator, which yields after each prefix of the history that it checks.
+
+    Returns:
+        The event number of that response, or None if the whole history is linearizable. The result
+            is UNDECIDED if a failed compare-and-set is unexplained, but writes with an unknown
+            outcome might explain it.
     """
 
     def check_prefix(end: int) -> int | None:
@@ -87,10 +91,12 @@ def find_first_violation(model: Model, ops: Sequence[Operation]) -> PrefixSearch
 
 
 def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contradiction | None:
-    """Return why the prefix up to rank `end` is not linearizable, or None if no reason is found.
+    """Explain why a versioned register's history is not linearizable up to event `end`.
 
-    An operation that returned after `end` may not have happened. If it did, it has its recorded
-    result.
+    Returns the contradicting operations, or None if no contradiction is found.
+
+    An operation that returned after `end` is treated as optional. If it is included in a
+    linearization, it must have its recorded result.
     """
 
     def has_spurious_failure(subset: Sequence[Operation]) -> bool:
@@ -108,9 +114,11 @@ def explain_violation(model: Model, ops: Sequence[Operation], end: int) -> Contr
 
 
 def _check_prefix(model: Model, ops: Sequence[Operation], end: int) -> Contradiction | None:
-    """Check a versioned register's history up to event number `end`.
+    """Check that a versioned register's history is linearizable up to event `end`.
 
-    Returns a contradiction, None if it is linearizable, or INCONCLUSIVE if this method cannot tell.
+    Returns:
+        None if the history is linearizable, the contradiction if it is not, or INCONCLUSIVE if this
+            fast check cannot tell.
     """
     invoked = [op for op in ops if op.call <= end]
     versions = _VersionChain(*model.initial())
@@ -186,9 +194,12 @@ class _VersionChain:
             self._candidates.setdefault(version, []).append(op)
 
     def fill_gaps(self) -> Contradiction | None:
-        """Assign a pending write to each register version that no completed operation created.
+        """Find a possible writer for each register version whose writer is unknown.
 
-        Returns a contradiction if no suitable write was called in time.
+        The candidates are the writes and compare-and-sets that have no response. A candidate must
+        have been called before any operation on that version or a later one returned.
+
+        Returns a contradiction if some version has no candidate, and otherwise None.
         """
         writers, values = self.chain.writers, self._values
         deadlines = self._deadlines = self.chain.deadlines()
@@ -247,7 +258,11 @@ class _VersionChain:
         return None
 
     def _extend_chain(self, version: int) -> bool:
-        """Create `version` with the earliest suitable pending operation; return False if none."""
+        """Choose an operation without a response as the writer of the register's `version`.
+
+        The earliest-called write or compare-and-set that can have created the version is chosen.
+        Returns whether there was such an operation.
+        """
         candidates = [*self._candidates.get(version, ())[:1], *self._unused_writes[-1:]]
         if not candidates:
             return False
@@ -257,11 +272,15 @@ class _VersionChain:
         return True
 
     def _spurious_failure(self, version: int, start: int) -> Contradiction:
-        """Report a compare-and-set that failed although `version` must have been current.
+        """Build the contradiction for a compare-and-set that should not have failed.
 
-        It is the first to return among those that expected `version` and were called after event
-        `start` or, if there are none, among all failures. Returns INCONCLUSIVE if there are
-        indeterminate writes.
+        The register must have been at `version`, which was created just after event number `start`.
+        The reported operation is the first to return among the failures that expected `version` and
+        were called after `start`. If there are none, the first of all failures to return is
+        reported.
+
+        Returns INCONCLUSIVE instead if any write has an unknown outcome, because that write might
+        explain the failure.
         """
         if self._pending_writes:
             return INCONCLUSIVE
@@ -279,19 +298,23 @@ def _op_version(op: Operation) -> int | None:
 
 
 def _end_deadline(start: int, failed_cas: Sequence[Operation]) -> int:
-    """Return the event by which a version created just after event `start` must be replaced.
+    """Return the event number by which a register version must have been overwritten.
 
-    `failed_cas` are the failed compare-and-sets that expected this version. The result is the first
-    return of one that was called later, or FOREVER.
+    The version was created just after event number `start`. `failed_cas` are the failed
+    compare-and-sets that expected this version. One that was called after `start` can only have
+    failed if the version was overwritten before it returned. The result is the earliest such
+    return, or FOREVER if there is none.
     """
     return min((op.ret for op in failed_cas if op.call > start), default=FOREVER)
 
 
 def _prune_starts(starts: Sequence[int], failed_cas: Sequence[Operation]) -> list[int]:
-    """Filter the event numbers at which a register version may start, dropping redundant ones.
+    """Drop the candidate start times of a register version that are no better than others.
 
-    `starts` is ascending, and `failed_cas` are the failed compare-and-sets that expected this
-    version. A later start is kept only if they then allow the version to last longer.
+    `starts` holds ascending event numbers at which the version may have been created. `failed_cas`
+    are the failed compare-and-sets that expected this version, which limit how long it can have
+    lasted. A later start is kept only if it lets the version last longer than every earlier start
+    does.
     """
     useful: list[int] = []
     for start in starts:

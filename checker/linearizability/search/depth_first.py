@@ -25,13 +25,16 @@ DepthFirstConfig = tuple[int, int, int]
 
 
 def depth_first_search(scan: EventScan, progress: SearchProgress) -> ResumableSearch:
-    """Search depth-first for a linearization, periodically yielding the number of nodes visited.
+    """Search depth-first for a linearization of the history in `scan`.
 
-    Returns None if one exists, and otherwise the event number of the first return that no
-    linearization gets past.
+    This generator periodically yields the number of partial linearizations that it has visited.
 
-    Only the model-independent pruning rules R1 and R2 from frontier.py are used, so this search
-    also serves as a cross-check of R3 to R5.
+    The search uses only the pruning rules that hold for any model (R1 and R2 in frontier.py). It
+    therefore also serves as a cross-check of the other rules (R3 to R5).
+
+    Returns:
+        None if the history is linearizable. Otherwise, the event number of the first response that
+            no linearization can include.
     """
     deepest = 0
     for count, (k, _, _) in enumerate(_visit_configs(scan), 1):
@@ -63,11 +66,13 @@ def reachable_states_during(
 
 
 def reachable_states_by_step(scan: EventScan, max_slices: int) -> list[set[int]] | None:
-    """Return, for each return event, the IDs of the states that the object can be in before it.
+    """Return the set of possible model state IDs just before each operation returns.
 
-    These are the states of the partial linearizations that include all earlier returns, and
-    possibly some operations in progress. Returns None if this takes more than `max_slices` slices
-    of work.
+    Entry k has the states of all partial linearizations that include the first k operations to
+    return. They may also include operations that are still in progress.
+
+    Returns None if the search visits more than `max_slices * CONFIGS_PER_SLICE` partial
+    linearizations.
     """
     states: list[set[int]] = [set() for _ in range(len(scan.returns) + 1)]
     visits = _visit_configs(scan)
@@ -97,10 +102,16 @@ def _visit_configs(scan: EventScan) -> Iterator[tuple[int, int, list[DepthFirstC
 
 
 def _successors(scan: EventScan, k: int, state: int, done: int) -> list[DepthFirstConfig]:
-    """Return the partial linearizations that extend one by an operation, most promising last.
+    """Return each way to extend a partial linearization by one more update.
 
-    The given one has passed `k` returns, is in model state `state`, and includes the in-progress
-    operations in the bit mask `done`. The operation that returns next is the most promising.
+    The results are sorted with the most promising last. The most promising update is the one that
+    returns next.
+
+    Args:
+        scan: The calls and returns of the history.
+        k: The number of returns that the partial linearization has passed.
+        state: The ID of the model's current state.
+        done: A bit mask of the in-progress operations that are already linearized.
     """
     view, step = scan.view(k), scan.table.next
     moves = []
@@ -117,10 +128,19 @@ def _successors(scan: EventScan, k: int, state: int, done: int) -> list[DepthFir
 
 
 def _advance(scan: EventScan, k: int, state: int, done: int) -> DepthFirstConfig:
-    """Extend a partial linearization with all legal reads, and skip the returns it includes.
+    """Advance a partial linearization as far as possible without applying a write.
 
-    Takes and returns the index of the next return, the model state ID, and the bit mask of the
-    in-progress operations that are linearized.
+    Every in-progress read that matches the current state is linearized. The search position then
+    moves past the returns of operations that are already linearized.
+
+    Args:
+        scan: The calls and returns of the history.
+        k: The index of the next return.
+        state: The ID of the model's current state.
+        done: A bit mask of the in-progress operations that are already linearized.
+
+    Returns:
+        The updated `(k, state, done)`.
     """
     last, step = len(scan.returns), scan.table.next
     while k < last:

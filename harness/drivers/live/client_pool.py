@@ -365,9 +365,10 @@ class ExternalClientGateway:
             ) from error
 
     def release_client(self, client_id: NodeId) -> None:
-        """Close the library connections of a discarded client, or keep them if slow to start.
+        """Release the database connections of a client that will not be used again.
 
-        Connections that are kept are reused by later clients.
+        The connections are normally closed. If the system's client library is slow to start, they
+        are kept for later clients instead.
         """
         for pinned in (False, True):
             session = self._sessions.pop((client_id, pinned), None)

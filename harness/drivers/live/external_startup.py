@@ -113,10 +113,15 @@ class StartupSequence:
             )
 
     async def _run_setup_task(self, name: str, processes: asyncio.Future[Any]) -> None:
-        """Retry a setup task until it succeeds, times out or is rejected.
+        """Run the system's setup task `name`, and retry until it succeeds.
 
-        `processes` completes when the nodes and jobs of the task's stage are ready. Until then, a
-        rejection may only mean that they have not created what the task needs.
+        `processes` completes when the nodes and jobs that start together with the task are ready.
+        Before that, a rejection of the task is ignored, because the task may need something that
+        does not exist yet.
+
+        Raises:
+            InfrastructureError: If the task times out, or is rejected MAX_REJECTIONS times after
+                `processes` has completed.
         """
         system = self._system
         assert isinstance(system, SupportsSetupTasks)

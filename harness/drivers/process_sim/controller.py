@@ -65,6 +65,7 @@ class _ForwardingHandler(logging.Handler):
     """
 
     def emit(self, record: logging.LogRecord) -> None:
+        """Send a log record's message to the simulator."""
         call_simulator("log", record.getMessage())
 
 

@@ -337,10 +337,13 @@ def _module_names_in(directories: Sequence[str]) -> set[str]:
 def _preloadable_imports(
     python: PythonCommand, script: str, search_path: Sequence[str]
 ) -> tuple[str, ...]:
-    """Return the import statements that a fork server may execute in advance.
+    """Return the import statements that a fork server can run before it forks a program.
 
-    The program's own modules, which are those in `search_path`, are replaced by their leading
-    imports. Modules named in arguments are included, as in `uvicorn app:app`.
+    These are the imports at the top of the program's main code. The program's own modules, which
+    are those in `search_path`, are not preloaded. The imports at the top of those modules are
+    returned instead.
+
+    A module that is named in an argument, as in `uvicorn app:app`, is scanned too.
     """
     seen: set[Path] = set()
     if python.mode == "-m":
@@ -377,10 +380,13 @@ def _find_local_module_files(name: str, search_path: Sequence[str]) -> list[Path
 def _imports_in_files(
     files: Sequence[Path], search_path: Sequence[str], seen: set[Path]
 ) -> Generator[str, None, bool]:
-    """Yield the import statements at the top of `files`, skipping the files in `seen`.
+    """Yield the import statements at the top of each Python file in `files`.
 
-    Imports of modules in `search_path` are followed recursively. The generator stops at the first
-    statement that is not an import, and returns whether there was none.
+    Files in `seen` are skipped, and visited files are added to `seen`. An import of a module in
+    `search_path` is replaced by that module's own imports, recursively.
+
+    The generator stops at the first statement that is not an import. Its return value is True if
+    the files contained only imports.
     """
     for file in files:
         if file not in seen:
@@ -395,10 +401,13 @@ def _imports_in_files(
 def _imports_in_source(
     source: bytes, search_path: Sequence[str], seen: set[Path]
 ) -> Generator[str, None, bool]:
-    """Yield the import statements at the top of `source`.
+    """Yield the import statements at the top of the Python code `source`.
 
-    Imports of modules in `search_path` are followed recursively. The generator stops at the first
-    statement that is not an import, and returns whether there was none.
+    An import of a module in `search_path` is replaced by that module's own imports, recursively.
+    `seen` holds the files that were already visited.
+
+    The generator stops at the first statement that is not an import. Its return value is True if
+    the code contained only imports.
     """
     imports, has_only_imports = _leading_imports(source)
     for name, statement in imports:

@@ -41,9 +41,14 @@ class FileSystemView:
     """
 
     def __init__(self, workspace: Path, run_dir: Path | None, *, isolates_writes: bool) -> None:
-        """Start the helper process that creates the mounts, and wait for its report.
+        """Set up the private file system mounts that simulated programs see.
 
-        Without a `run_dir`, the run directory is in the workspace.
+        A helper process creates the mounts in new namespaces, and this call waits for it.
+
+        Args:
+            workspace: The simulation's temporary directory.
+            run_dir: The directory of the nodes' files. None selects one inside `workspace`.
+            isolates_writes: Whether writes to other directories go to an overlay.
         """
         workspace = workspace.resolve()
         mount_point = workspace / os.path.basename(STABLE_RUN_DIR)
@@ -86,23 +91,31 @@ class FileSystemView:
                 self.limitation = f"files written to other mounts remain after the run: {reason}"
 
     def to_guest_path(self, real_path: str) -> str:
-        """Return the path at which programs see a file."""
+        """Translate a real path to the path at which simulated programs see the same file.
+
+        The run's directories are mounted at fixed paths, which are the same in every run. A path
+        outside these directories is returned unchanged.
+        """
         for real, stable in self._stable_paths.items():
             if f"{real_path}/".startswith(f"{real}/"):
                 return stable + real_path.removeprefix(real)
         return real_path
 
     def to_real_path(self, guest_path: str) -> str:
-        """Return the path at which this process finds a file that a program has named."""
+        """Translate a path that a simulated program uses to the real path of the same file.
+
+        This is the inverse of `to_guest_path`.
+        """
         for real, stable in self._stable_paths.items():
             if f"{guest_path}/".startswith(f"{stable}/"):
                 return real + guest_path.removeprefix(stable)
         return guest_path
 
     def make_preexec_fn(self, cwd: str) -> Callable[[], None] | None:
-        """Return Popen's `preexec_fn` for a child that runs in this view, in the directory `cwd`.
+        """Return a `preexec_fn` for Popen that gives a child the simulation's file system.
 
-        The result is None if the view has no namespaces.
+        The function enters the simulation's Linux namespaces, and changes to the directory `cwd`.
+        The result is None if the namespaces could not be created.
         """
         if not self._namespaces.is_symlink():
             return None

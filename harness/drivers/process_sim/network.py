@@ -146,10 +146,11 @@ class SocketNetwork(LinkFaults):
     def _resolve_host(
         self, source: VirtualHost, kind: str, address: str, port: Any
     ) -> VirtualHost | None:
-        """Return the host that a packet to `address` and `port` reaches, or None if none does.
+        """Return the simulated host that receives packets for `address` and `port`, or None.
 
-        `kind` is STREAM or DATAGRAM. 127.0.0.1 leads to `source` if it has bound the port, and
-        otherwise to the host that owns the port in the plan.
+        `source` is the sending host, and `kind` is STREAM or DATAGRAM. The address 127.0.0.1 means
+        `source` if `source` has bound the port. Otherwise it means the host to which that port is
+        assigned, if there is one.
         """
         if address == LOOPBACK:
             if (kind, port) in source.ports:
@@ -207,7 +208,11 @@ class SocketNetwork(LinkFaults):
         return port
 
     def _release_port(self, process: GuestProcess, kind: str, port: Any) -> None:
-        """Release a port. When its last holder does, unaccepted connections are reset."""
+        """Record that `process` no longer holds a bound port.
+
+        Forked processes can share a port. When the last of them releases the port, it is freed, and
+        connections that were not yet accepted are reset.
+        """
         bound = process.host.ports[kind, port]
         bound.holders.remove(process.sim_pid)
         if not bound.holders:
@@ -373,7 +378,12 @@ class SocketNetwork(LinkFaults):
             self._send_to(endpoint.peer, ("over", endpoint_id ^ 1, is_closed))
 
     def _close(self, process: GuestProcess, endpoint_id: int, is_reset: bool = False) -> None:
-        """Close an endpoint in one process. The last close sends a reset if data is unread."""
+        """Close `process`'s handle on one end of a TCP connection.
+
+        Several processes may share that end, and the peer is notified only when the last of them
+        closes it. The peer gets a reset if data is unread or `is_reset` is true. Otherwise the peer
+        gets EOF.
+        """
         endpoint = self._endpoints[endpoint_id]
         endpoint.holders.discard(process.sim_pid)
         if endpoint.holders:

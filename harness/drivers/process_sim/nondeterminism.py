@@ -107,7 +107,11 @@ def uses_hardware_randomness(library: str) -> bool:
 
 @functools.lru_cache(4096)
 def _scan_library(path: str, modified_ns: int) -> bool:
-    """Search a library's code for the instructions. `modified_ns` only invalidates the cache."""
+    """Return whether the shared library at `path` uses the RDRAND or RDSEED instruction.
+
+    A library that contains OpenSSL does not count, because OpenSSL takes its seed from the system.
+    `modified_ns` is the file's modification time, which only serves as part of the cache key.
+    """
     pattern = re.compile(_RANDOM_INSTRUCTION, re.DOTALL)
     with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
         is_found = any(pattern.search(data, start, end) for start, end in _code_ranges(data))

@@ -84,7 +84,12 @@ class ProcessSimulator:
         run_dir: Path | None = None,
         isolates_writes: bool = False,
     ) -> None:
-        """Create the hosts and network, build the libc shim if needed, and start a reaper."""
+        """Create a simulator with the hosts `host_names`, and no processes yet.
+
+        This compiles the LD_PRELOAD library that intercepts libc calls, if necessary. It also
+        starts a helper process that cleans up unsimulated children. The arguments are described in
+        the class docstring.
+        """
         ensure_open_file_limit(MIN_OPEN_FILES)
         self.seed = seed
         self.now: Nanos = 0
@@ -245,17 +250,27 @@ class ProcessSimulator:
         return process
 
     def fork(self, parent: GuestProcess) -> GuestProcess:
-        """Register a child that `parent` is about to start."""
+        """Create the simulator's record of a child that `parent` is about to start.
+
+        The simulator will wait for the child to connect. Returns the new record.
+        """
         child = self.create_child(parent)
         self._acceptor.pending.append(child)
         return child
 
     def create_child(self, parent: GuestProcess) -> GuestProcess:
-        """Register a child of `parent`, without waiting for it to connect."""
+        """Create the simulator's record of a new child process of `parent`, and return it.
+
+        Unlike `fork`, this does not make the simulator wait for the child to connect.
+        """
         return self._create_process(parent.host, parent.sim_pid, parent.name)
 
     def jobs_of(self, process: GuestProcess) -> list[GuestProcess]:
-        """Return the interpreters that the script of `process` runs besides the attached one."""
+        """Return the additional Python processes that the shell script `process` has started.
+
+        A script may run several Python interpreters at once, as in a pipeline. One of them is
+        represented by `process` itself. The others are its jobs, and are returned here.
+        """
         return [other for other in self.processes.values() if other.script is process]
 
     def kill(self, process: GuestProcess) -> None:
@@ -288,12 +303,19 @@ class ProcessSimulator:
             self._requests.reject_real_socket(process)
 
     def _resume_script(self, script: GuestProcess) -> None:
-        """Let a script start another interpreter or exit, now that one of its jobs has exited."""
+        """Wait until a shell script either launches another Python interpreter or exits.
+
+        This is called after one of the interpreters that the script ran in parallel has exited.
+        """
         self._acceptor.pending.append(script)
         self._acceptor.accept_all()
 
     def _wake_pipe_readers(self, host: VirtualHost) -> None:
-        """Wake a host's processes, so that they notice the EOF on a pipe that a script set up."""
+        """Wake all processes on `host`, so that they check their pipes for EOF.
+
+        A shell script may connect simulated processes with a pipe. When the writer exits, the
+        reader has to be woken to notice.
+        """
         for other in self.processes_on(host):
             self.call_at(self.now + LOCAL_LATENCY, self.deliver, other, [("look",)])
 
@@ -329,7 +351,10 @@ class ProcessSimulator:
             self._acceptor.accept_all()
 
     def open_debugger(self, process: GuestProcess) -> None:
-        """Open a debugger in a process, on this terminal, without changing the run's trace."""
+        """Open an interactive debugger inside a simulated process, on the current terminal.
+
+        The request is not counted as input to the process, so the run's `trace_hash` is unaffected.
+        """
         process.send(process.host.to_local_time(self.now), [("debug",)])
         self._serve_requests(process)
 
@@ -370,7 +395,12 @@ class ProcessSimulator:
             self.deliver(process, [])
 
     def _on_disconnect(self, process: GuestProcess) -> None:
-        """Handle the exit of an interpreter. A shell that started it may start another."""
+        """Clean up after the Python interpreter of a simulated process has disconnected.
+
+        If the interpreter was the whole process, the process is removed. If a shell script launched
+        the interpreter, only the sockets are closed, because the script may launch another
+        interpreter.
+        """
         process.stop_interpreter(is_exiting=True)
         if self.jobs_of(process):
             self._wake_pipe_readers(process.host)

@@ -171,6 +171,7 @@ def list_display_events(history: History) -> list[NemesisEvent]:
 
 
 def _sanitize_event(event: NemesisEvent) -> NemesisEvent:
+    """Return a copy of a nemesis event whose text fields are safe to display in a plot."""
     shape = (
         sanitize_line(event.description)
         if event.state
@@ -265,11 +266,13 @@ def draw_fault_strips(
 def _draw_band_label(
     axes: Axes, band: FaultInterval, x_bounds: tuple[float, float, float, float], y: float
 ) -> float:
-    """Draw the label of a fault's rectangle, and return the rightmost x that either occupies.
+    """Draw the label of a fault's rectangle, and return the right edge of the space used.
 
-    The label goes inside the rectangle if it fits, or else to its right or left, or else is
-    shortened. `x_bounds` holds the start of the free space, the rectangle's start and end, and the
-    start of the next rectangle.
+    The label goes inside the rectangle if it fits. Otherwise it goes to the right or the left. If
+    there is no room there either, the label is shortened.
+
+    `x_bounds` holds four x coordinates: the start of the free space, the rectangle's start, the
+    rectangle's end, and the start of the next rectangle.
     """
     text = band.label
     free_x, x0, x1, next_x = x_bounds
@@ -317,7 +320,10 @@ def draw_fault_shading(
 def _compute_x_range(
     band: FaultInterval, time_to_x: Callable[[Nanos], float], left: float, right: float
 ) -> tuple[float, float]:
-    """Return the left and right x of a fault's rectangle, which is at least 2 points wide."""
+    """Return the left and right x coordinates of the rectangle that shows a fault.
+
+    The rectangle is clipped to the range from `left` to `right`, and is at least 2 points wide.
+    """
     x0, x1 = time_to_x(band.start), time_to_x(band.end) if band.ended else right
     x1 = min(max(x1, x0 + 2), right)  # Keep even the shortest fault visible.
     return max(left, min(x0, x1 - 2)), x1

@@ -150,6 +150,7 @@ def _merge(first: Any, second: Any) -> Any:
 
 
 def _status_error(raw: httpx.Response, page: ServiceResponse) -> InfrastructureError:
+    """Build the error for an HTTP query that returned an unsuccessful status or a redirect."""
     message = f"{raw.request.method} {raw.url.path} returned {page.status}"
     if raw.has_redirect_location:
         return _query_error(

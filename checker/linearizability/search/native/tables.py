@@ -140,9 +140,10 @@ def build_state_table(
 
 
 def open_ops_at(tables: SearchTables, k: int, called: int) -> Any:
-    """Return the indices of the operations in progress at the `k`-th return, in return order.
+    """Return the indices of the operations that are in progress at the `k`-th response.
 
-    Only the first `called` operations are considered.
+    The result is sorted by response time. Operations are indexed in call order, and `called` is the
+    number of operations that have been called so far.
     """
     ops = np.flatnonzero(tables.order[:called] >= k)
     return ops[np.argsort(tables.order[ops])]

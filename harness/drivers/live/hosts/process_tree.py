@@ -73,13 +73,14 @@ def resume_trees(roots: Collection[TreeRoot]) -> None:
 
 
 def kill_trees(roots: Collection[TreeRoot], excluded_session: int | None = None) -> set[str]:
-    """Kill these process trees, and wait until all their processes are gone.
+    """Kill the processes in `roots` and all their descendants, and wait until they are gone.
 
     Args:
-        roots: The trees.
-        excluded_session: The controller's session, which may include the user's shell. The
-            controller holds a mark while it starts a process, but its session is never part of a
-            tree.
+        roots: A `(pid, marker)` pair for each tree. The marker is a unique string that descendants
+            inherit, which identifies them even if they become daemons.
+        excluded_session: A Unix session whose processes are never killed. This is the controller's
+            session, which may include the user's shell. It must be excluded because the controller
+            briefly holds a marker while it starts a process.
 
     Returns:
         The shared memory segments that the processes had mapped.

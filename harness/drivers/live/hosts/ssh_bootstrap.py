@@ -19,9 +19,11 @@ MAX_UNUSED_AGE_S = 30 * 24 * 3600  # Archives that are unused for this long are 
 
 
 def main(names: "list[str]", token: str) -> None:
-    """Unpack the code archives that were uploaded with `token`, and print a JSON report.
+    """Install Weaklink's uploaded code archives on this SSH host, and print a JSON report.
 
-    The report describes this Python, and lists which of the archives in `names` are now installed.
+    `names` are the archives to install. `token` identifies this upload, and is part of the uploaded
+    files' names. The report describes the host's Python, and lists the archives that are now
+    installed.
     """
     directory = failure = ""
     try:

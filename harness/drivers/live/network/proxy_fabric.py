@@ -192,11 +192,13 @@ class ProxyFabric(NetworkFabric):
         self._addresses |= await proxy.open_links(link_ports, self._seed, self._secret)
 
     def listen_ports(self, node: NodeId) -> tuple[int, int]:
-        """Return the ports on which a node must listen for peers and for clients; 0 means any.
+        """Return the ports on which a node must listen for peers and for clients.
 
-        Local nodes use any free port, since only the proxy connects to them. Another program
-        therefore cannot claim a killed node's next port. On SSH hosts with a `base_port`, the ports
-        follow those of the links, so that firewalls can allow them.
+        The result is normally `(0, 0)`, which means any free ports. Only the proxy connects to a
+        node, so a restarted node does not depend on a port that another program may have taken.
+
+        On SSH hosts with a `base_port`, the ports are fixed so that firewalls can allow them. They
+        come directly after the proxies' ports.
         """
         base = self._base_port if self._hosts.kind == "ssh" else 0
         count = len(self._names)

@@ -48,10 +48,10 @@ has_shared_pipes = False  # Whether other processes of this host may hold the sa
 
 
 def enter_namespaces(workspace: str) -> None:
-    """Enter the namespaces of the run's file system view, if they exist.
+    """Join the Linux namespaces that hold the simulation's private mounts, if they exist.
 
-    The same calls are made when they do not exist, so that the memory layout is the same either
-    way. See harness/drivers/process_sim/fs_isolation.py.
+    The same system calls are made even if the namespaces do not exist. This keeps the process's
+    memory layout the same in both cases. See harness/drivers/process_sim/fs_isolation.py.
     """
     for namespace in ("user", "ipc", "mnt"):
         fd = _libc.open(os.fsencode(f"{workspace}/ns/{namespace}"), os.O_RDONLY)
@@ -78,10 +78,10 @@ def poll_fd(fd: int, timeout_ms: int = 0) -> int:
 
 
 def await_real_children() -> bool:
-    """Wait in real time for unsimulated child processes that a thread of this process awaits.
+    """Give child processes that run outside the simulation real time to make progress.
 
-    This is called before simulated time advances. It waits one second, and longer while a child is
-    busy.
+    This is called before simulated time advances, and covers only children that a thread of this
+    process is waiting for. The wait lasts up to one second, or longer while a child is busy.
 
     Returns:
         Whether a child has produced output or exited.
@@ -218,7 +218,11 @@ def sendfile(
 
 
 def stat_file(path: "FileDescriptorOrPath", **options: "Any") -> os.stat_result:
-    """Replace `os.stat`, so that time passes in a loop that waits for a file to change."""
+    """Call the real `os.stat`, and count the call in order to detect busy waiting.
+
+    This function replaces `os.stat`. After many calls the thread sleeps briefly, so that simulated
+    time advances in a loop that polls a file.
+    """
     threads.record_step()
     return _stat(path, **options)
 

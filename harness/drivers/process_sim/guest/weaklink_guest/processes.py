@@ -98,8 +98,9 @@ def fork() -> int:
 def _before_fork() -> None:
     """Register the future child process with the simulator, just before `os.fork` forks.
 
-    Other at-fork hooks have already run, because they may wait for locks. Preemption is disabled
-    from here on, because the simulator expects the child at the end of this turn.
+    This runs after the other at-fork hooks, because those may wait for locks. It disables thread
+    preemption, because the simulator expects the child to exist when this process next yields
+    control.
     """
     if threads.current not in _forking:
         return

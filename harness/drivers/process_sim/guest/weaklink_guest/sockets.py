@@ -231,7 +231,11 @@ def _arm_kill_point(countdown: int) -> None:
 
 
 def _count_send() -> None:
-    """Count a send, and block until this process is killed if it is the send chosen for a crash."""
+    """Count one socket send towards a scheduled crash of this process.
+
+    The simulator can schedule a kill just after the process's Nth send. On that send, this function
+    blocks until the process is killed.
+    """
     if _sends_until_kill == 1:
         channel.await_kill("after sending")
     _arm_kill_point(max(0, _sends_until_kill - 1))
