@@ -61,8 +61,8 @@ ERROR_MESSAGES = {
     "bad-version": "the version is not {version}",
     "not-empty": "{path} has children",
     "no-children-for-ephemerals": "an ephemeral znode cannot have children",
-    "session-expired": "the session expired because the majority had no contact with it for its "
-    "timeout; the next command opens a new one",
+    "session-expired": "the session expired because no quorum heard from the client before the "
+    "session timeout; the next command opens a new one",
     "connection-lost": "the session moved to another node during the request",
     "unavailable": "no node accepted a session; check that a majority is reachable",
 }

@@ -4,7 +4,7 @@ A backend wraps each node's data directory, and is used only if the plan has dis
 
 The FUSE backend (fuse.py) supports all disk faults. The seccomp backend (seccomp.py) intercepts a
 program's syncs on the machine's real disk: it needs no packages, but can only lose and tear
-unsynced writes. Simulated programs get a simulated disk (simulated.py).
+unsynced writes. Simulated programs get a simulated disk (simulated_programs.py).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.contracts.nemesis import FillDisk, Nemesis, PowerFailure, SlowDisk
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.cluster_member import ClusterMember
-from weaklink.harness.drivers.live.disks import fuse, seccomp, simulated
+from weaklink.harness.drivers.live.disks import fuse, seccomp, simulated_programs
 from weaklink.harness.drivers.live.disks.wal import DISK_CONTROL_FILE, REJECTED_WRITES_SLOT
 from weaklink.harness.drivers.live.hosts.host import (
     SIGNAL_TIMEOUT_S,
@@ -35,7 +35,7 @@ SIMULATED_BACKEND = SimulatedHosts.kind
 BACKEND_MODULES = {  # In order of preference.
     DiskBackend.FUSE: fuse,
     DiskBackend.SYSCALLS: seccomp,
-    SIMULATED_BACKEND: simulated,
+    SIMULATED_BACKEND: simulated_programs,
 }
 IN_PLACE_BACKENDS = (DiskBackend.SYSCALLS, SIMULATED_BACKEND)  # These mount no file system.
 MAX_MOUNT_POLLS = 1000  # 20 s in total.
