@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import selectors
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any, NamedTuple
@@ -11,6 +10,7 @@ from typing import Any, NamedTuple
 import pytest
 from msgspec.structs import replace
 
+from tests.support.fakes.virtual_time import VirtualTimeSelector
 from weaklink.checker.base.budget import default_budget
 from weaklink.checker.run.properties import QueryPropertyChecker
 from weaklink.harness.base.durations import SECOND
@@ -24,16 +24,6 @@ from weaklink.harness.history.op import PROPERTY_F, Op, invoke, ok
 
 ERROR = ConnectionError("refused")
 Timeline = Callable[[float], Any]  # The result of a query, or its error, at a time in seconds.
-
-
-class VirtualTimeSelector(selectors.DefaultSelector):
-    """A selector that advances virtual time instead of blocking."""
-
-    now = 0.0
-
-    def select(self, timeout: float | None = None) -> Any:
-        self.now += timeout or 0
-        return []
 
 
 class PolledRun(NamedTuple):
