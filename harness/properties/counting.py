@@ -134,7 +134,10 @@ def find_invented(tally: ValueTally, *, may_repeat: bool) -> Multiset:
     others = Counter({key: 1 if may_repeat else tally.seen[key] for key in keys})
     spent = 0 if may_repeat else _find_extra_occurrences(tally).total()
     allowance = tally.allowance - min(spent, _allowance_for_repeats(tally))
-    return Counter() if others.total() <= allowance else others
+    if others.total() > allowance:
+        return others
+    # Operations with the same value would share one element, so none can explain a second one.
+    return others - Counter(set(others)) if tally.distinct else Counter()
 
 
 def _find_extra_occurrences(tally: ValueTally) -> Multiset:

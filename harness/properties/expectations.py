@@ -143,6 +143,8 @@ def _assess_single(
     value = unwrap_single(answer.value)
     if is_empty(value) or example is None:
         return check(value)
+    if shapes.is_wrapped_object(value, example):
+        return shape_error(check(value))
     parsed = parse_like(value, example)
     if not shapes.are_comparable([parsed if answer.is_text else value], [example]):
         is_object = isinstance(value, dict) or isinstance(example, dict)
@@ -240,7 +242,8 @@ def _assess_emptiness(query: ServiceRequest, answer: QueryAnswer, expect: Emptin
     """
     value, wants_empty = answer.value, expect is Emptiness.EMPTY
     description = "an empty list" if wants_empty else "a list that is not empty"
-    is_zero_text = answer.is_text and value in ("0", "false") and query.kind != RequestKind.REDIS
+    is_text = answer.is_text and query.kind != RequestKind.REDIS
+    is_zero_text = is_text and (value == "false" or parse_like(value, 0) == 0)
     if answer.path_missing:
         if_known = None if wants_empty else _check_emptiness(_NOTHING, expect)
     elif isinstance(value, (int, float)) or is_zero_text:
@@ -340,7 +343,9 @@ def _assess_contains_each(
         return shape_error()
     initial_keys = set(map(equality_key, initial or ()))
     added = [element for element in elements if equality_key(element) not in initial_keys]
-    if not shapes.are_comparable(added, sent):
+    # Initial values may have any type, but initial objects or rows show the shape of all elements.
+    records = [element for element in elements if isinstance(element, (dict, list))]
+    if not shapes.are_comparable(added or records, sent):
         return shape_error()
     assessment = counting.assess_elements(prop, states, elements, initial)
     if assessment.status is not AssessmentStatus.HOLDS and added:

@@ -67,6 +67,17 @@ def _list_types(value: Any) -> tuple[str, ...]:
     return ("number" if is_number(value) else type(value).__name__,)
 
 
+def is_wrapped_object(found: Any, expected: Any) -> bool:
+    """Return whether an object has none of the expected keys, but has a member that does.
+
+    >>> is_wrapped_object({"data": {"n": 0}}, {"n": 0}), is_wrapped_object({"m": 0}, {"n": 0})
+    (True, False)
+    """
+    if not (isinstance(found, dict) and isinstance(expected, dict)) or found.keys() & expected:
+        return False
+    return any(isinstance(member, dict) and member.keys() & expected for member in found.values())
+
+
 def is_empty_wrapper(record: dict[str, Any], sent_values: Sequence[Any]) -> bool:
     """Return whether a query's JSON result means "nothing found" instead of a record.
 

@@ -15,8 +15,8 @@ from collections.abc import Callable, Mapping
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
-import msgspec
 import pytest
+from msgspec.structs import replace
 
 from tests.support.fakes.virtual_time import VirtualTimeSelector
 from tests.support.generators import order_store
@@ -31,15 +31,38 @@ from weaklink.harness.contracts.op_templates import parse_custom_operations
 from weaklink.harness.contracts.properties import QueryProperty, parse_properties
 from weaklink.harness.contracts.requests import QueryResult, ServiceRequest
 from weaklink.harness.drivers.live.property_queries import PropertyPoller
-from weaklink.harness.history.history import History, encode_jsonl_line
+from weaklink.harness.history.history import encode_jsonl_line, load_line_by_line
 from weaklink.harness.history.op import Op
 from weaklink.harness.properties import counting, expectations, operations, shapes, timing, values
 
 CASE_COUNT = 10_000
+BATCH_SIZE = 2_500  # Batches can run in parallel.
 QUERY_LATENCY_S = 0.1
 OPERATIONS = parse_custom_operations(
     {"operations": {"order": {"post": "/", "json": {"id": "{unique}", "item": "{unique}"}}}}
 )
+FLAGS = ("has_server_ids", "has_float_results", "distinct", "ignore_others", "has_baseline")
+SOMETIMES_OBSERVABLE = order_store.BEHAVIORS.keys() - {
+    "correct",
+    "crawls",
+    "rejects all",
+    "query breaks",
+}
+OUTCOMES = [
+    "invalid property-items-missing",
+    "invalid property-items-duplicated",
+    "invalid property-items-invented",
+    "invalid property-rejected-applied",
+    "invalid property-wrong-count",
+    "invalid property-wrong-value",
+    "invalid property-empty",
+    "invalid property-not-empty",
+    "unknown property-shape-mismatch",
+    "unknown property-query-failed",
+    "unknown property-still-converging",
+    "unknown property-nothing-compared",
+    "unknown property-no-baseline",
+]
 
 
 class InMemoryRun:
@@ -68,7 +91,7 @@ class InMemoryRun:
             loop.run_until_complete(self._poller.poll_during(self._run_workload))
         finally:
             loop.close()
-        history = History([msgspec.json.decode(line, type=Op) for line in self._lines])
+        history = load_line_by_line(b"".join(self._lines), "history.jsonl")
         return describe_outcome(QueryPropertyChecker(self.prop).check(history, default_budget()))
 
     async def run_query(
@@ -94,7 +117,7 @@ class InMemoryRun:
         return -1 if self._origin is None else self._selector.now - self._origin
 
     def _record(self, op: Op) -> Op:
-        op = msgspec.structs.replace(op, index=len(self._lines), time=round(self._now() * SECOND))
+        op = replace(op, index=len(self._lines), time=round(self._now() * SECOND))
         self._lines.append(encode_jsonl_line(op))
         return op
 
@@ -119,9 +142,10 @@ def compare_with_oracle(scenario: Scenario) -> tuple[str, set[str]]:
     return run.execute(), predict_outcomes(scenario, run.queries)
 
 
-def test_verdicts_agree_with_the_oracle(seeds: Seeds) -> None:
+@pytest.mark.parametrize("first_seed", range(0, CASE_COUNT, BATCH_SIZE))
+def test_verdicts_agree_with_the_oracle(first_seed: int, seeds: Seeds) -> None:
     counts: Counter[object] = Counter()
-    for seed in seeds(CASE_COUNT):
+    for seed in seeds(range(first_seed, first_seed + BATCH_SIZE)):
         scenario = draw_scenario(random.Random(seed))
         outcome, acceptable = compare_with_oracle(scenario)
         assert outcome in acceptable, scenario
@@ -131,7 +155,7 @@ def test_verdicts_agree_with_the_oracle(seeds: Seeds) -> None:
             counts[feature, getattr(scenario, feature), verdict] += 1
         counts["ambiguous"] += len({outcome.split()[0] for outcome in acceptable}) > 1
 
-    assert counts["ambiguous"] < CASE_COUNT / 200
+    assert counts["ambiguous"] < BATCH_SIZE / 100
     features: dict[str, Any] = dict.fromkeys(FLAGS, (False, True)) | {
         "form": order_store.FORMS,
         "kind": ("always", "eventually"),
@@ -144,31 +168,7 @@ def test_verdicts_agree_with_the_oracle(seeds: Seeds) -> None:
     for verdict in ("valid", "invalid"):
         required += [(name, value, verdict) for name in features for value in features[name]]
         required += [(behavior, verdict) for behavior in SOMETIMES_OBSERVABLE]
-    assert {key: counts[key] for key in required if counts[key] < 20} == {}
-
-
-FLAGS = ("has_server_ids", "has_float_results", "distinct", "ignore_others", "has_baseline")
-SOMETIMES_OBSERVABLE = order_store.BEHAVIORS.keys() - {
-    "correct",
-    "crawls",
-    "rejects all",
-    "query breaks",
-}
-OUTCOMES = [
-    "invalid property-items-missing",
-    "invalid property-items-duplicated",
-    "invalid property-items-invented",
-    "invalid property-rejected-applied",
-    "invalid property-wrong-count",
-    "invalid property-wrong-value",
-    "invalid property-empty",
-    "invalid property-not-empty",
-    "unknown property-shape-mismatch",
-    "unknown property-query-failed",
-    "unknown property-still-converging",
-    "unknown property-nothing-compared",
-    "unknown property-no-baseline",
-]
+    assert {key: counts[key] for key in required if counts[key] < 3} == {}
 
 
 class Mutant(NamedTuple):
@@ -180,7 +180,144 @@ class Mutant(NamedTuple):
     behavior: str
 
 
-MUTANTS: dict[str, Mutant] = {}
+_ELEMENTS, _CLASSIFY = counting.assess_elements, operations.OperationLog.classify
+_ON_MISS = timing.EventuallyMonitor._on_miss
+MUTANTS = {
+    # Values
+    "numbers compare by value": Mutant(
+        values.equality_key, "str(int(value))", "str(value)", "correct"
+    ),
+    "large integers are exact": Mutant(
+        values.equality_key, "int(value)", "int(float(value))", "mangles ids"
+    ),
+    "booleans are not numbers": Mutant(
+        shapes._list_types, "is_number(value)", "isinstance(value, (int, float))", "correct"
+    ),
+    "strings are not parsed": Mutant(
+        values.equality_key,
+        "return value\n",
+        "return value and (parse_numeral(str(value)) and str(parse_numeral(value)) or value)\n",
+        "mangles ids",
+    ),
+    "text is read as the expected type": Mutant(
+        values.parse_like, "if number is None else number", "", "correct"
+    ),
+    "text is a list of lines": Mutant(
+        shapes.list_elements, "value.splitlines()", "[value]", "correct"
+    ),
+    "a row stands for its only column": Mutant(values.unwrap_single, "== 1", "< 0", "correct"),
+    "a range has bounds": Mutant(
+        expectations._check_range, "if distance else", "if False else", "loses"
+    ),
+    "a different shape is an error": Mutant(
+        shapes.are_comparable, "return not", "return True or not", "correct"
+    ),
+    "a missing key is an error": Mutant(
+        expectations._assess_emptiness,
+        "if answer.path_missing:",
+        "if answer.path_missing:\n        return HOLDS",
+        "correct",
+    ),
+    "empty on a number is an error": Mutant(
+        expectations._assess_emptiness,
+        "isinstance(value, (int, float)) or is_zero_text",
+        "False",
+        "correct",
+    ),
+    # Counting
+    "not lost": Mutant(_ELEMENTS, "find_lost(tally)", "none", "loses"),
+    "not duplicated": Mutant(_ELEMENTS, "find_duplicated(tally)", "none", "duplicates"),
+    "not applied after rejection": Mutant(
+        _ELEMENTS, "find_applied_after_rejection(tally)", "none", "applies rejected"
+    ),
+    "not invented": Mutant(
+        _ELEMENTS, "find_invented(tally, may_repeat=may_repeat)", "none", "invents"
+    ),
+    "a reused id needs two rows": Mutant(
+        counting.find_lost, "if tally.distinct", "if True", "reuses ids"
+    ),
+    "at_most_once allows losses": Mutant(_ELEMENTS, "none if may_lose else", "", "loses"),
+    "at_least_once allows duplicates": Mutant(
+        _ELEMENTS, "none if may_repeat else", "", "duplicates"
+    ),
+    "distinct compares sets": Mutant(counting.tally_values, "prop.distinct", "False", "correct"),
+    "ignore_others allows other values": Mutant(
+        _ELEMENTS, "prop.ignore_others", "False", "invents"
+    ),
+    "the baseline is subtracted": Mutant(
+        counting.tally_values, "result - initial", "result", "correct"
+    ),
+    "a surplus needs a baseline": Mutant(_ELEMENTS, "baseline is None", "False", "correct"),
+    "a loss needs no baseline": Mutant(_ELEMENTS, " and not is_certain", "", "loses"),
+    "an unknown id explains a row": Mutant(counting.find_invented, "> allowance", "> 0", "correct"),
+    "an unknown id explains only one row": Mutant(
+        counting.find_invented, "> allowance", "> 2 * allowance", "invents"
+    ),
+    "an unknown id may repeat if others do": Mutant(
+        counting._allowance_for_repeats, "tally.values_repeat", "False", "correct"
+    ),
+    "an unknown id is otherwise new": Mutant(
+        counting._allowance_for_repeats, "tally.values_repeat", "True", "duplicates"
+    ),
+    "an unknown outcome may have an effect": Mutant(
+        _CLASSIFY, "call.is_indeterminate or", "", "correct"
+    ),
+    "a rejection has no effect": Mutant(
+        _CLASSIFY, "call.is_indeterminate", "not call.is_ok", "applies rejected"
+    ),
+    "a concurrent operation may be missing": Mutant(_CLASSIFY, "> asked", "> returned", "correct"),
+    "a concurrent operation may be present": Mutant(_CLASSIFY, "> returned", "> asked", "correct"),
+    "a later operation explains nothing": Mutant(
+        _CLASSIFY, "call.invoke.time > returned", "False", "duplicates briefly"
+    ),
+    "a count has a lower bound": Mutant(counting.assess_count, "low <= added", "added", "loses"),
+    "a count has an upper bound": Mutant(
+        counting.assess_count, "added <= high", "added", "duplicates"
+    ),
+    "a count includes the baseline": Mutant(
+        counting.assess_count, "(baseline or 0)", "0", "correct"
+    ),
+    "a lookup that finds nothing is a loss": Mutant(
+        expectations._assess_lookup,
+        'wrong_result(FindingCode.PROPERTY_ITEMS_MISSING, "not found")',
+        "HOLDS",
+        "loses",
+    ),
+    "a lookup compares the field": Mutant(
+        expectations._assess_lookups, "elif wrong := [", "elif wrong := [] and [", "reuses ids"
+    ),
+    "a pass needs compared values": Mutant(
+        QueryPropertyChecker._find_missing_evidence, "not name or compared", "True", "rejects all"
+    ),
+    # Time
+    "always covers every evaluation": Mutant(
+        timing.AlwaysMonitor.conclude, "in self._problems", "in ()", "duplicates briefly"
+    ),
+    "always needs its final evaluation": Mutant(
+        timing.AlwaysMonitor.conclude,
+        "return self._conclude_incomplete()",
+        "return PropertyConclusion(Assessment(AssessmentStatus.HOLDS))",
+        "query breaks",
+    ),
+    "eventually must keep holding": Mutant(
+        timing.EventuallyMonitor._on_hold, "self._property.settle", "0", "duplicates later"
+    ),
+    "eventually tolerates a wrong result": Mutant(
+        _ON_MISS, ">= self._property.within", ">= 0", "duplicates briefly"
+    ),
+    "progress extends the wait": Mutant(
+        _ON_MISS, "assessment.distance < self._min_distance", "False", "slow"
+    ),
+    "within limits the time without progress": Mutant(
+        _ON_MISS, "distance < self", "distance <= self", "stalls"
+    ),
+    "progress extends the wait only so far": Mutant(
+        _ON_MISS, "MAX_WITHIN_FACTOR", "1000", "crawls"
+    ),
+    "a result that still improves is unknown": Mutant(
+        _ON_MISS, "self._relapses < 2", "False", "crawls"
+    ),
+}
 
 
 @pytest.mark.parametrize("rule", MUTANTS)

@@ -173,7 +173,9 @@ def _draw_requests(rng: random.Random, scenario: Scenario, is_sequential: bool) 
         completed = invoked + rng.uniform(0.001, 0.04 if is_sequential else 0.55)
         is_delayed = outcome == "info" and not is_sequential
         committed = rng.uniform(invoked, WORKLOAD_END if is_delayed else completed)
-        order_id = scenario.make_id(rng.randint(1, scenario.id_pool) if scenario.id_pool else number)
+        order_id = scenario.make_id(
+            rng.randint(1, scenario.id_pool) if scenario.id_pool else number
+        )
         scenario.requests.append(
             Request(number, order_id, outcome, has_effect, invoked, committed, completed)
         )
@@ -195,7 +197,9 @@ def _store_orders(rng: random.Random, scenario: Scenario) -> None:
 
 def _inject_behavior(rng: random.Random, scenario: Scenario) -> None:
     requests, rows, discrepancies = scenario.requests, scenario.rows, scenario.discrepancies
-    acknowledged = [row for row in rows if row.request and requests[row.request - 1].outcome == "ok"]
+    acknowledged = [
+        row for row in rows if row.request and requests[row.request - 1].outcome == "ok"
+    ]
     if not acknowledged:  # All orders were rejected, or were upserts of existing rows.
         if scenario.behavior not in ("rejects all", "query breaks"):
             scenario.behavior = "correct"
@@ -264,14 +268,12 @@ def _list_possible_mistakes(scenario: Scenario) -> list[str]:
     mistakes = []
     if _correct_path(scenario):
         mistakes += ["no path", "misspelled path"]
-    if scenario.form == "count":
+    if scenario.form == "maximum" and scenario.shape != "rows":  # The row [0] is not empty.
         mistakes.append("empty on a number")
     if scenario.form == "boolean":
         mistakes.append("number for a boolean")
     if scenario.shape == "rows" and scenario.form in ("contains_each", "count", "number"):
         mistakes.append("extra column")
-    if scenario.shape == "rows" and scenario.form == "count":
-        mistakes.remove("empty on a number")  # The row [0] is not empty.
     return mistakes
 
 
@@ -308,7 +310,7 @@ def compute_result(scenario: Scenario, rows: list[Row]) -> Any:
     """Return the result of the query before it is given a shape, if it selects `rows`."""
     count = len(rows)
     if scenario.is_lookup:
-        return rows[-1].request
+        return "new" if scenario.form == "lookup" else rows[-1].request
     if scenario.form in ("contains_each", "empty"):
         return [row.id for row in rows]
     return {

@@ -61,11 +61,18 @@ def predict_outcomes(scenario: Scenario, queries: Sequence[QueryTimes]) -> set[s
     if not all(_is_explained(scenario, query, has_hindsight=False) for query in decisive):
         assert violations, "the oracle cannot explain a correct store"
         return violations
-    outcomes = {_predict_without_violation(scenario, queries)}
-    if not scenario.has_baseline and any(not row.request for row in scenario.rows):
-        outcomes = _predict_with_unknown_initial_data(scenario, decisive) or outcomes
-    if not all(_is_explained(scenario, query, has_hindsight=True) for query in decisive):
-        outcomes |= violations  # Only a later reply reveals it, and the query may not be recorded.
+    outcomes = set()
+    # A later reply may reveal a fault in a result that was right when it arrived, and that the
+    # poller therefore need not have recorded. Either verdict is then acceptable.
+    for has_hindsight in (False, True):
+        if not all(_is_explained(scenario, q, has_hindsight=has_hindsight) for q in decisive):
+            outcomes |= violations
+        elif scenario.has_baseline or all(
+            _is_possible(scenario, query, [], has_hindsight) for query in decisive
+        ):
+            outcomes.add(_predict_without_violation(scenario, queries))
+        else:
+            outcomes.add("unknown property-no-baseline")
     return outcomes
 
 
@@ -75,19 +82,6 @@ def _predict_without_violation(scenario: Scenario, queries: Sequence[QueryTimes]
         if not any(row.id in known for q in queries for row in scenario.visible_rows(q.read)):
             return "unknown property-nothing-compared"
     return VALID
-
-
-def _predict_with_unknown_initial_data(
-    scenario: Scenario, queries: Sequence[QueryTimes]
-) -> set[str]:
-    """Return unknown if the results make sense only with initial rows, which were never seen."""
-    needs_initial_data = [
-        not all(_is_possible(scenario, query, [], has_hindsight) for query in queries)
-        for has_hindsight in (False, True)
-    ]
-    return {"unknown property-no-baseline" if needs else VALID for needs in needs_initial_data} - (
-        set() if any(needs_initial_data) else {VALID}
-    )
 
 
 def _list_symptoms(scenario: Scenario) -> list[str]:
@@ -129,7 +123,8 @@ def _is_explained(scenario: Scenario, query: QueryTimes, *, has_hindsight: bool)
     if scenario.is_lookup:
         items = {row.id: row.request for row in rows}
         return all(
-            request.id in items and (scenario.form == "lookup" or items[request.id] == request.number)
+            request.id in items
+            and (scenario.form == "lookup" or items[request.id] == request.number)
             for request in scenario.requests
             if request.outcome == "ok"
         )
