@@ -128,7 +128,7 @@ def find_invented(tally: ValueTally, *, may_repeat: bool) -> Multiset:
 
     Each operation whose value is unknown can account for one such occurrence. The result is empty
     if those operations account for all of them. If `may_repeat` is true, duplicates are allowed, so
-    each value counts only once.
+    each value counts only once. Otherwise, with `distinct`, no value may occur twice.
     """
     keys = (key for key in tally.seen if key not in tally.rejected and not tally.is_known(key))
     others = Counter({key: 1 if may_repeat else tally.seen[key] for key in keys})

@@ -284,7 +284,7 @@ MUTANTS = {
         "loses",
     ),
     "a lookup compares the field": Mutant(
-        expectations._assess_lookups, "elif wrong := [", "elif wrong := [] and [", "reuses ids"
+        expectations._assess_lookup, "return assessment", "return HOLDS", "reuses ids"
     ),
     "a pass needs compared values": Mutant(
         QueryPropertyChecker._find_missing_evidence, "not name or compared", "True", "rejects all"
