@@ -114,6 +114,9 @@ class QueryPropertyChecker:
             parts.append(f"held for {format_duration(prop.settle)}")
         else:
             parts.append(f"evaluated {pluralize(monitor.evaluated, 'time')}")
+        if last and last.lookups and all(lookup.answer.not_found for lookup in last.lookups):
+            data["all_not_found"] = True
+            parts.append("every lookup returned 404 or the like, as a misspelled URL would")
         if monitor.failed:
             parts.append(f"{pluralize(monitor.failed, 'evaluation')} failed")
         return data | {"evidence": "; ".join(parts)}

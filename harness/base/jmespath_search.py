@@ -15,6 +15,8 @@ import jmespath
 from jmespath import functions, visitor
 from jmespath.exceptions import JMESPathError
 
+from weaklink.harness.base.errors import suggest_spelling
+
 Node = dict[str, Any]  # A node of the syntax tree.
 _IDENTITY: Node = {"type": "identity", "children": []}
 _CONTAINER_TYPES = {
@@ -50,6 +52,7 @@ class _RecordingInterpreter(visitor.TreeInterpreter):
         super().__init__(_OPTIONS)
         self.found: set[int] = set()  # By the id of the node.
         self.missed: dict[int, str] = {}
+        self.searched: dict[int, tuple[str, dict[str, Any]]] = {}  # The key and the object.
 
     def visit(self, node: Node, value: Any) -> Any:  # type: ignore[override]
         """Evaluate one node of a JMESPath syntax tree against the JSON data `value`.
@@ -62,6 +65,8 @@ class _RecordingInterpreter(visitor.TreeInterpreter):
                 self.found.add(id(node))
                 return value[node["value"]]
             self.missed[id(node)] = f"there is no key {node['value']!r}"
+            if isinstance(value, dict) and value:
+                self.searched[id(node)] = node["value"], value
             return None
         if container := _CONTAINER_TYPES.get(node["type"]):
             value = self.visit(node["children"][0], value)
@@ -84,12 +89,15 @@ def search(path: str, document: Any) -> Any:
     tree, interpreter = _parse(path), _RecordingInterpreter()
     try:
         result = interpreter.visit(tree, document)
-    except TypeError as error:  # For example, from comparing a string with a number.
-        raise ValueError(str(error)) from error
+    except TypeError as error:
+        message = f"{error}; convert a string to a number with to_number(...)"
+        raise ValueError(message) from error
     if not result:
         for node in map(id, _required_nodes(tree)):
             if node in interpreter.missed and node not in interpreter.found:
-                raise LookupError(interpreter.missed[node])
+                key, others = interpreter.searched.get(node, ("", {}))
+                hint = f": {suggest_spelling(key, set(others))}" if others else ""
+                raise LookupError(interpreter.missed[node] + hint)
     return result
 
 

@@ -23,6 +23,7 @@ class PathNotFoundError(LookupError):
     Attributes:
         path: The path.
         document: The data to which the path was applied.
+        reason: Why the path does not fit, or "".
     """
 
     def __init__(self, path: str, document: Any, reason: str = "") -> None:
@@ -32,7 +33,7 @@ class PathNotFoundError(LookupError):
         """
         sample = truncate_middle(json.dumps(document, ensure_ascii=False, default=str), 200)
         super().__init__(f"{path!r} selects nothing from {sample}{reason and f': {reason}'}")
-        self.path, self.document = path, document
+        self.path, self.document, self.reason = path, document, reason
 
 
 def parse_body(text: str, content_type: str = "") -> tuple[Any, bool]:

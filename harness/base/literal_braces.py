@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 
 _GUARDED_BRACE = "{\N{MEDIUM LEFT CURLY BRACKET ORNAMENT}"
-_PLACEHOLDER_START = re.compile(r"\{(?=[\w.|=:-]+\})")
+_PLACEHOLDER_START = re.compile(r"\{(?=[\w.|=:-]+\}|\{)")
 
 
 def protect_braces(text: str) -> str:
@@ -18,6 +18,28 @@ def protect_braces(text: str) -> str:
     A guard character is inserted after the opening brace. `restore_braces` removes it.
     """
     return _PLACEHOLDER_START.sub(_GUARDED_BRACE, text)
+
+
+def protect_doubled_braces(template: str) -> str:
+    """Replace each `{{...}}` in a template with single braces that are not a placeholder.
+
+    Both ends must be doubled, so nested JSON and Lua tables are unchanged.
+
+    >>> [restore_braces(protect_doubled_braces(it)) for it in ('{{"a": {b}}}', "{{1},{2}}")]
+    ['{"a": {b}}', '{{1},{2}}']
+    """
+    if "{{" not in template:
+        return template
+    parts, opened, closing = list(template), list[int](), dict[int, int]()
+    for index, char in enumerate(template):
+        if char == "{":
+            opened.append(index)
+        elif char == "}" and opened:
+            closing[opened.pop()] = index
+    for start, end in sorted(closing.items()):
+        if parts[start] == "{" and closing.get(start + 1) == end - 1:
+            parts[start], parts[start + 1], parts[end] = "", _GUARDED_BRACE, ""
+    return "".join(parts)
 
 
 def restore_braces(text: str) -> str:

@@ -21,7 +21,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.errors import suggest_spelling
-from weaklink.harness.base.literal_braces import restore_braces
+from weaklink.harness.base.literal_braces import protect_doubled_braces, restore_braces
 from weaklink.harness.base.options import (
     KeyOrder,
     OptionCode,
@@ -34,8 +34,10 @@ from weaklink.harness.contracts.workload import WorkloadOptions
 
 UNIQUE = "unique"
 GENERATED_PLACEHOLDER = re.compile(
-    r"\{(?:([a-z_]\w*)=)?(unique|-?\d+\.\.-?\d+|[\w-]+(?:\|[\w-]+)+|[a-z][\w-]*\.\w+)\}"
+    r"\{(?:([a-z_]\w*)=)?(unique|-?\d+\.\.-?\d+"
+    r"|[\w-]+(?:\.\d+)*(?:\|[\w-]+(?:\.\d+)*)+|[a-z][\w-]*\.\w+)\}"
 )
+_DECIMAL_ALTERNATIVES = re.compile(r"(?=.*\.)-?\d+(\.\d+)?(\|-?\d+(\.\d+)?)+")
 MAX_REMEMBERED_OPS = 1_000  # Per operation name: how many recent operations can be referenced.
 COUNT_FIELD = "count"  # `{order.count}` is the number of `order` operations.
 RESULT_FIELD = "result"  # The field that an operation's `value_path` captures.
@@ -116,7 +118,7 @@ def is_field_reference(expression: str) -> bool:
     >>> is_field_reference("order.id"), is_field_reference("1..5"), is_field_reference("a|b")
     (True, False, False)
     """
-    return "." in expression and ".." not in expression
+    return "." in expression and ".." not in expression and "|" not in expression
 
 
 def parse_custom_operations(workload_options: Mapping[str, Any]) -> dict[str, OperationTemplate]:
@@ -247,7 +249,7 @@ def _compose_field(template: str, values: Mapping[str, Any]) -> Any:
         text = value if isinstance(value, str) else json.dumps(value)
         return b64encode(text.encode()).decode() if match[2] == ":base64" else text
 
-    return restore_braces(_NAMED_PLACEHOLDER.sub(substitute, template))
+    return restore_braces(_NAMED_PLACEHOLDER.sub(substitute, protect_doubled_braces(template)))
 
 
 def _name_placeholders(
@@ -358,7 +360,8 @@ class OperationSampler:
             source, _, name = expression.partition(".")
             return referenced[source].get(name)
         if "|" in expression:
-            return self._rng.choice(expression.split("|"))
+            choice = self._rng.choice(expression.split("|"))
+            return float(choice) if _DECIMAL_ALTERNATIVES.fullmatch(expression) else choice
         first, last = map(int, expression.split(".."))
         return self._rng.randint(min(first, last), max(first, last))
 

@@ -23,6 +23,7 @@ StatusCode = Annotated[int, Meta(ge=100, le=999)]
 UrlPath = Annotated[str, Meta(pattern=".", title="a path such as /")]
 _NOT_EMPTY = Meta(min_length=1)
 HTTP_METHODS = ("get", "put", "post", "patch", "delete")
+COMMON_PAGE_SIZES = (10, 20, 25, 30, 50, 100, 200, 250, 500, 1000)
 CONDITION_KEYS = ("ok_if", "fail_if", "unknown_if", "not_found_if")
 _HTTP_ONLY_KEYS = ("json", "text", "headers", "ok_on", "fail_on", "not_found_on", "next_page")
 # As the `value_path` of a command: select its error message, or None if it exits with 0.
@@ -76,10 +77,26 @@ class NextPage(Options):
     Attributes:
         path: The path to the next page's URL or cursor. On the last page it is missing or empty.
         parameter: The query parameter that takes the cursor. Omit it if `path` selects a URL.
+        page_parameter: Instead of `path`: the query parameter that takes the page number. The
+            query's URL must set it to the number of the first page.
+        offset_parameter: Instead of `path`: the query parameter that takes the number of elements
+            to skip.
     """
 
-    path: Annotated[str, _NOT_EMPTY]
+    ALTERNATIVE_KEYS: ClassVar[tuple[str, ...]] = ("path", "page_parameter", "offset_parameter")
+
+    path: str = ""
     parameter: str = ""
+    page_parameter: str = ""
+    offset_parameter: str = ""
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error unless exactly one way to request the next page is set."""
+        if self.parameter and not self.path:
+            message = "needs `path`; to count pages, use `page_parameter` or `offset_parameter`"
+            yield OptionError(("parameter",), message, OptionCode.CONFLICT)
+        else:
+            yield from check_one_of(self)
 
 
 class HttpRequest(Options):

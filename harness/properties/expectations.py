@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from itertools import zip_longest
 from typing import Any
@@ -18,7 +19,7 @@ from weaklink.harness.contracts.properties import (
     ExpectRange,
     QueryProperty,
 )
-from weaklink.harness.contracts.requests import RequestKind, ServiceRequest
+from weaklink.harness.contracts.requests import COMMON_PAGE_SIZES, RequestKind, ServiceRequest
 from weaklink.harness.properties import counting, shapes
 from weaklink.harness.properties.assessment import (
     HOLDS,
@@ -42,10 +43,12 @@ from weaklink.harness.properties.values import (
     format_sample,
     is_empty,
     is_number,
+    is_only_nulls,
     parse_like,
     unwrap_single,
 )
 
+_LIST_AGGREGATE = re.compile(r"(_agg|arrayagg|group_concat)\s*\(", re.IGNORECASE)
 _NOTHING = QueryAnswer()
 _NOT_FOUND = "the resource was not found; if that means an empty result, set `not_found_on: 404`"
 
@@ -61,7 +64,7 @@ def assess_evaluation(
         log: The client operations, at least up to the time when the query returned.
         baseline: The query's result before the workload began, or None if there is none.
     """
-    answer = _read_null(prop.query, evaluation.answer)
+    answer = _normalize_answer(prop, evaluation.answer)
     if answer.error is not None:
         return failed_query(answer.error)
     if prop.for_each:
@@ -75,17 +78,26 @@ def assess_evaluation(
     elif baseline and baseline.path_missing:
         baseline = _NOTHING
     elif baseline:
-        baseline = _read_null(prop.query, baseline)
+        baseline = _normalize_answer(prop, baseline)
     states = log.classify(prop.counted_operation, evaluation.asked, evaluation.returned)
     assess = _assess_contains_each if isinstance(prop.expect, ExpectEach) else _assess_count
     return assess(prop, answer, states, baseline)
 
 
-def _read_null(query: ServiceRequest, answer: QueryAnswer) -> QueryAnswer:
-    """Return `answer` with a plain-text HTTP body of "null" replaced by None.
+def _normalize_answer(prop: QueryProperty, answer: QueryAnswer) -> QueryAnswer:
+    """Replace the protocol's representation of a list or of null with that value.
 
-    Go servers send that body for an empty list, sometimes without a JSON content type.
+    A single SQL cell that holds a list is that list, and an aggregate of no rows is null. Go
+    servers send the body "null" for an empty list, sometimes without a JSON content type.
     """
+    query = prop.query
+    if query.kind is RequestKind.SQL and not query.value_path:
+        expected = prop.expect.equals if isinstance(prop.expect, ExpectEqual) else prop.expect
+        match answer.value:
+            case [[list() as cell]] if expected not in ([cell], [[cell]]):
+                return replace(answer, value=cell)
+            case [[None]] if _LIST_AGGREGATE.search(str(query.sql)):
+                return replace(answer, value=[])
     is_null = answer.is_text and answer.value == "null" and query.kind is RequestKind.HTTP
     return replace(answer, value=None) if is_null else answer
 
@@ -269,6 +281,9 @@ def _check_emptiness(answer: QueryAnswer, expect: Emptiness) -> Assessment:
     """
     rows = shapes.list_elements(answer)
     rows = [answer.value] if rows is None else rows
+    # A row of nulls does not show that a value exists, but in SQL it is still an offending row.
+    if is_only_nulls(rows) and (expect is Emptiness.NOT_EMPTY or answer.is_text):
+        rows = []
     if bool(rows) == (expect is Emptiness.NOT_EMPTY):
         return replace(HOLDS, has_shape=True)
     if not rows:
@@ -357,6 +372,10 @@ def _assess_contains_each(
         )
         if as_numbers.status is AssessmentStatus.HOLDS:
             return shape_error(advice=shapes.suggest_conversion(prop.query, wants_list=True))
+    is_page_sized = prop.query.kind is RequestKind.HTTP and len(elements) in COMMON_PAGE_SIZES
+    if assessment.missing_count and is_page_sized and not prop.query.next_page:
+        hint = f"the result has exactly {len(elements)} elements; if it is a page, set `next_page`"
+        assessment = replace(assessment, hint="; ".join(filter(None, (assessment.hint, hint))))
     return replace(assessment, has_shape=bool(added))
 
 
@@ -404,7 +423,7 @@ def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
     Placeholders in the expected value are filled in from the operation's fields. If the query
     wrongly finds nothing, the item is reported as missing.
     """
-    answer, expect = _read_null(prop.query, lookup.answer), prop.expect
+    answer, expect = _normalize_answer(prop, lookup.answer), prop.expect
     if answer.error is not None:
         return failed_query(answer.error)
     if not isinstance(expect, (Emptiness, ExpectRange)):
@@ -417,6 +436,8 @@ def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
         return replace(_assess_emptiness(prop.query, answer, expect), if_shape_known=None)
     assessment = _assess_answer(prop.query, answer, expect)
     is_absent = answer.not_found or answer.value == [] or (answer.is_text and answer.value is None)
+    if expect is Emptiness.NOT_EMPTY and isinstance(answer.value, list):
+        is_absent = is_only_nulls(answer.value)
     if assessment.status is AssessmentStatus.WRONG and is_absent:
         return wrong_result(FindingCode.PROPERTY_ITEMS_MISSING, "not found")
     return assessment

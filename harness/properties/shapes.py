@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from weaklink.harness.base.errors import truncate_middle
+from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.requests import RequestKind, ServiceRequest
 from weaklink.harness.properties.assessment import Assessment, undecided
@@ -160,11 +161,24 @@ def _suggest_fix(
     """
     if query.kind is RequestKind.SQL and not query.value_path:
         return "select a single column" if wants_list else "select one row and column of that type"
+    if answer.path_missing and ("[?" in query.value_path or "(" in query.value_path):
+        # Another path would lack the filter or the function, and so mean something else.
+        return _explain_missing_path(query.value_path, answer.value)
     prefix = "" if answer.path_missing else query.value_path.removesuffix("[*]")
     path = find_matching_path(answer.value, examples, prefix, wants_list=wants_list)
     if path is None or path == query.value_path:
         return "change `expect`, or select the value with `value_path`"
     return f"try `value_path: {path!r}`"
+
+
+def _explain_missing_path(path: str, document: Any) -> str:
+    """Return advice that says why `path` does not fit `document`."""
+    try:
+        if "{" not in path:  # The values of placeholders are not known here.
+            select_path(document, path)
+    except PathNotFoundError as error:
+        return f"correct the path: {error.reason}"
+    return "check the keys in the path, and compare strings as numbers with to_number(...)"
 
 
 def find_matching_path(

@@ -26,6 +26,13 @@ def is_empty(value: Any) -> bool:
     return value is None or (isinstance(value, (str, list, dict)) and not value)
 
 
+def is_only_nulls(value: Any) -> bool:
+    """Return whether a value is null, or nested lists and objects that hold nothing else."""
+    if isinstance(value, dict):
+        return bool(value) and all(item is None for item in value.values())
+    return all(map(is_only_nulls, value)) if isinstance(value, list) else value is None
+
+
 def parse_numeral(text: str) -> int | float | None:
     """Return the number that a decimal numeral denotes, or None for any other text.
 

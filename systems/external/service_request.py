@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import parse_qs, urlsplit
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -27,13 +27,14 @@ from weaklink.harness.contracts.requests import (
 )
 from weaklink.harness.history.op import OK, Op
 from weaklink.systems.external.bootstrap import CommandResult, capture_command
+from weaklink.systems.external.clients.envelope import find_error_envelope
 from weaklink.systems.external.clients.http import (
     NO_CONTENT,
     HttpClientFactory,
     HttpTemplateClient,
     check_http_requests,
 )
-from weaklink.systems.external.clients.http_query import check_complete, fetch_pages
+from weaklink.systems.external.clients.http_query import fetch_pages
 from weaklink.systems.external.clients.outcome import DefiniteFailureError, IndeterminateError
 from weaklink.systems.external.clients.redis import (
     RedisClientFactory,
@@ -95,6 +96,11 @@ def check_request(request: ServiceRequest, known_names: Collection[str]) -> Iter
         yield from check_paths((), request, known_names)
     if request.next_page and (error := find_path_error(request.next_page.path)):
         yield OptionError(("next_page", "path"), error)
+    if request.next_page and (name := request.next_page.page_parameter):
+        url = urlsplit(getattr(request, request.method) if request.kind is RequestKind.HTTP else "")
+        if not parse_qs(url.query).get(name, [""])[0].isdecimal():
+            message = f"the URL must select the first page; add `{name}=0` or `{name}=1` to it"
+            yield OptionError(("next_page", "page_parameter"), message)
     yield from check_statements(("sql",), request.sql, known_names)
     yield from check_placeholders(("redis",), request.redis, known_names)
     yield from check_placeholders(("run",), request.run, known_names)
@@ -134,7 +140,7 @@ async def _send_http_query(
     `placeholders` has the values to substitute into the query. `path` selects a header or a part of
     the body.
     """
-    response = await fetch_pages(query, target.node, placeholders)
+    response = await fetch_pages(query, target.node, placeholders, path)
     if response is None:
         return QueryResult(None, not_found=True)
     if (header := response.select_header(path)) is not None:
@@ -147,8 +153,6 @@ async def _send_http_query(
         if response.status in query.not_found_on:
             return QueryResult(None, not_found=True)
         raise
-    if isinstance(value, list) or "[" in path or "(" in path:  # A total is the same on each page.
-        check_complete(query, response)
     return QueryResult(value, response.is_text)
 
 
@@ -175,12 +179,8 @@ async def _send_other_query(
         whole, response = await executor.fetch_rows()
         outcome = classify_response(query, response, is_success=True)
     else:
-        client = target.make_redis_client()
-        try:
-            _, whole = await client.execute(render_value(query.redis, placeholders))
-        finally:
-            await client.close()
-        response = ServiceResponse(whole, is_text=True)
+        whole, body = await _send_redis_query(render_value(query.redis, placeholders), target)
+        response = ServiceResponse(body, is_text=True)
         outcome = classify_response(query, response, is_success=True)
     if outcome is DeclaredOutcome.NOT_FOUND:
         return QueryResult(None, not_found=True)
@@ -194,6 +194,33 @@ async def _send_other_query(
         value = whole
     # A path such as `[0].status` must not turn "no rows" into a row with a null.
     return QueryResult(whole if value is None and whole == [] else value, response.is_text)
+
+
+async def _send_redis_query(command: list[Any], target: RequestTarget) -> tuple[Any, Any]:
+    """Send a Redis command, and repeat a scan until its cursor is 0.
+
+    Returns:
+        The result, and the reply to which paths apply. These differ only for a scan, whose result
+            is its distinct elements, and whose reply is `["0", elements]`.
+    """
+    client, name = target.make_redis_client(), str(command[0]).upper()
+    try:
+        _, reply = await client.execute(command)
+        if name not in ("SCAN", "SSCAN", "HSCAN", "ZSCAN"):
+            return reply, reply
+        (cursor, found), position = reply, 1 if name == "SCAN" else 2
+        while cursor != "0":
+            command = [*command[:position], cursor, *command[position + 1 :]]
+            _, (cursor, more) = await client.execute(command)
+            found += more
+    finally:
+        await client.close()
+    options = {str(arg).upper() for arg in command[position + 1 :]}
+    width = 2 if name in ("HSCAN", "ZSCAN") and not options & {"NOVALUES", "NOSCORES"} else 1
+    # A scan may return an element more than once.
+    entries = {found[i]: found[i : i + width] for i in range(0, len(found), width)}
+    elements = [part for entry in entries.values() for part in entry]
+    return elements, [cursor, elements]
 
 
 def _parse_output(result: CommandResult) -> ServiceResponse:
@@ -244,6 +271,10 @@ class ServiceClient:
             if reply.not_found and (request.capture or not request.get):
                 raise DefiniteFailureError(NOT_FOUND_CODE)
             response = reply.parsed
+            error = find_error_envelope(request, response, *request.capture.values())
+            if error and not reply.not_found:
+                remedy = "classify it with `fail_if` or `ok_if`"
+                raise IndeterminateError("unconfirmed", f"{error}; {remedy}")
         elif request.kind is RequestKind.SQL:
             if op.f not in self._sql:
                 executor = SqlRequestExecutor(request, target.url, target.node, self._placeholders)

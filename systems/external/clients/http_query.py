@@ -13,7 +13,8 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.json_path import PathNotFoundError
 from weaklink.harness.contracts.external_system import NodeAddress
-from weaklink.harness.contracts.requests import ServiceRequest
+from weaklink.harness.contracts.requests import NextPage, ServiceRequest
+from weaklink.systems.external.clients.envelope import find_error_envelope, find_list_pages
 from weaklink.systems.external.clients.http import parse_response, render_request
 from weaklink.systems.external.clients.http_transport import NodeHttpConnection
 from weaklink.systems.external.clients.request_rendering import format_text
@@ -27,24 +28,23 @@ REQUEST_TIMEOUT_S = 5.0
 NOT_FOUND_STATUSES = (404, 410)
 # Where common frameworks put the URL of the next page.
 _NEXT_URL_PATHS = ("next", "links.next", "_links.next.href", "next_page_url", "next_page")
-# Keys that show that there is another page, but not how to request it.
-_MORE_PAGES_KEYS = (
-    "has_more", "hasMore", "has_next", "hasNext", "next_cursor", "nextCursor", "next_page",
-    "nextPage", "next_page_token", "nextPageToken", "next_offset",
-)  # fmt: skip
 
 
 async def fetch_pages(
-    query: ServiceRequest, node: NodeAddress, placeholders: Mapping[str, Any]
+    query: ServiceRequest, node: NodeAddress, placeholders: Mapping[str, Any], path: str
 ) -> ServiceResponse | None:
     """Send a query, and return its pages merged into one response, or None for "not found".
 
+    `path` is the query's `value_path`, with its placeholders filled in.
+
     Raises:
-        Exception: If a page cannot be read.
+        Exception: If a page cannot be read or reports an error, or if the list is incomplete.
     """
     request = render_request(query, placeholders)
     merged: ServiceResponse | None = None
     visited: set[str] = set()
+    options = query.next_page
+    counter = _PageCounter(options, path) if options and not options.path else None
     async with NodeHttpConnection(node, timeout_s=REQUEST_TIMEOUT_S) as http:
         while request["url"] not in visited:
             visited.add(request["url"])
@@ -56,44 +56,80 @@ async def fetch_pages(
             is_absent = outcome is None and page.status in NOT_FOUND_STATUSES
             if merged is None and (is_absent or outcome is DeclaredOutcome.NOT_FOUND):
                 return None
+            if merged and is_absent and counter:
+                return counter.finish(merged)
             if outcome is not DeclaredOutcome.OK:
                 raise _status_error(raw, page)
-            if merged is None:
-                merged = page
-            elif page.is_text and page.body:
-                merged = replace(merged, body=f"{merged.body}\n{page.body}")
+            if error := find_error_envelope(query, page, path):
+                raise _query_error(
+                    f"{error}; if that means an absent value, set `not_found_if`, and if it is a "
+                    "result, set `ok_if`"
+                )
+            if counter:
+                if merged and counter.is_past_end(page):
+                    return counter.finish(merged)
+                next_url = counter.advance(raw.url, page)
             else:
-                merged = replace(merged, body=_merge(merged.body, page.body))
-            next_url = _find_next_url(query, raw, page)
+                next_url = _find_next_url(query, raw, page)
+            if next_url is None and merged is None:
+                _check_complete(page, path)
+            merged = _append_page(merged, page)
             if next_url is None:
-                return merged if len(visited) == 1 else _drop_page_markers(merged)
+                return merged
             request["url"] = next_url.raw_path.decode()  # The advertised host may be unreachable.
     raise _query_error(f"the pages do not end: {request['url']} was already read")
 
 
-def check_complete(query: ServiceRequest, response: ServiceResponse) -> None:
-    """Raise InfrastructureError if a response says that it has further pages that were not read."""
-    body = response.body
-    if query.next_page or not isinstance(body, dict):
-        return
-    for part in (body, body.get("meta"), body.get("pagination")):
-        for key in _MORE_PAGES_KEYS if isinstance(part, dict) else ():
-            if part and part.get(key):
-                raise _query_error(
-                    f"the response is only the first page ({key} is {format_text(part[key])}); set "
-                    "`next_page: {path: ..., parameter: ...}`, or request a larger page"
-                )
+class _PageCounter:
+    """Requests the pages of a list by number or by offset, and detects the last one."""
+
+    def __init__(self, options: NextPage, path: str) -> None:
+        self.parameter = options.page_parameter or options.offset_parameter
+        self._counts_pages, self._path = bool(options.page_parameter), path
+        self._pages: list[list[Any]] = []
+
+    def _list_elements(self, page: ServiceResponse) -> list[Any]:
+        return next((found.elements for found in find_list_pages(page, self._path)), [])
+
+    def advance(self, url: httpx.URL, page: ServiceResponse) -> httpx.URL | None:
+        """Record the page at `url`, and return the next one's URL, or None if it is the last."""
+        elements = self._list_elements(page)
+        self._pages.append(elements)
+        if not elements or len(elements) < len(self._pages[0]):
+            return None
+        step = 1 if self._counts_pages else len(elements)
+        return url.copy_set_param(self.parameter, int(url.params.get(self.parameter, 0)) + step)
+
+    def is_past_end(self, page: ServiceResponse) -> bool:
+        """Return whether a page is empty or repeats the previous one, as some servers do."""
+        elements, previous = self._list_elements(page), self._pages[-1]
+        return not elements or elements[: len(previous)] == previous
+
+    def finish(self, merged: ServiceResponse) -> ServiceResponse:
+        """Return `merged`, unless it is a single page that says that there are more."""
+        if len(self._pages) == 1:
+            _check_complete(merged, self._path)
+        return merged
 
 
-def _drop_page_markers(response: ServiceResponse) -> ServiceResponse:
-    """Remove the first page's references to further pages from a merged response."""
+def _check_complete(response: ServiceResponse, path: str) -> None:
+    """Raise InfrastructureError if a list that `path` reads has further pages."""
+    for page in find_list_pages(response, path):
+        if sign := page.find_continuation():
+            raise _query_error(
+                f"the response is only one page ({sign}); set `next_page` to "
+                "`{page_parameter: NAME}`, `{offset_parameter: NAME}` or "
+                "`{path: CURSOR, parameter: NAME}`, or request a larger page"
+            )
 
-    def drop(data: Any) -> Any:
-        if not isinstance(data, dict):
-            return data
-        return {key: drop(value) for key, value in data.items() if key not in _MORE_PAGES_KEYS}
 
-    return replace(response, body=drop(response.body))
+def _append_page(merged: ServiceResponse | None, page: ServiceResponse) -> ServiceResponse:
+    """Add a page to the pages that were read before it."""
+    if merged is None:
+        return page
+    if page.is_text and page.body:
+        return replace(merged, body=f"{merged.body}\n{page.body}")
+    return replace(merged, body=_merge(merged.body, page.body))
 
 
 def _find_slash_redirect(response: httpx.Response) -> str:

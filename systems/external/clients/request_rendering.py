@@ -13,7 +13,7 @@ from msgspec import UNSET, Meta
 
 from weaklink.harness.base.errors import suggest_spelling
 from weaklink.harness.base.json_path import BASE64_SUFFIX
-from weaklink.harness.base.literal_braces import restore_braces
+from weaklink.harness.base.literal_braces import protect_doubled_braces, restore_braces
 from weaklink.harness.base.options import OptionCode, OptionError, OptionPath
 from weaklink.harness.contracts.external_system import NodeAddress
 from weaklink.harness.history.op import Op, invoke
@@ -78,7 +78,7 @@ def render_text(template: str, placeholders: Mapping[str, Any], *, in_url: bool 
         rendered = b64encode(rendered.encode()).decode() if match[3] == BASE64_SUFFIX else rendered
         return quote(rendered, safe="") if in_url else rendered
 
-    return restore_braces(PLACEHOLDER_PATTERN.sub(substitute, template))
+    return restore_braces(PLACEHOLDER_PATTERN.sub(substitute, protect_doubled_braces(template)))
 
 
 def render_url(template: str, placeholders: Mapping[str, Any]) -> str:

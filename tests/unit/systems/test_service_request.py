@@ -334,3 +334,38 @@ def test_key_that_would_be_ignored_or_cannot_work_is_an_error(request_keys: Any,
         lambda: raise_errors(check_request(convert_options(ServiceRequest, request_keys), ()))
     )
     assert [error_path for error_path, _ in errors] == [path]
+
+
+@pytest.mark.parametrize(("key", "second"), [("page_parameter", 1), ("offset_parameter", 2)])
+def test_query_counts_pages(key: str, second: int) -> None:
+    query = {"get": "/?at=0", "value_path": "ids", "next_page": {key: "at"}}
+    first = http(200, {"ids": [1, 2], "has_more": True})
+    responses = {"/?at=0": first, f"/?at={second}": http(200, {"ids": [3]})}
+    assert run_query(query, responses).value == [1, 2, 3]
+    with pytest.raises(InfrastructureError):  # The server ignores the parameter.
+        run_query(query, first)
+
+
+def test_scan_is_followed_without_duplicates() -> None:
+    page = b"*2\r\n+%d\r\n*2\r\n+a\r\n+%b\r\n"
+
+    class Replies(dict[str, bytes]):
+        def get(self, key: str, default: Any = None) -> Any:
+            return self.pop(next(iter(self)))
+
+    replies = Replies(first=page % (7, b"b"), second=page % (0, b"c"))
+    assert run_query({"redis": ["SCAN", 0]}, replies).value == ["a", "b", "c"]
+
+
+def test_error_envelope_is_neither_a_success_nor_a_result() -> None:
+    response = http(200, {"ok": False, "error": "busy"})
+    assert run_op({"post": "/"}, response).type == "info"
+    with pytest.raises(InfrastructureError):
+        run_query({"get": "/"}, response)
+    assert run_query({"get": "/", "not_found_if": NOT_OK}, response).not_found
+
+
+def test_decimal_alternatives_and_doubled_braces_are_expanded() -> None:
+    body = {"price": "{1.50|1.5}", "job": '{{"id": {unique}}}'}
+    value = run_op({"post": "/", "json": body}, http(200)).value
+    assert (value["price"], value["job"]) == (1.5, '{"id": 1}')

@@ -241,3 +241,36 @@ def test_property_detects_mutations_as_documented(
 
     assert classify([1, 2]) == "permitted"
     assert (classify([1]), classify([1, 2, 2])) == (dropped, duplicated)
+
+
+@pytest.mark.parametrize("result", [text([None, None]), [[None]], [[None, None]]])
+def test_nulls_do_not_satisfy_not_empty(result: Any) -> None:
+    assert short_code(assess(result, expect="not_empty")) == "empty"
+
+
+@pytest.mark.parametrize(
+    ("cell", "expect", "code"),
+    [([1, 2], EACH, "holds"), ([1, 2, 2], EACH, "items-duplicated"), (None, [], "holds")],
+)
+def test_single_cell_with_a_list_is_that_list(cell: Any, expect: Any, code: str) -> None:
+    prop = parse_query({"expect": expect})
+    query = replace(prop.query, get="", sql="select json_agg(id) from t")
+    log = OperationLog()
+    for id_ in (1, 2):
+        log.add(invocation := invoke("order", {"id": id_}, process=0, time=0))
+        log.add(replace(invocation, type=OK, time=1))
+    evaluation = Evaluation(EvaluationPhase.POLL, ASKED, ASKED + 1, QueryAnswer([[cell]]))
+    assessment = assess_evaluation(replace(prop, query=query), evaluation, log, NOTHING)
+    assert short_code(assessment) == code
+
+
+def test_loss_in_a_result_of_a_round_size_has_a_hint() -> None:
+    assert "next_page" in assess([*range(20)], acked=range(30), expect=EACH).hint
+    assert "next_page" not in assess([*range(19)], acked=range(30), expect=EACH).hint
+
+
+@pytest.mark.parametrize(("key", "advice"), [("stok", "stock"), ("price", "to_number")])
+def test_advice_keeps_the_filter_of_a_path(key: str, advice: str) -> None:
+    answer = QueryAnswer({"items": [{"stock": 1, "price": "5.00"}]}, path_missing=True)
+    message = assess(answer, value_path=f"items[?{key} < `0`]", expect="empty").message
+    assert advice in message.partition("correct the path")[2]
