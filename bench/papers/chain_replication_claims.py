@@ -154,7 +154,7 @@ def _measure_read_distribution(runner: ExperimentRunner) -> ClaimMeasurement:
         and min(fractions) > 0.3
         and clean_read.total == 2,
         note=f"The experiment consists of {len(fault_runs)} runs with partitions, slow links, "
-        "kills and pauses. The experiment `craq-figure-5` measures throughput.",
+        "kills and pauses. Throughput is measured separately, in `craq-figure-5`.",
     )
 
 

@@ -1,4 +1,8 @@
-"""Collect the evidence of a run, and describe it for the terminal and the reports."""
+"""Collect the evidence of what a run tested, and describe it for the terminal and the reports.
+
+The evidence consists of the run's operations, faults, warnings and disabled checks. It shows how
+much a passing verdict is worth.
+"""
 
 from __future__ import annotations
 

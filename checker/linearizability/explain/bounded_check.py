@@ -89,7 +89,18 @@ class AnyStartStateModel(ModelWrapper):
         return UNCHOSEN_STATE
 
     def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
-        """Choose a start state, or apply an operation of the wrapped model; None if illegal."""
+        """Return the object's state after an operation, or None if the operation is illegal.
+
+        The object may start in one of several states. Until one is chosen, only two kinds of
+        operation are legal: the artificial CHOOSE_START_OP, whose `value` is the index of a start
+        state, and an operation that overwrites the state. After that, the wrapped model decides.
+
+        Args:
+            state: The state before the operation, or UNCHOSEN_STATE if none has been chosen.
+            f: The name of the operation.
+            value: Its argument.
+            result: What it returned.
+        """
         if f == CHOOSE_START_OP:
             return self._start_states[value] if state is UNCHOSEN_STATE else None
         if state is not UNCHOSEN_STATE:

@@ -101,7 +101,10 @@ class _MaxSegmentTree:
             maximum, node = max(maximum, tree[node ^ 1]), node // 2
 
     def range_max(self, first: int, last: int) -> int:
-        """Return the maximum of the remaining `values[first:last]`, or -1 if there are none."""
+        """Return the largest entry whose index is at least `first` and less than `last`.
+
+        Removed entries are ignored. Return -1 if the range has no other entries.
+        """
         tree, maximum = self._tree, -1
         first, last = first + self._size, last + self._size
         while first < last:

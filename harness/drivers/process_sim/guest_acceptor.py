@@ -9,7 +9,7 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.drivers.process_sim import process_state, seccomp
+from weaklink.harness.drivers.process_sim import procfs_waits, seccomp
 from weaklink.harness.drivers.process_sim.guest_requests import (
     ONLY_PYTHON_MESSAGE,
     ProcessControl,
@@ -103,7 +103,7 @@ class GuestAcceptor:
         ):
             return False
         pids = [*map(peer_pid, arrivals)]
-        if pids != [process.launcher_pid] or process_state.has_children(process.launcher_pid):
+        if pids != [process.launcher_pid] or procfs_waits.has_children(process.launcher_pid):
             self._wait_for_script(process)
         # In the order of their start, except that the launcher, which has called exec, is last.
         connections = sorted(
@@ -136,7 +136,7 @@ class GuestAcceptor:
         deterministic. After a timeout, the wait ends with a warning.
         """
         deadline = time.monotonic() + SCRIPT_TIMEOUT_S
-        while process.session_id and not process_state.is_session_idle(process.session_id):
+        while process.session_id and not procfs_waits.is_session_idle(process.session_id):
             if time.monotonic() > deadline:
                 self._note_busy_script(process.name)
                 break

@@ -29,7 +29,7 @@ from weaklink.harness.base.hash_seed import FIXED_HASH_SEED_ENV
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.child_env import child_environment
 from weaklink.harness.drivers.live.hosts.libc import pidfd_open, pidfd_send_signal
-from weaklink.harness.drivers.process_sim import fork_server, process_state, seccomp
+from weaklink.harness.drivers.process_sim import fork_server, procfs_waits, seccomp
 from weaklink.harness.drivers.process_sim.disk import DurabilityTracker
 from weaklink.harness.drivers.process_sim.fork_server import GUEST_DIR, ForkedProcess
 from weaklink.harness.drivers.process_sim.fs_isolation import FileSystemView
@@ -326,14 +326,14 @@ class GuestProcess:
                 if self.is_debugged:
                     continue
             waited_s += STALL_CHECK_INTERVAL_S
-            blocked = process_state.find_blocked_thread(self._guest_pid)
+            blocked = procfs_waits.find_blocked_thread(self._guest_pid)
             # A child that is not simulated may still release the lock.
-            is_stuck = blocked is not None and process_state.is_session_idle(self.session_id)
+            is_stuck = blocked is not None and procfs_waits.is_session_idle(self.session_id)
             blocked_checks = blocked_checks + 1 if is_stuck else 0
             if blocked_checks >= MAX_BLOCKED_CHECKS or waited_s >= TURN_TIMEOUT_S:
                 self._abort_turn(blocked)
 
-    def _abort_turn(self, blocked: process_state.BlockedThread | None) -> NoReturn:
+    def _abort_turn(self, blocked: procfs_waits.BlockedThread | None) -> NoReturn:
         """Kill a process that has stalled the simulation, and raise InfrastructureError.
 
         Simulated processes run one at a time, so a process that never returns control stops all

@@ -19,6 +19,7 @@ from weaklink.harness.cli.commands.maelstrom import (
     plan_from_flags,
 )
 from weaklink.harness.cli.main import main
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.build import find_plan_errors
 
@@ -92,7 +93,7 @@ def test_reproduce_command_repeats_the_given_flags() -> None:
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        ({"driver": "sim"}, "cannot be simulated"),
+        ({"driver": DriverMode.SIM}, "cannot be simulated"),
         ({"hosts": "namespaces"}, "run only on this machine"),
         ({"nemesis": (ComponentSpec("bump-clock"),)}, "'node' does not support bump-clock"),
         ({"nemesis": (ComponentSpec("packet", {"duplicate": 0.5}),)}, "must not be duplicated"),

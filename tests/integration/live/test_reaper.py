@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import subprocess
 import sys
 import time
@@ -9,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.live.leaked_processes import wait_for_leaked_processes
+from tests.support.live.leaked_processes import find_processes, wait_for_leaked_processes
 from tests.support.paths import ROOT
 
 pytestmark = [
@@ -52,3 +54,49 @@ def test_reaper_kills_processes_and_runs_cleanups_in_reverse_order(
         time.sleep(0.02)
     assert wait_for_leaked_processes(run_token, 5) == []
     assert undo_log.read_text() == "third\nfirst\n"
+
+
+# The controller dies after it has created a node's process, and before it learns the pid.
+KILLED_DURING_START_SCRIPT = """
+import asyncio, os, signal, subprocess, sys, time
+from pathlib import Path
+from weaklink.harness.drivers.live.hosts.host import ProcessSpec
+from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
+
+def die_after_exec(*args, **options):
+    popen(*args, **options)
+    os.kill(os.getpid(), signal.SIGKILL)
+
+def die_before_setsid(*args, **options):
+    def wait_for_cleanup():
+        os.kill(os.getppid(), signal.SIGKILL)
+        while not cleaned.exists():  # The reaper runs commands after it has killed processes.
+            time.sleep(0.01)
+        os.setsid()
+    popen(*args, **options | {"start_new_session": False, "preexec_fn": wait_for_cleanup})
+
+directory = Path(sys.argv[1])
+cleaned = directory / "cleaned"
+host = LocalHost(directory, RunReaper())
+host.register_cleanup(["touch", str(cleaned)])
+popen, subprocess.Popen = subprocess.Popen, globals()[sys.argv[2]]
+spec = ProcessSpec(
+    name="n1", argv=("sleep", "600"), directory=str(directory), log_path=str(directory / "log")
+)
+asyncio.run(host.start(spec))
+"""
+
+
+@pytest.mark.parametrize("moment", ["die_after_exec", "die_before_setsid"])
+def test_reaper_kills_a_node_that_was_being_started(
+    moment: str, run_token: str, tmp_path: Path
+) -> None:
+    command = [sys.executable, "-c", KILLED_DURING_START_SCRIPT, str(tmp_path), moment]
+    try:
+        # The reaper inherits standard error, so this returns only when the reaper has exited.
+        controller = subprocess.run(command, cwd=ROOT / "src", stderr=subprocess.PIPE)
+        assert controller.returncode == -signal.SIGKILL, controller.stderr
+        assert wait_for_leaked_processes(run_token, 5) == []
+    finally:
+        for pid in set(find_processes(run_token)) - {os.getpid()}:
+            os.kill(pid, signal.SIGKILL)

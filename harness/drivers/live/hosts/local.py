@@ -94,7 +94,7 @@ class LocalHost(LocalCallMixin):
             )
         if spec.as_nobody:
             check_can_drop_root(spec.name)
-        mark = uuid.uuid4().hex
+        mark = self._reaper.create_mark()
         parent_end, child_end = socket.socketpair() if pipe is not None else (None, None)
         try:
             process = self._launch(spec, child_end, mark)
@@ -309,8 +309,6 @@ class LocalProcess:
         self.pid = process.pid
         self.root: process_tree.TreeRoot = (process.pid, mark)
         self.exited = asyncio.Event()
-        # This is early enough: the process waits for the controller's first message, and exits if
-        # the pipe closes before that.
         reaper.watch(self.root)
 
     async def connect(self, pipe: ControlPipe | None, parent_end: socket.socket | None) -> None:
@@ -425,7 +423,6 @@ class ReaperProcess:
         With `removes_shared_memory`, the cleanup includes leaked shared memory segments. Segments
         that exist before this call are left alone.
         """
-        self.mark = uuid.uuid4().hex
         self._flags = ["--shared-memory"] if removes_shared_memory else []
         self._reaper_environment = child_environment(variables=_python_variables())
         self._sent_lines: list[bytes] = []
@@ -434,7 +431,7 @@ class ReaperProcess:
         self._spawn()
         self._supervisor = threading.Thread(target=self._supervise, daemon=True)
         self._supervisor.start()
-        self.watch((process_tree.NO_PID, self.mark))
+        self.mark = self.create_mark()
         for segment in shared_memory.list_segments() if removes_shared_memory else ():
             self._send(b"=%s\n" % segment.encode())
 
@@ -471,6 +468,16 @@ class ReaperProcess:
                     for line in self._sent_lines:
                         os.write(self._pipe, line)
             time.sleep(REAPER_RESTART_DELAY_S)
+
+    def create_mark(self) -> str:
+        """Return a new unique string, and have its bearers killed if the controller dies.
+
+        Call this before starting a process that inherits the string, because the controller may die
+        before it learns the pid; see process_tree.py.
+        """
+        mark = uuid.uuid4().hex
+        self._send(b"?%s\n" % mark.encode())
+        return mark
 
     def watch(self, root: process_tree.TreeRoot) -> None:
         """Have a process and its descendants killed if the controller dies."""

@@ -2,7 +2,8 @@
 
 It reads instructions from a pipe whose write end only the controller holds:
 
-    +PID MARK    kill this process and its descendants
+    ?MARK        kill every process with this mark; sent before such a process is started
+    +PID MARK    kill this process and its descendants; replaces ?MARK
     -PID         cancel that
     !COMMAND     run this command (a JSON list); the last one runs first
     ~COMMAND     cancel that
@@ -36,15 +37,25 @@ def main() -> None:
 
     controller_pid, session, *flags = sys.argv[1:]
     cleanup = read_until_controller_exits(int(controller_pid))
-    if cleanup.roots:
+
+    def kill(roots: list[process_tree.TreeRoot]) -> set[str]:
         try:
-            cleanup.mapped |= process_tree.kill_trees(list(cleanup.roots.items()), int(session))
+            return process_tree.kill_trees(roots, int(session))
         except TimeoutError:
-            pass  # Nothing more can be done about a process that survives SIGKILL.
+            return set()  # Nothing more can be done about a process that survives SIGKILL.
+
+    marked = [(process_tree.NO_PID, mark) for mark in cleanup.marks]
+    cleanup.mapped |= kill([*cleanup.roots.items(), *marked])
     if "--shared-memory" in flags and (leaked := cleanup.mapped - cleanup.preexisting):
         shared_memory.remove_segments(leaked)
     if cleanup.commands:
         run_cleanup_commands(cleanup.commands[::-1])
+    if not cleanup.is_pipe_closed:
+        # A child that the controller was starting may still be in the controller's session, where
+        # nothing is killed. It holds the pipe open until it has left that session.
+        while os.read(0, 4096):
+            pass
+        kill(marked)
 
 
 class PendingCleanup:
@@ -52,6 +63,8 @@ class PendingCleanup:
 
     def __init__(self) -> None:
         self.roots: dict[int, str] = {}  # marks, by pid
+        self.marks: set[str] = set()  # of processes whose pids are unknown
+        self.is_pipe_closed = False
         self.commands: list[bytes] = []
         self.preexisting: set[str] = set()
         self.mapped: set[str] = set()
@@ -64,9 +77,12 @@ class PendingCleanup:
         Other instructions concern shared memory segments, or cancel a command.
         """
         kind, argument = line[:1], line[1:]
-        if kind == b"+":
+        if kind == b"?":
+            self.marks.add(argument.decode())
+        elif kind == b"+":
             pid, mark = argument.decode().split(" ")
             self.roots[int(pid)] = mark
+            self.marks.discard(mark)
         elif kind == b"-":
             self.roots.pop(int(argument), None)
         elif kind == b"!":
@@ -93,6 +109,7 @@ def read_until_controller_exits(controller_pid: int) -> PendingCleanup:
             continue
         data = os.read(0, 4096)
         if not data:
+            cleanup.is_pipe_closed = True
             return cleanup
         *lines, partial_line = (partial_line + data).split(b"\n")
         for line in lines:

@@ -56,7 +56,12 @@ parent_pid = 0
 
 
 def initialize() -> None:
-    """Set up the environment variables, pipes and sockets inherited from the parent."""
+    """Prepare a newly started simulated process, before the user's program runs in it.
+
+    Hide the simulator's own variables from `os.environ`, set a private home directory if one was
+    requested, record the parent's simulated PID, and connect inherited pipes and sockets to the
+    simulator.
+    """
     global parent_pid
     _simulator_env.update(
         {name: os.environ.pop(name) for name in SIMULATOR_VARS if name in os.environ}
