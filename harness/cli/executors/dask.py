@@ -334,7 +334,8 @@ class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]
                 if (exit_status := process.wait()) or is_new:
                     return worker_lost_error(exit_status, timed_out=timed_out)
             else:
-                self._idle.append((process, pipe))
+                if not timed_out:  # Otherwise it responded just before it was killed.
+                    self._idle.append((process, pipe))
                 return response
         return InfrastructureError("the run was cancelled", code=ErrorCode.RUN_CLOSED)
 
@@ -365,3 +366,4 @@ def _stop_subprocess(process: Any) -> None:
         process.wait(SHUTDOWN_TIMEOUT_S)
     except subprocess.TimeoutExpired:
         process.kill()
+        process.wait()

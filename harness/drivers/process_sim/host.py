@@ -29,6 +29,7 @@ from weaklink.harness.base.hash_seed import FIXED_HASH_SEED_ENV
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.child_env import child_environment
 from weaklink.harness.drivers.live.hosts.libc import pidfd_open, pidfd_send_signal
+from weaklink.harness.drivers.live.hosts.local import ReaperProcess
 from weaklink.harness.drivers.process_sim import fork_server, procfs_waits, seccomp
 from weaklink.harness.drivers.process_sim.disk import DurabilityTracker
 from weaklink.harness.drivers.process_sim.fork_server import GUEST_DIR, ForkedProcess
@@ -150,6 +151,7 @@ class GuestProcess:
     # Set by the simulator.
     scheduler: SeededScheduler
     view: FileSystemView
+    reaper: ReaperProcess
 
     def __init__(self, sim_pid: int, host: VirtualHost, parent_pid: int, name: str) -> None:
         """Create the simulator's record of a process on `host`, without launching the process.
@@ -205,7 +207,10 @@ class GuestProcess:
             "EVENTLET_NO_GREENDNS": "yes",  # Its resolver would ask the real name server.
         }
         self._log_path, environment = log_path or os.devnull, {**environment, **overrides}
-        with open(self._log_path, "ab") as output:
+        with (
+            open(self._log_path, "ab") as output,
+            self.reaper.watch_until_exec(self.view.make_preexec_fn(cwd)) as preexec_fn,
+        ):
             start_time = self.host.start_time
             forked = (
                 fork_server.fork_program(
@@ -220,7 +225,7 @@ class GuestProcess:
                 stdout=output,
                 stderr=output,
                 cwd=self.view.to_real_path(cwd) or None,
-                preexec_fn=self.view.make_preexec_fn(cwd),
+                preexec_fn=preexec_fn,
                 env=environment,
                 start_new_session=True,
             )

@@ -284,7 +284,10 @@ class NativeServer(GuestProcess):
         rng = Random(seed)
         environment = {**self._environment, "WEAKLINK_RANDOM": str(rng.getrandbits(63))}
         self._max_steps = rng.choice(MAX_STEPS_CHOICES)
-        with open(self._log_path or os.devnull, "ab") as output:
+        with (
+            open(self._log_path or os.devnull, "ab") as output,
+            self.reaper.watch_until_exec(self.view.make_preexec_fn(self._cwd)) as preexec_fn,
+        ):
             try:
                 self.popen = subprocess.Popen(
                     [*UNSHARE_COMMAND, *self._command],
@@ -292,7 +295,7 @@ class NativeServer(GuestProcess):
                     stdout=output,
                     stderr=output,
                     cwd=self.view.to_real_path(self._cwd) or None,
-                    preexec_fn=self.view.make_preexec_fn(self._cwd),
+                    preexec_fn=preexec_fn,
                     env=environment,
                     start_new_session=True,
                 )

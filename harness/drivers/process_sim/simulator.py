@@ -330,6 +330,7 @@ class ProcessSimulator:
         self._process_count += 1
         process = process_class(self._process_count, host, parent_pid, name)
         process.scheduler, process.view = self.scheduler, self.view
+        process.reaper = self._reaper
         self.processes[process.sim_pid] = process
         return process
 

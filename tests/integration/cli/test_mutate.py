@@ -52,7 +52,8 @@ def test_weak_plan_gets_suggestions_for_surviving_mutations(
     output = capsys.readouterr().out
     assert (
         "dropped  SURVIVED" in output
-        and "write `read_ratio: 0.5` under `workload`: then 2" in output
+        and "write `read_ratio: 0.5` under `workload`: with that change" in output
+        and "the anomaly is detected in 2 of 2 runs" in output
     )
     assert "its data     SURVIVED" in output
     assert "{fault: kill, targets: all, interval: 4s}" in output

@@ -87,11 +87,33 @@ asyncio.run(host.start(spec))
 """
 
 
-@pytest.mark.parametrize("moment", ["die_after_exec", "die_before_setsid"])
+# As in simulation, the child inherits no marked file. It stops for good before it calls exec.
+KILLED_BEFORE_EXEC_SCRIPT = """
+import os, signal, subprocess, time
+from weaklink.harness.drivers.live.hosts.local import ReaperProcess
+
+def prepare():
+    os.kill(os.getppid(), signal.SIGKILL)
+    os.closerange(0, 1024)
+    time.sleep(600)
+
+with ReaperProcess().watch_until_exec(prepare) as preexec_fn:
+    subprocess.Popen(["true"], preexec_fn=preexec_fn, start_new_session=True)
+"""
+
+
+@pytest.mark.parametrize(
+    ("script", "moment"),
+    [
+        pytest.param(KILLED_DURING_START_SCRIPT, "die_after_exec", id="after exec"),
+        pytest.param(KILLED_DURING_START_SCRIPT, "die_before_setsid", id="before setsid"),
+        pytest.param(KILLED_BEFORE_EXEC_SCRIPT, "", id="before exec, without a marker"),
+    ],
+)
 def test_reaper_kills_a_node_that_was_being_started(
-    moment: str, run_token: str, tmp_path: Path
+    script: str, moment: str, run_token: str, tmp_path: Path
 ) -> None:
-    command = [sys.executable, "-c", KILLED_DURING_START_SCRIPT, str(tmp_path), moment]
+    command = [sys.executable, "-c", script, str(tmp_path), moment]
     try:
         # The reaper inherits standard error, so this returns only when the reaper has exited.
         controller = subprocess.run(command, cwd=ROOT / "src", stderr=subprocess.PIPE)

@@ -18,7 +18,7 @@ import sys
 import threading
 import time
 import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
 
@@ -478,6 +478,33 @@ class ReaperProcess:
         mark = uuid.uuid4().hex
         self._send(b"?%s\n" % mark.encode())
         return mark
+
+    @contextlib.contextmanager
+    def watch_until_exec(self, prepare: Callable[[], None] | None) -> Iterator[Callable[[], None]]:
+        """Have the one child started within the context killed if the controller dies meanwhile.
+
+        This is for a child that has the run's unique marker only in its environment, where the
+        marker is not visible before exec.
+
+        Args:
+            prepare: A function that the child calls before exec, or None.
+
+        Yields:
+            The `preexec_fn` to give to Popen.
+        """
+
+        def announce() -> None:
+            signal.signal(signal.SIGPIPE, signal.SIG_IGN)
+            with contextlib.suppress(OSError):  # The reaper is being restarted.
+                os.write(self._pipe, b"^%d\n" % os.getpid())
+            signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # As Popen had set it.
+            if prepare:
+                prepare()
+
+        try:
+            yield announce
+        finally:
+            self._send(b"^\n")
 
     def watch(self, root: process_tree.TreeRoot) -> None:
         """Have a process and its descendants killed if the controller dies."""

@@ -5,6 +5,7 @@ It reads instructions from a pipe whose write end only the controller holds:
     ?MARK        kill every process with this mark; sent before such a process is started
     +PID MARK    kill this process and its descendants; replaces ?MARK
     -PID         cancel that
+    ^PID         kill this process, which has no mark until it calls exec; `^` alone cancels that
     !COMMAND     run this command (a JSON list); the last one runs first
     ~COMMAND     cancel that
     =SEGMENT     this shared memory existed before the run: never remove it
@@ -45,7 +46,7 @@ def main() -> None:
             return set()  # Nothing more can be done about a process that survives SIGKILL.
 
     marked = [(process_tree.NO_PID, mark) for mark in cleanup.marks]
-    cleanup.mapped |= kill([*cleanup.roots.items(), *marked])
+    cleanup.mapped |= kill([*cleanup.roots.items(), *cleanup.starting, *marked])
     if "--shared-memory" in flags and (leaked := cleanup.mapped - cleanup.preexisting):
         shared_memory.remove_segments(leaked)
     if cleanup.commands:
@@ -53,9 +54,10 @@ def main() -> None:
     if not cleanup.is_pipe_closed:
         # A child that the controller was starting may still be in the controller's session, where
         # nothing is killed. It holds the pipe open until it has left that session.
-        while os.read(0, 4096):
-            pass
-        kill(marked)
+        late = PendingCleanup()
+        for line in sys.stdin.buffer.read().splitlines():
+            late.apply(line)
+        kill([*late.starting, *marked])
 
 
 class PendingCleanup:
@@ -64,6 +66,7 @@ class PendingCleanup:
     def __init__(self) -> None:
         self.roots: dict[int, str] = {}  # marks, by pid
         self.marks: set[str] = set()  # of processes whose pids are unknown
+        self.starting: list[tuple[int, str]] = []  # at most one process, without a mark
         self.is_pipe_closed = False
         self.commands: list[bytes] = []
         self.preexisting: set[str] = set()
@@ -83,6 +86,8 @@ class PendingCleanup:
             pid, mark = argument.decode().split(" ")
             self.roots[int(pid)] = mark
             self.marks.discard(mark)
+        elif kind == b"^":
+            self.starting = [(int(argument), "")] if argument else []
         elif kind == b"-":
             self.roots.pop(int(argument), None)
         elif kind == b"!":

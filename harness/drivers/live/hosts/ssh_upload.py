@@ -81,13 +81,7 @@ def build_full_archive() -> CodeArchive:
     """Return an archive of Weaklink and all user modules that this process has imported."""
     imported = [name for name, module in sys.modules.items() if getattr(module, "__spec__", None)]
     top_level = [name for name in imported if "." not in name and _is_user_module(name)]
-    return _make_archive(
-        "run",
-        [
-            *_project_files(),
-            *(file for name in top_level for file in _user_module_files(name)),
-        ],
-    )
+    return _make_archive("run", [*_project_files(), *_user_module_files(*top_level)])
 
 
 def extension_suffix() -> str:
@@ -137,9 +131,10 @@ def _walk_files(directory: Path) -> Iterator[Path]:
             yield path
 
 
-def _user_module_files(module: str) -> list[tuple[str, Path]]:
-    """Return the files of a user's module and, transitively, of the user modules it imports."""
-    visited, pending, sources = {PROJECT_PACKAGE}, [module.partition(".")[0]], []
+def _user_module_files(*modules: str) -> list[tuple[str, Path]]:
+    """Return the files of a user's modules and, transitively, of the user modules they import."""
+    visited, sources = {PROJECT_PACKAGE}, []
+    pending = [module.partition(".")[0] for module in modules]
     while pending:
         name = pending.pop()
         if name in visited:
