@@ -501,6 +501,7 @@ class ReaperProcess:
             if prepare:
                 prepare()
 
+        self._send(b"^%d\n" % process_tree.NO_PID)
         try:
             yield announce
         finally:

@@ -100,6 +100,15 @@ def kill_trees(roots: Collection[TreeRoot], excluded_session: int | None = None)
     return segments
 
 
+def has_marked_process(session: int, roots: Collection[TreeRoot]) -> bool:
+    """Return whether a process in a Unix session has inherited the marker of one of `roots`.
+
+    Each root is a `(pid, marker)` pair, where the marker is a unique string.
+    """
+    scanner, table = _TreeScanner(roots), _read_process_table()
+    return any(entry.session == session and scanner.is_marked(pid) for pid, entry in table.items())
+
+
 def _stop_all(
     scanner: _TreeScanner, timeout_s: float = STOP_TIMEOUT_S
 ) -> dict[int, ProcessTableEntry]:
@@ -176,7 +185,7 @@ class _TreeScanner:
             pid: entry for pid, entry in table.items() if entry.session != self._excluded_session
         }
         self._member_ids.update(
-            pid for pid in table if pid not in self._member_ids and self._is_marked(pid)
+            pid for pid in table if pid not in self._member_ids and self.is_marked(pid)
         )
         members: dict[int, ProcessTableEntry] = {}
         while relatives := [
@@ -190,7 +199,7 @@ class _TreeScanner:
         self._unrelated_pids |= table.keys()
         return members
 
-    def _is_marked(self, pid: int) -> bool:
+    def is_marked(self, pid: int) -> bool:
         """Return whether a process has inherited the unique marker of one of the root processes.
 
         The marker is looked for in its environment and in the names of its open files.

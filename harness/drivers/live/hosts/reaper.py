@@ -5,7 +5,8 @@ It reads instructions from a pipe whose write end only the controller holds:
     ?MARK        kill every process with this mark; sent before such a process is started
     +PID MARK    kill this process and its descendants; replaces ?MARK
     -PID         cancel that
-    ^PID         kill this process, which has no mark until it calls exec; `^` alone cancels that
+    ^PID         kill this process, which has no mark until it calls exec; `^` alone cancels that,
+                 and `^-1` says that such a process is about to be started
     !COMMAND     run this command (a JSON list); the last one runs first
     ~COMMAND     cancel that
     =SEGMENT     this shared memory existed before the run: never remove it
@@ -46,14 +47,17 @@ def main() -> None:
             return set()  # Nothing more can be done about a process that survives SIGKILL.
 
     marked = [(process_tree.NO_PID, mark) for mark in cleanup.marks]
+    # A child that the controller was starting may still be in the controller's session, where
+    # nothing is killed. It holds the pipe open until it has left that session.
+    has_late_child = not cleanup.is_pipe_closed and (
+        bool(cleanup.starting) or process_tree.has_marked_process(int(session), marked)
+    )
     cleanup.mapped |= kill([*cleanup.roots.items(), *cleanup.starting, *marked])
     if "--shared-memory" in flags and (leaked := cleanup.mapped - cleanup.preexisting):
         shared_memory.remove_segments(leaked)
     if cleanup.commands:
         run_cleanup_commands(cleanup.commands[::-1])
-    if not cleanup.is_pipe_closed:
-        # A child that the controller was starting may still be in the controller's session, where
-        # nothing is killed. It holds the pipe open until it has left that session.
+    if has_late_child:
         late = PendingCleanup()
         for line in sys.stdin.buffer.read().splitlines():
             late.apply(line)
