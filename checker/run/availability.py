@@ -16,6 +16,7 @@ from weaklink.checker.run.recovery import (
     UNKNOWN_PLACEMENT,
     ClientPlacement,
     Disruption,
+    LastingRejection,
     RecoveryAnalysis,
 )
 from weaklink.harness.analysis.fault_intervals import (
@@ -151,11 +152,15 @@ class AvailabilityChecker:
             )
             return None
         duration = format_duration(round(recovery_ns, -8 if recovery_ns > SECOND else -6))
+        is_late = any(found.is_overdue for found in analysis.disruptions)
+        rejections = list(analysis.find_lasting_rejections())
+        if rejections and (self._allow_late_recovery or not is_late):
+            return _report_lasting_rejections(rejections, data)
         data["recovery_ns"] = recovery_ns
         data["evidence"] = (
             f"recovered {'at most ' * analysis.is_upper_bound()}{duration} after the last fault"
         )
-        if not any(found.is_overdue for found in analysis.disruptions):
+        if not is_late:
             return None
         message = f"recovered after {duration}, over the limit of {format_duration(limit)}"
         if self._allow_late_recovery:
@@ -265,6 +270,30 @@ def _explain_undecided_disruption(found: Disruption) -> Finding:
         key=found.group.key or None,
         time_ns=found.last_served,
     )
+
+
+def _report_lasting_rejections(
+    rejections: Sequence[LastingRejection], data: dict[str, Any]
+) -> Finding | None:
+    """Report operations that were only rejected after the last fault.
+
+    Returns a finding if the rejections began with a fault. Otherwise, adds a warning to `data`.
+    """
+    if found := next((found for found in rejections if found.began_with_fault), None):
+        return FindingCode.RECOVERY_NOT_OBSERVED.finding(
+            f"{found.f} succeeded until {format_duration(found.last_success)}, and has only been "
+            f"rejected since a fault ({found.code}). If that is a normal answer, declare it with "
+            "`fail_on`, `fail_if` or `on_no_rows`, or start with enough data for the whole run",
+            operations=found.f,
+            time_ns=found.last_success,
+        )
+    names = " or ".join(found.f for found in rejections)
+    data["evidence"] = f"not shown, because no {names} succeeded after the last fault"
+    data["warning"] = (
+        f"no {names} succeeded after the last fault; the system only rejected them. To test "
+        "recovery, start with enough data for the whole run"
+    )
+    return None
 
 
 def _recovery_metrics(stall: FaultImpact, ok_times: Sequence[Nanos]) -> dict[str, Any]:

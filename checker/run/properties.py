@@ -12,9 +12,10 @@ from weaklink.checker.base.op_queries import filter_calls
 from weaklink.checker.base.violation import ConsistencyRule, Violation, result_from_violations
 from weaklink.harness.analysis.fault_intervals import (
     find_fault_and_epoch_intervals,
+    find_fault_intervals,
     format_fault_context,
 )
-from weaklink.harness.base.durations import format_duration
+from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.properties import PropertyKind, QueryProperty
@@ -29,6 +30,10 @@ from weaklink.harness.properties.values import MAX_LISTED_VALUES, equality_key
 from weaklink.harness.store.signature import normalize_message, normalize_summary
 
 MAX_OPS_PER_ID = 3  # A value shared by more operations than this does not identify them.
+FAULT_AFTERMATH = 10 * SECOND  # A fault explains a query that fails this soon after it.
+# An `always` property is unknown if this many queries, and this fraction, fail without a fault.
+MIN_UNEXPLAINED_FAILURES = 3
+MIN_UNEXPLAINED_FRACTION = 1 / 3
 
 
 class QueryPropertyChecker:
@@ -47,7 +52,8 @@ class QueryPropertyChecker:
             AlwaysMonitor(prop) if prop.kind is PropertyKind.ALWAYS else EventuallyMonitor(prop)
         )
         baseline = None
-        for evaluation in filter(None, (decode_evaluation(prop, op) for op in history.ops)):
+        evaluations = [*filter(None, (decode_evaluation(prop, op) for op in history.ops))]
+        for evaluation in evaluations:
             if evaluation.phase is EvaluationPhase.BASELINE:
                 baseline = evaluation.answer
             else:
@@ -63,6 +69,9 @@ class QueryPropertyChecker:
             return CheckResult.unknown(gap, data)
         if assessment.code:
             return CheckResult.unknown(assessment.code.finding(assessment.message), data)
+        has_failures = prop.kind is PropertyKind.ALWAYS and last and monitor.failed
+        if has_failures and (gap := _find_unreliable_query(history, evaluations)):
+            return CheckResult.unknown(gap, data)
         return CheckResult(Verdict.VALID, None, data | self._summarize_evidence(monitor, last))
 
     def _find_missing_evidence(self, log: OperationLog, compared: int) -> Finding | None:
@@ -193,6 +202,37 @@ class FunctionPropertyChecker:
         )
         fields = {"message": normalize_summary(str(problem))}
         return result_from_violations(history, [Violation(rule, str(problem), fields=fields)], {})
+
+
+def _find_unreliable_query(history: History, evaluations: Sequence[Evaluation]) -> Finding | None:
+    """Return a finding if a property's query often failed although no fault explains it.
+
+    Most evaluations are not recorded, so this compares the counters of consecutive recorded ones.
+    """
+    faults = [(f.start, f.end + FAULT_AFTERMATH) for f in find_fault_intervals(history)]
+    previous = Evaluation(EvaluationPhase.POLL, 0, 0)
+    failed, succeeded, has_started, error = 0, 0, False, ""
+    for current in evaluations:
+        if previous.phase is EvaluationPhase.FINAL:
+            break  # The rest are retries.
+        since, until = previous.returned, current.returned
+        successes = current.evaluated - previous.evaluated
+        if not any(start <= since and until <= end for start, end in faults):
+            succeeded += successes
+        if any(start <= until and since <= end for start, end in faults):
+            has_started = False
+        elif has_started:
+            failed += current.failed - previous.failed
+            error = current.answer.error or error
+        else:
+            has_started = successes > 0
+        previous = current
+    if failed < max(MIN_UNEXPLAINED_FAILURES, MIN_UNEXPLAINED_FRACTION * (failed + succeeded)):
+        return None
+    return FindingCode.PROPERTY_QUERY_FAILED.finding(
+        f"{failed:,} of {failed + succeeded:,} queries failed while no fault was active or recent"
+        f"{f' ({error})' if error else ''}, which may hide a violation; make the query reliable"
+    )
 
 
 def _find_related_calls(calls: Sequence[Call], values: Sequence[Any]) -> list[Call]:

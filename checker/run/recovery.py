@@ -45,8 +45,13 @@ BLOCKING_OPS = frozenset(
 )
 # Errors with these prefixes mean that the request was not served.
 OUTAGE_ERROR_PREFIXES = (
-    "connection-lost", "unavailable", "not-leader", "odd-answer", "failed",
+    "connection-lost", "unavailable", "not-leader", "odd-answer", "failed", "invalid-statement",
     "status-401", "status-403", "status-407", "status-408", "status-429", "status-5",
+)  # fmt: skip
+# Rejections that usually come from a business rule, such as that an item is sold out.
+BUSINESS_ERRORS = frozenset(
+    {"status-402", "status-409", "status-410", "status-412", "status-422", "constraint-violated",
+     "no-rows", "refused"}
 )  # fmt: skip
 # Messages with which Redis and SQL servers reject a request because of their own state.
 _SERVER_STATE_MESSAGE = re.compile(
@@ -151,6 +156,21 @@ class Disruption(Struct, frozen=True):
     baseline: float | None = None
 
 
+class LastingRejection(Struct, frozen=True):
+    """A custom operation that used to succeed, but was only rejected after the last fault.
+
+    Attributes:
+        code: The error code of the first rejection after the last success.
+        last_success: When the operation last succeeded.
+        began_with_fault: Whether a fault is the likely cause, rather than a business rule.
+    """
+
+    f: str
+    code: str
+    last_success: Nanos
+    began_with_fault: bool
+
+
 class RecoveryAnalysis:
     """Compares how requests were served before the first fault and after the last one.
 
@@ -175,7 +195,7 @@ class RecoveryAnalysis:
         Periods in which requests kept failing are stored in `disruptions`. `placement` tells which
         node each request was sent to. `limit` is the time allowed for recovery.
         """
-        self._limit, self._has_faults = limit, bool(faults)
+        self._limit, self._faults, self._has_faults = limit, faults, bool(faults)
         self.faults_end = max((fault.end for fault in faults), default=0)
         self._faults_start = min((fault.start for fault in faults), default=history.end_time + 1)
         calls_by_node = placement.group_calls_by_node(history)
@@ -212,6 +232,23 @@ class RecoveryAnalysis:
         """
         first = next(iter(self._after_faults(self._attempts)), None)
         return first is not None and first.invoke.time - self.faults_end > SECOND
+
+    def find_lasting_rejections(self) -> Iterator[LastingRejection]:
+        """Yield each custom operation that was served after the last fault, but never succeeded."""
+        served = [a for a in self._attempts if a.served and isinstance(a.invoke.value, dict)]
+        for f, attempts in group_by(served, lambda attempt: attempt.invoke.f).items():
+            last = max((i for i, a in enumerate(attempts) if a.completion.type == OK), default=-1)
+            if last < 0 or not (
+                attempts[last].completion.time < self.faults_end <= attempts[-1].invoke.time
+            ):
+                continue
+            earlier, rejected = attempts[: last + 1], attempts[last + 1 :]
+            yield LastingRejection(
+                f,
+                str(rejected[0].completion.code),
+                earlier[-1].completion.time,
+                any(_began_with_fault(earlier, rejected, fault) for fault in self._faults),
+            )
 
     def _before_faults(self, attempts: Iterable[_Attempt]) -> list[_Attempt]:
         """Return the requests that completed before the first fault began.
@@ -437,6 +474,36 @@ class RecoveryAnalysis:
                 SIGNIFICANCE / len(by_key)
             ):
                 yield key, sent
+
+
+def _began_with_fault(
+    earlier: Sequence[_Attempt], rejected: Sequence[_Attempt], fault: FaultInterval
+) -> bool:
+    """Return whether `fault` is the likely reason why an operation is now always rejected.
+
+    `earlier` are the operation's served requests up to its last success, and `rejected` the rest.
+    """
+    rejected_at = rejected[0].completion.time
+    if rejected_at < fault.start or earlier[-1].invoke.time >= fault.end:
+        return False
+    before = [a.completion for a in earlier if a.completion.time < fault.start]
+    successes = sum(done.type == OK for done in before)
+    if successes < MIN_BASELINE_OPS or successes <= len(before) / 2:
+        return False
+    normal_codes = {a.completion.code for a in earlier} & BUSINESS_ERRORS
+    during = sum(a.completion.type == OK and a.invoke.time > fault.start for a in earlier)
+    if during >= MIN_BASELINE_OPS and rejected_at < fault.end:
+        normal_codes |= BUSINESS_ERRORS  # Neither the start of the fault nor its end changed it.
+    unexplained = sum(
+        # A bare "refused" is a rejection that the plan declares.
+        done.error != "refused" and done.code not in normal_codes | APPLICATION_ERRORS
+        for done in (attempt.completion for attempt in rejected)
+    )
+    rejection_rate = 1 - successes / (len(before) + 1)
+    return (
+        unexplained >= max(MIN_FAILED_ATTEMPTS, len(rejected) / 2)
+        and rejection_rate**unexplained < SIGNIFICANCE
+    )
 
 
 def _list_keys(invocation: Op) -> list[str]:

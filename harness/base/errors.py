@@ -307,6 +307,7 @@ IS_DEFINITE_FAILURE: dict[str, bool] = {
     "session-expired": False,
     "session-moved": False,  # The request reached a server that the session had left.
     "refused": True,
+    "no-rows": True,
     "unsupported": True,
 }
 

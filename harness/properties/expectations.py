@@ -433,7 +433,9 @@ def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
     if isinstance(expect, Emptiness) and record:
         if not shapes.is_empty_wrapper(record, [*lookup.fields.values()]):
             return _check_emptiness(answer, expect)
-        return replace(_assess_emptiness(prop.query, answer, expect), if_shape_known=None)
+        is_lost = expect is Emptiness.NOT_EMPTY and is_only_nulls(record)
+        if_known = wrong_result(FindingCode.PROPERTY_ITEMS_MISSING, "null") if is_lost else None
+        return replace(_assess_emptiness(prop.query, answer, expect), if_shape_known=if_known)
     assessment = _assess_answer(prop.query, answer, expect)
     is_absent = answer.not_found or answer.value == [] or (answer.is_text and answer.value is None)
     if expect is Emptiness.NOT_EMPTY and isinstance(answer.value, list):

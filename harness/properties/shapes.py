@@ -82,17 +82,26 @@ def is_wrapped_object(found: Any, expected: Any) -> bool:
 def is_empty_wrapper(record: dict[str, Any], sent_values: Sequence[Any]) -> bool:
     """Return whether a query's JSON result means "nothing found" instead of a record.
 
-    `sent_values` are the values that the query searched for. If `record` contains one of them, it
-    is a real record. Otherwise it counts as empty if one of its fields is an empty list, or if all
-    its fields are falsy.
+    `sent_values` are the values that the query searched for. A result such as `{"found": false}` is
+    empty even if it repeats them. Any other that contains one is a real record. The rest count as
+    empty if a field is an empty list, or if they or their `data` hold only falsy values.
 
     >>> is_empty_wrapper({"items": []}, [7]), is_empty_wrapper({"id": 7, "tags": []}, [7])
     (True, False)
     """
+    if any(record.get(name) is False for name in ("found", "exists")):
+        return True
     sent = set(map(equality_key, sent_values))
     if any(equality_key(unwrap_single(value)) in sent for _, value in _walk_paths(record, "")):
         return False
-    return [] in record.values() or not any(record.values())
+    return [] in record.values() or _is_blank(record) or _is_blank(record.get("data", True))
+
+
+def _is_blank(value: Any) -> bool:
+    """Return whether a value is falsy, or nested lists and objects that hold nothing else."""
+    if isinstance(value, (dict, list)):
+        return all(map(_is_blank, value.values() if isinstance(value, dict) else value))
+    return not value
 
 
 def shape_error(

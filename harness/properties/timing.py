@@ -115,15 +115,24 @@ class AlwaysMonitor(PropertyMonitor):
         super().__init__(prop)
         self._problems: list[PropertyConclusion] = []
         self._problem_counts = Counter[tuple[FindingCode | None, FindingCode | None]]()
+        self._consecutive_failures = 0
+        self._has_final_failed = False
 
     def _advance(self, evaluation: Evaluation, assessment: Assessment) -> bool:
         """Process one evaluation of an `always` property's query.
 
-        Returns whether the evaluation must be recorded in the history. Only wrong or undecided
-        results are recorded. If the same kind of problem repeats, it is recorded less and less
-        often.
+        Returns whether the evaluation must be recorded in the history. Only failed queries and
+        wrong or undecided results are recorded. If the same kind of problem repeats, it is recorded
+        less and less often.
         """
-        if assessment.status in (AssessmentStatus.HOLDS, AssessmentStatus.FAILED):
+        if assessment.status is AssessmentStatus.FAILED:
+            if evaluation.phase is EvaluationPhase.FINAL:
+                is_first, self._has_final_failed = not self._has_final_failed, True
+                return is_first
+            self._consecutive_failures += 1
+            return self._consecutive_failures.bit_count() == 1
+        self._consecutive_failures = 0
+        if assessment.status is AssessmentStatus.HOLDS:
             return False
         # One record is not enough: an operation that was in progress may later capture a value
         # that explains the result.

@@ -29,7 +29,7 @@ def is_empty(value: Any) -> bool:
 def is_only_nulls(value: Any) -> bool:
     """Return whether a value is null, or nested lists and objects that hold nothing else."""
     if isinstance(value, dict):
-        return bool(value) and all(item is None for item in value.values())
+        return bool(value) and all(item != [] and is_only_nulls(item) for item in value.values())
     return all(map(is_only_nulls, value)) if isinstance(value, list) else value is None
 
 

@@ -24,6 +24,7 @@ from weaklink.harness.base.options import (
 )
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import SystemSpec
+from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.contracts.op_templates import parse_custom_operations
 from weaklink.harness.contracts.properties import Property, PythonProperty, parse_properties
 from weaklink.harness.contracts.system import System, is_import_path, node_names
@@ -289,7 +290,7 @@ class PlanBuilder:
             parse_properties,
             self.plan.properties,
             operations,
-            is_simulated=self.plan.driver.deterministic,
+            is_simulated=self.plan.driver == DriverMode.SIM,
         )
         self._properties = self._try_build(("properties",), parse) or ()
         if system and operations is not None:

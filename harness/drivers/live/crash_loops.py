@@ -36,6 +36,10 @@ class CrashLoopDetector:
         """Note that a node's process has started."""
         self._started_s[node] = now_s
 
+    def record_clean_exit(self, node: NodeId) -> None:
+        """Note that a node exited with status 0, which is not a crash."""
+        self._started_s.pop(node, None)
+
     def record_exit(self, node: NodeId, now_s: float) -> bool:
         """Note that a node exited unexpectedly, and return whether that completes a crash loop.
 

@@ -246,8 +246,12 @@ class ExternalCluster(LiveCluster):
             hints = filter(None, (error.info.fields.get("hint"), RESTART_HINT))
             error = error.with_context(hint="\n".join(hints))
         if member.process is None and restarts:
-            self._restarter.schedule(member)
-            self._check_crash_loop(node, error)
+            is_clean = error.info.fields.get("exit_status") == 0
+            self._restarter.schedule(member, is_clean=is_clean)
+            if is_clean:
+                self._crash_loops.record_clean_exit(node)
+            else:
+                self._check_crash_loop(node, error)
         elif error.code == ErrorCode.PORT_IN_USE or not self._lacks_peers(member):
             await super().record_node_failure(node, error)
         else:

@@ -140,15 +140,18 @@ class PropertyPoller:
         """Evaluate an `always` property one last time, at the end of the run.
 
         A failed evaluation is retried until the duration `prop.within` has passed. `monitor`
-        receives every evaluation, but only the last one is recorded in the history.
+        receives every evaluation, but only the first and the last are recorded in the history.
         """
         deadline = self._clock.now() + prop.within
         while True:
             evaluation = await self._run_queries(prop, EvaluationPhase.FINAL)
             assessment = self._assess(prop, evaluation)
-            monitor.add(evaluation, assessment)
-            if assessment.status is not AssessmentStatus.FAILED or evaluation.asked >= deadline:
+            is_last = (
+                assessment.status is not AssessmentStatus.FAILED or evaluation.asked >= deadline
+            )
+            if monitor.add(evaluation, assessment) or is_last:
                 self._record(prop, monitor, evaluation)
+            if is_last:
                 return
             await asyncio.sleep(_RETRY_INTERVAL_S)
 

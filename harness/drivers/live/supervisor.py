@@ -185,21 +185,25 @@ class AutoRestarter:
         """Prepare to restart crashed nodes by calling `start` with the node's name."""
         self._supervisor = supervisor
         self._start = start
-        self._restarts: Counter[NodeId] = Counter()
+        self._restarts: Counter[tuple[NodeId, bool]] = Counter()
 
-    def schedule(self, member: ClusterMember) -> None:
-        """Restart a crashed node after a delay, unless a fault stops or starts the node first."""
-        self._restarts[member.name] += 1
+    def schedule(self, member: ClusterMember, *, is_clean: bool = False) -> None:
+        """Restart a node after a delay, unless a fault stops or starts the node first.
+
+        `is_clean` says that the node exited with status 0.
+        """
+        self._restarts[member.name, is_clean] += 1
         self._supervisor.run_in_background(self._restart(member, member.incarnation))
 
     def notes(self) -> list[RunNote]:
-        """Return one note for each node that had to be restarted."""
+        """Return notes with the numbers of restarts of each node, after crashes and clean exits."""
         return [
             RunNote(
                 NoteCode.NODE_RESTARTED,
-                f"{node} exited unexpectedly and was restarted {pluralize(count, 'time')}",
+                f"{node} exited {'with status 0' if is_clean else 'unexpectedly'} "
+                f"and was restarted {pluralize(count, 'time')}",
             )
-            for node, count in self._restarts.items()
+            for (node, is_clean), count in self._restarts.items()
         ]
 
     async def _restart(self, member: ClusterMember, incarnation: int) -> None:

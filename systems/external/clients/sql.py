@@ -340,8 +340,8 @@ class SqlRequestExecutor:
             else:
                 is_empty = bool(session.columns) and not fetched
                 is_rejected = on_no_rows == "fail" and (is_unchanged or is_empty)
-            if is_rejected:
-                raise sql.SqlPreconditionError("refused")
+            if is_rejected:  # Only a rejection that the plan declares is "refused".
+                raise sql.SqlPreconditionError("refused" if on_no_rows else "no-rows")
             if session.columns:
                 names = [column.name for column in session.columns]
                 rows = [list(map(_convert_cell, session.columns, row)) for row in fetched]

@@ -115,7 +115,10 @@ def test_verdict_of_eventually(timeline: Timeline, code: str) -> None:
         pytest.param(lambda t: int(3 < t < 5), "property-wrong-value", id="during the workload"),
         pytest.param(lambda t: int(20 < t < 22), "property-wrong-value", id="while settling"),
         pytest.param(lambda t: ERROR if t > 3 else 0, "property-query-failed", id="fails late"),
-        pytest.param(lambda t: ERROR if 3 < t < 43 else 0, "valid", id="final query is retried"),
+        pytest.param(lambda t: ERROR if 38 < t < 43 else 0, "valid", id="final query is retried"),
+        pytest.param(lambda t: ERROR if t < 25 else 0, "valid", id="starts slowly"),
+        pytest.param(lambda t: ERROR if int(t) % 9 == 4 else 0, "valid", id="fails occasionally"),
+        pytest.param(lambda t: ERROR if int(t) % 2 else 0, "property-query-failed", id="flaky"),
         pytest.param(lambda t: "NaN" if t < 2 else 0, "property-wrong-value", id="shape is known"),
     ],
 )

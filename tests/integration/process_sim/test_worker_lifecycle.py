@@ -89,3 +89,14 @@ while True:
     result = run_with_worker(tmp_path, source, {"restart": "always"}, nemesis=kill, time_limit="6s")
     assert [finding.code for finding in result.results["node-crashes"].findings] == codes
     assert "node-restarted" in [note.code for note in result.notes]
+
+
+def test_clean_exits_are_not_a_crash_loop(tmp_path: Path) -> None:
+    source = """
+register()
+time.sleep(0.1 if os.path.exists("started") else 3)
+open("started", "w").close()
+"""
+    result = run_with_worker(tmp_path, source, {"restart": "always"}, time_limit="9s")
+    assert result.exit_code == 0
+    assert "node-restarted" in [note.code for note in result.notes]

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from msgspec.structs import replace
 
+from tests.support.builders import histories
 from weaklink.checker.base.budget import default_budget
 from weaklink.checker.run.properties import FunctionPropertyChecker, QueryPropertyChecker
 from weaklink.harness.base.durations import SECOND
@@ -175,3 +177,20 @@ def test_lookups_of_an_earlier_release_are_checked() -> None:
     assert check_property(spec, *orders, query_result(9, [[{"id": 1}, 1]])).verdict == "valid"
     result = check_property(spec, *orders, query_result(9, [[{"id": 1}, None]]))
     assert result.findings[0].identity == {"found": "nothing"}
+
+
+@pytest.mark.parametrize(("fault_at_ms", "verdict"), [(500, "valid"), (20_000, "unknown")])
+def test_failed_queries_of_always_count_only_without_a_fault(
+    fault_at_ms: int, verdict: str
+) -> None:
+    faults = histories.build_history(
+        histories.fault_op(fault_at_ms, "kill", fault="kill", state="installed", targets=["n1"]),
+        histories.fault_op(fault_at_ms + 1000, "start", fault="kill", state="healed"),
+    )
+    failures = [
+        query_result(2 * n + 1, None, phase="poll", error="500", evaluated=n, failed=n)
+        for n in range(1, 6)
+    ]
+    final = query_result(30, None, phase="final", answer=[], evaluated=6, failed=5)
+    spec = {"name": "each order is there", "always": {"sql": "select", "expect": "empty"}}
+    assert check_property(spec, *faults.ops, *failures, final).verdict == verdict

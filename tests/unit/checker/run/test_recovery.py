@@ -151,3 +151,45 @@ def test_removed_member_need_not_respond() -> None:
         )
         is None
     )
+
+
+def check_orders(respond: Callable[[int], Any]) -> CheckResult:
+    """Return the checker's result for a custom operation whose error at a time is `respond`."""
+    rows: list[list[Any]] = [
+        fault_op(KILL_MS - 1, "kill", fault="kill", state="installed", targets=["n2"]),
+        fault_op(RESTART_MS - 1, "start", fault="kill", state="healed"),
+    ]
+    for at in range(50, END_MS, 100):
+        error, value = respond(at), {"id": at}
+        outcome = ("fail", "order", value, {"error": error}) if error else ("ok", "order", value)
+        rows.append([(at, 0, "invoke", "order", value), (at + 9, 0, *outcome)])
+    return AvailabilityChecker().check(build_history(*rows), UnlimitedBudget())
+
+
+@pytest.mark.parametrize("error", ["status-400", "status-409", "no-rows"])
+def test_rejections_that_begin_with_a_fault_are_not_a_recovery(error: Any) -> None:
+    result = check_orders(lambda at: at > KILL_MS and error)
+    assert result.verdict == Verdict.UNKNOWN and result.has_code("recovery-not-observed")
+
+
+@pytest.mark.parametrize(
+    "respond",
+    [
+        pytest.param(lambda at: at > KILL_MS and "refused", id="declared"),
+        pytest.param(lambda at: at > 2000 and "status-400", id="sold out before the fault"),
+        pytest.param(lambda at: at > 3500 and "status-409", id="sold out during the fault"),
+        pytest.param(lambda at: (at > KILL_MS or at == 950) and "status-409", id="seen before"),
+    ],
+)
+def test_normal_rejections_pass_without_a_recovery_time(respond: Callable[[int], Any]) -> None:
+    result = check_orders(respond)
+    assert result.verdict == Verdict.VALID
+    assert "warning" in result.data and "recovery_ns" not in result.data
+
+
+@pytest.mark.parametrize(
+    ("error", "verdict"),
+    [("invalid-statement", "invalid"), ("not-leader", "invalid"), ("constraint-violated", "valid")],
+)
+def test_only_business_errors_of_sql_are_served(error: str, verdict: str) -> None:
+    assert check_orders(lambda at: at > 5000 and [error, "message"]).verdict == verdict

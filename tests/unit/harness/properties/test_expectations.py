@@ -214,6 +214,17 @@ def test_suggested_path_selects_the_expected_values(document: Any) -> None:
         ("empty", [NOT_FOUND, {"id": 2}], "not-empty"),
         ("not_empty", [{"id": 1, "tags": []}, {"state": "paid"}], "holds"),
         ("not_empty", [{"items": [{"id": 1}]}, {"items": []}], "shape-mismatch"),
+        ("not_empty", [{"data": {"order": {"id": 1}}}, {"data": {"order": None}}], "items-missing"),
+        ("not_empty", [{"data": {"order": None}}], "shape-mismatch"),
+        ("not_empty", [{"data": {"order": None}, "cost": 9}], "shape-mismatch"),
+        ("not_empty", [{"id": 1}, {"result": {"orders": []}}], "shape-mismatch"),
+        (
+            "not_empty",
+            [{"found": True, "_id": "1"}, {"found": False, "_id": "2"}],
+            "shape-mismatch",
+        ),
+        ("not_empty", [{"order": {"state": "paid", "note": None}}], "holds"),
+        ("empty", [{"data": {"order": None}}], "shape-mismatch"),
     ],
 )
 def test_lookups_are_combined(expect: Any, results: list[Any], code: str) -> None:
