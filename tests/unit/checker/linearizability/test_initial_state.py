@@ -132,8 +132,9 @@ def test_initial_value_is_parsed_like_csv_cells(tmp_path: Path, row: str, option
     assert main(["check", str(tmp_path / "h.csv"), "--jobs", "1", "--model", *options.split()]) == 0
 
 
-def test_only_csv_treats_initial_float_zero_as_integer(tmp_path: Path) -> None:
+def test_initial_value_matches_either_spelling_of_a_number(tmp_path: Path) -> None:
     (tmp_path / "h.csv").write_text("op,value,start,end\nread,0.0,1,2\n")
     assert check(tmp_path / "h.csv", "register:0.0").verdict == "valid"
     assert run_check(tmp_path, [("read", None, 0.0)], "--model", "register:0.0") == 0
-    assert run_check(tmp_path, [("read", None, 0)], "--model", "register:0.0") == 1
+    assert run_check(tmp_path, [("read", None, 0)], "--model", "register:0.0") == 0
+    assert run_check(tmp_path, [("read", None, 1)], "--model", "register:0.0") == 1

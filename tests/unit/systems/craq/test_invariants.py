@@ -71,7 +71,7 @@ def test_no_violation_when_no_node_is_running() -> None:
 def test_detects_two_chains_in_one_epoch() -> None:
     chain, invariants = chain_with_one_write()
     chain["n2"].layout = replace(single_chain_layout(ChainConfig(1, ("n2", "n3"))), version=2)
-    with pytest.raises(InvariantViolationError, match="two chains"):
+    with pytest.raises(InvariantViolationError, match="two different member lists"):
         invariants.check(chain.nodes)
 
 
