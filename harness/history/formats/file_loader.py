@@ -66,6 +66,7 @@ DETAIL_FIELDS = ("link", "rebalance-log", "seek-to-beginning?", "final?")
 _JSON_ARRAY_START = re.compile(rb'\s*\[\s*\{\s*"')
 _JSON_LOG_START = re.compile(r'\s*\{(?![^\n]*"process":)[^\n]*"logger_name"')
 _VALUELESS_OPS = frozenset({"acquire", "release"})  # Lock operations.
+_RESULT_FIELDS = ("result", "output", "response", "return")  # Common names for a result.
 
 
 class _LenientOp(Struct):
@@ -156,6 +157,8 @@ def load_file(
         )
     history = rename_operations(history, mapping, str(path))
     _require_value_field(history, rows, str(path))
+    if format == "jsonl":
+        _reject_misnamed_results(data, str(path))
     if any(name.encode() in data for name in DETAIL_FIELDS):
         rows = list(_iter_json_rows(data, str(path)) if format == "jsonl" else rows)
         history.details = _extract_details(history, rows)
@@ -502,6 +505,52 @@ def _require_value_field(history: History, rows: Iterable[EventRow], source: str
         path=source,
         line=line_number,
     )
+
+
+def _reject_misnamed_results(data: bytes, source: str) -> None:
+    """Raise HistoryError if a JSON history has results in a field other than `value`.
+
+    The whole of a JSON Lines file is examined only if its first lines have such a result.
+    """
+    head = data if _JSON_ARRAY_START.match(data) else data[: data.find(b"\n", 65536) + 1 or None]
+    if not any(f'"{name}"'.encode() in head for name in _RESULT_FIELDS):
+        return
+    if found := _find_misnamed_result(head, source) and _find_misnamed_result(data, source):
+        line_number, f, name = found
+        raise HistoryError(
+            f"{source}:{line_number}: no completion of {f!r} has the field 'value', but this one "
+            f"has the unknown field {name!r}. If that is the result, rename it to 'value'. "
+            'Otherwise, add "value": null',
+            path=source,
+            line=line_number,
+        )
+
+
+def _find_misnamed_result(data: bytes, source: str) -> tuple[int, str, str] | None:
+    """Return `(line number, f, field)` for a JSON completion whose result is not in `value`.
+
+    An operation with an argument, such as a write, may not need a result. It counts only if no
+    completion of any operation has a `value`.
+    """
+    suspects: dict[str, tuple[int, str, str]] = {}
+    with_argument: set[str] = set()
+    with_result: set[str] = set()
+    with suppress(*JSON_DECODE_ERRORS):  # The loader does not validate unknown fields.
+        for line_number, row in _iter_json_rows(data, source):
+            f = str(row.get("f") or "txn")
+            if isinstance(row.get("process"), str) or f in _VALUELESS_OPS:
+                continue
+            if row.get("type") == INVOKE and row.get("value") is not None:
+                with_argument.add(f)
+            elif row.get("type") == OK and "value" in row:
+                with_result.add(f)
+            elif row.get("type") == OK:
+                for name in _RESULT_FIELDS:
+                    if row.get(name) not in (None, "ok", "OK"):
+                        suspects.setdefault(f, (line_number, f, name))
+        exempt = with_result | with_argument if with_result else set()
+        return next((found for f, found in suspects.items() if f not in exempt), None)
+    return None
 
 
 def _all_values_include_keys(rows: list[EventRow]) -> bool:

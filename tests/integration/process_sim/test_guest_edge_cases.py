@@ -160,6 +160,21 @@ def test_c_randomness_is_seeded_and_unsimulated_children_are_noted(tmp_path: Pat
     assert notes == ["n1: the child process true is not simulated"]
 
 
+def test_kernel_uuids_are_reproducible(tmp_path: Path) -> None:
+    program = """
+import uuid
+for name in "uuid", "uuid", "boot_id", "boot_id":
+    text = open("/proc/sys/kernel/random/" + name).read()
+    assert text == str(uuid.UUID(text.strip(), version=4)) + "\\n"
+    print(text, end="")
+"""
+    output = simulate_python(tmp_path / "a", program)[0]
+    assert output == simulate_python(tmp_path / "b", program)[0]
+    first, second, boot_id, boot_id_again = output.split()
+    assert first != second
+    assert boot_id == boot_id_again == "00000000-0000-4000-8000-000000000000"
+
+
 def run_with_guest_path(*arguments: str) -> str:
     """Run Python outside a simulation and without site packages, and return its output."""
     command = [sys.executable, "-S", "-u", *arguments]

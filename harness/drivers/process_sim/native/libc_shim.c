@@ -663,11 +663,33 @@ int mkdir(const char *path, mode_t mode) {
 
 static char is_random_fd[FIRST_CHANNEL_FD];
 
+ssize_t getrandom(void *buf, size_t size, unsigned flags);
+
+/* Open a replacement for one of the kernel's UUID files. The boot ID is a constant, because all
+ * processes on a machine share it. */
+static int open_uuid_file(int is_boot_id, int flags) {
+    unsigned char bytes[16] = {0};
+    char text[] = "xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx\n";
+    int fd = syscall(SYS_memfd_create, "uuid", flags & O_CLOEXEC ? MFD_CLOEXEC : 0);
+    if (fd < 0) return -1;
+    if (fd < FIRST_CHANNEL_FD) is_random_fd[fd] = 0;
+    if (!is_boot_id) getrandom(bytes, sizeof bytes, 0);
+    bytes[6] = (bytes[6] & 0x0f) | 0x40; /* Version 4. */
+    bytes[8] = (bytes[8] & 0x3f) | 0x80;
+    for (int i = 0; i < 32; i++)
+        *strchr(text, 'x') = "0123456789abcdef"[bytes[i / 2] >> (i % 2 ? 0 : 4) & 0xf];
+    syscall(SYS_pwrite64, fd, text, sizeof text - 1, 0L);
+    return fd;
+}
+
 int open64(const char *path, int flags, ...) {
     va_list args;
     va_start(args, flags);
     int mode = va_arg(args, int);
     va_end(args);
+    if (has_turn && !strcmp(path, "/proc/sys/kernel/random/uuid")) return open_uuid_file(0, flags);
+    if (has_turn && !strcmp(path, "/proc/sys/kernel/random/boot_id"))
+        return open_uuid_file(1, flags);
     int is_created = flags & O_CREAT && access(path, F_OK), is_new = is_created || flags & O_TRUNC;
     int fd = syscall(SYS_openat, AT_FDCWD, path, flags, mode);
     if (fd >= 0 && is_new && strncmp(path, "/dev/", 5)) set_file_times(fd, NULL, NULL, 0);
