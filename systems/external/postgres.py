@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
-from datetime import date, datetime
+from datetime import date, datetime, time
 from decimal import Decimal
 from itertools import count
 from typing import Any
@@ -65,6 +65,7 @@ PARAMETER_PARSERS: Mapping[str, Callable[[str], Any]] = {
     "bool": {"true": True, "false": False, "1": True, "0": False}.__getitem__,
     "bytea": str.encode,
     "date": date.fromisoformat,
+    **dict.fromkeys(("time", "timetz"), time.fromisoformat),
     **dict.fromkeys(("timestamp", "timestamptz"), datetime.fromisoformat),
 }
 INITDB = "initdb"  # The section of initdb's options.
@@ -313,6 +314,8 @@ def _coerce_parameter(value: Any, type_name: str) -> Any:
     ('5', 5)
     >>> _coerce_parameter([5], "jsonb")
     '[5]'
+    >>> _coerce_parameter("09:30:00.3772", "time")
+    datetime.time(9, 30, 0, 377200)
     """
     if value is None or (type_name == "bool" and isinstance(value, bool)):
         return value

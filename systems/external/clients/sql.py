@@ -438,4 +438,15 @@ def _to_json_value(cell: Any) -> Any:
             return cell.hex()
     if isinstance(cell, (list, tuple)):
         return [_to_json_value(item) for item in cell]
-    return cell.isoformat() if isinstance(cell, (date, time)) else str(cell)
+    return _format_temporal(cell) if isinstance(cell, (date, time)) else str(cell)
+
+
+def _format_temporal(value: date | time) -> str:
+    """Format a date, time or timestamp as PostgreSQL's `to_json` does.
+
+    >>> _format_temporal(time(9, 30, 0, 377200))
+    '09:30:00.3772'
+    """
+    text = re.sub(r"\.\d+", lambda fraction: fraction[0].rstrip("0"), value.isoformat())
+    # The offset of a time, unlike that of a timestamp, has minutes only if they are not zero.
+    return re.sub(r"([+-]\d\d):00$", r"\1", text) if isinstance(value, time) else text

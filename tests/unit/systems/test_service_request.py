@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from random import Random
 from typing import Any
@@ -236,6 +237,26 @@ def test_capture_reads_columns_of_any_statement(database: FakeDatabase) -> None:
     database.results = {"insert": [(UUID(int=1), '{"n": "007"}')], "update": 1}
     op = run_op({"sql": ["insert returning *", "update"], "capture": {"id": "id", "n": "data.n"}})
     assert op.value == {"id": str(UUID(int=1)), "n": "007"}
+
+
+@pytest.mark.parametrize(
+    ("cell", "text"),
+    [
+        (datetime(2024, 1, 31, 9, 30, 0, 377200, UTC), "2024-01-31T09:30:00.3772+00:00"),
+        (datetime(2024, 1, 31, 9, 30, 10, 0, UTC), "2024-01-31T09:30:10+00:00"),
+        (datetime.fromisoformat("2024-01-31 09:30:00.000010"), "2024-01-31T09:30:00.00001"),
+        (date(2020, 10, 10), "2020-10-10"),
+        (time(9, 30), "09:30:00"),
+        (time(9, 30, 0, 500000, UTC), "09:30:00.5+00"),
+        (time(9, 30, tzinfo=timezone(timedelta(hours=5, minutes=30))), "09:30:00+05:30"),
+    ],
+)
+def test_times_have_the_format_of_postgresql_json(
+    database: FakeDatabase, cell: date | time, text: str
+) -> None:
+    database.results = {"select": [(cell, None)]}
+    assert run_query({"sql": "select"}) == QueryResult([[text, None]])
+    assert run_op({"sql": "select", "capture": {"at": "id"}}).value == {"at": text}
 
 
 def test_sql_query_returns_rows_or_the_selected_part(database: FakeDatabase) -> None:
