@@ -51,6 +51,10 @@ from weaklink.harness.properties.values import (
 _LIST_AGGREGATE = re.compile(r"(_agg|arrayagg|group_concat)\s*\(", re.IGNORECASE)
 _NOTHING = QueryAnswer()
 _NOT_FOUND = "the resource was not found; if that means an empty result, set `not_found_on: 404`"
+_NOT_A_RECORD = (
+    "other lookups returned objects with the value that they looked up; if this response means "
+    '"not found", set `not_found_if`, and otherwise select a member with `value_path`'
+)
 
 
 def assess_evaluation(
@@ -400,6 +404,12 @@ def _assess_lookups(prop: QueryProperty, lookups: tuple[QueryLookup, ...]) -> As
     shape, and queries that failed.
     """
     assessments = [_assess_lookup(prop, lookup) for lookup in lookups]
+    if isinstance(prop.expect, Emptiness):
+        for index in shapes.find_non_records(lookups, prop.lookup_fields):
+            if assessments[index].status is not AssessmentStatus.UNDECIDED:
+                assessments[index] = shapes.shape_error(
+                    prop.query, lookups[index].answer, "a record or nothing", advice=_NOT_A_RECORD
+                )
     has_shape = any(assessment.has_shape for assessment in assessments)
     problems = [
         (lookup, resolved)

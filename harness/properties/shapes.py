@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from weaklink.harness.base.errors import truncate_middle
@@ -11,7 +12,7 @@ from weaklink.harness.base.json_path import PathNotFoundError, select_path
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.requests import RequestKind, ServiceRequest
 from weaklink.harness.properties.assessment import Assessment, undecided
-from weaklink.harness.properties.evaluations import QueryAnswer
+from weaklink.harness.properties.evaluations import QueryAnswer, QueryLookup
 from weaklink.harness.properties.values import (
     equality_key,
     is_empty,
@@ -91,10 +92,44 @@ def is_empty_wrapper(record: dict[str, Any], sent_values: Sequence[Any]) -> bool
     """
     if any(record.get(name) is False for name in ("found", "exists")):
         return True
-    sent = set(map(equality_key, sent_values))
-    if any(equality_key(unwrap_single(value)) in sent for _, value in _walk_paths(record, "")):
+    if _contains_any(record, sent_values):
         return False
     return [] in record.values() or _is_blank(record) or _is_blank(record.get("data", True))
+
+
+def find_non_records(lookups: Sequence[QueryLookup], lookup_fields: Sequence[str]) -> list[int]:
+    """Return the indexes of the lookups whose objects are unlike the records that others returned.
+
+    A set of keys is that of a record if most objects with these keys contain the value of one of
+    their operation's `lookup_fields`. A majority is required because an id may match by chance, as
+    in `{"code": 404}`. If there are records, an object with other keys and none of its operation's
+    values is not one.
+    """
+    objects = [
+        (index, lookup.fields, lookup.answer.value)
+        for index, lookup in enumerate(lookups)
+        if isinstance(lookup.answer.value, dict)
+        and lookup.answer.value
+        and not lookup.answer.path_missing
+    ]
+    votes: Counter[frozenset[str]] = Counter()
+    for _, fields, found in objects:
+        looked_up = [fields.get(name) for name in lookup_fields]
+        votes[frozenset(found)] += 1 if _contains_any(found, looked_up) else -1
+    record_keys = {keys for keys, balance in votes.items() if balance > 0}
+    return [
+        index
+        for index, fields, found in objects
+        if record_keys
+        and frozenset(found) not in record_keys
+        and not _contains_any(found, fields.values())
+    ]
+
+
+def _contains_any(record: dict[str, Any], values: Iterable[Any]) -> bool:
+    """Return whether an object has one of `values` as a member, at any depth."""
+    wanted = set(map(equality_key, values))
+    return any(equality_key(unwrap_single(value)) in wanted for _, value in _walk_paths(record, ""))
 
 
 def _is_blank(value: Any) -> bool:

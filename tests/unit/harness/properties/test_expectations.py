@@ -212,7 +212,16 @@ def test_suggested_path_selects_the_expected_values(document: Any) -> None:
         ("o-{order.id}", ["o-1", "o-1"], "wrong-value"),
         ("empty", [NOT_FOUND, []], "holds"),
         ("empty", [NOT_FOUND, {"id": 2}], "not-empty"),
-        ("not_empty", [{"id": 1, "tags": []}, {"state": "paid"}], "holds"),
+        ("not_empty", [{"id": 1, "tags": []}, {"id": 2, "state": "paid"}], "holds"),
+        ("not_empty", [{"state": "new"}, {"state": "paid", "note": "gift"}], "holds"),
+        ("not_empty", [{"id": 1}, {"status": "not_found", "message": "No"}], "shape-mismatch"),
+        ("not_empty", [{"order": {"id": "1"}}, {"detail": "No order 2"}], "shape-mismatch"),
+        ("not_empty", [{"id": 1}, {"status": "not_found"}, NOT_FOUND], "items-missing"),
+        ("empty", [{"id": 1}, {"status": "not_found"}], "not-empty"),
+        ({"equals": {"id": "{order.id}"}}, [{"id": 1}, {"status": "not_found"}], "wrong-value"),
+        # In these two, an id matches another member by chance.
+        ("not_empty", [{"id": 1}, {"code": 2}, {"code": 2}], "shape-mismatch"),
+        ("not_empty", [{"count": 1}, {"count": 1}, {"count": 1, "note": "gift"}], "holds"),
         ("not_empty", [{"items": [{"id": 1}]}, {"items": []}], "shape-mismatch"),
         ("not_empty", [{"data": {"order": {"id": 1}}}, {"data": {"order": None}}], "items-missing"),
         ("not_empty", [{"data": {"order": None}}], "shape-mismatch"),
@@ -230,6 +239,19 @@ def test_suggested_path_selects_the_expected_values(document: Any) -> None:
 def test_lookups_are_combined(expect: Any, results: list[Any], code: str) -> None:
     lookups = tuple(QueryLookup({"id": n}, as_answer(found)) for n, found in enumerate(results, 1))
     prop = parse_query({"get": "/{order.id}", "expect": expect})
+    evaluation = Evaluation(EvaluationPhase.POLL, 0, 0, lookups=lookups)
+    assert short_code(assess_evaluation(prop, evaluation, OperationLog(), None)) == code
+
+
+@pytest.mark.parametrize(
+    ("found", "code"), [({"item": "pen"}, "holds"), ({"status": "gone"}, "shape-mismatch")]
+)
+def test_object_with_any_value_of_its_operation_is_a_record(found: Any, code: str) -> None:
+    lookups = (
+        QueryLookup({"id": 1, "item": "pen"}, QueryAnswer({"id": 1})),
+        QueryLookup({"id": 2, "item": "pen"}, QueryAnswer(found)),
+    )
+    prop = parse_query({"get": "/{order.id}", "expect": "not_empty"})
     evaluation = Evaluation(EvaluationPhase.POLL, 0, 0, lookups=lookups)
     assert short_code(assess_evaluation(prop, evaluation, OperationLog(), None)) == code
 
