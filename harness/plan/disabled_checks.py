@@ -8,7 +8,6 @@ from typing import Any
 from msgspec import Struct
 
 from weaklink.harness.base.options import dump_options
-from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.plan.schema import OPERATIONS, Plan
 
@@ -46,7 +45,7 @@ def find_disabled_checks(plan: Plan, checks: Collection[str]) -> tuple[DisabledC
 
 
 def _find_run_settings(plan: Plan) -> Iterator[DisabledCheck]:
-    """Yield the checks that a plan disables through driver options, faults or `expect`."""
+    """Yield the checks that a plan disables through driver options, thresholds or faults."""
     if plan.driver_options.get("invariants") is False:
         yield DisabledCheck("invariants", "driver_options.invariants")
     if plan.nemesis and not plan.thresholds.all_faults_applied:
@@ -54,9 +53,6 @@ def _find_run_settings(plan: Plan) -> Iterator[DisabledCheck]:
     for index, fault in enumerate(plan.nemesis):
         if fault.options.get("silent_wipe"):
             yield DisabledCheck("availability", f"nemesis.{index}.silent_wipe")
-    for name, verdict in plan.expect.items():
-        if verdict == Verdict.INVALID:
-            yield DisabledCheck(name, f"expect.{name}", "failing the run on a violation")
 
 
 def _find_zero_thresholds(plan: Plan) -> Iterator[DisabledCheck]:

@@ -100,7 +100,6 @@ def test_default_plan_disables_nothing() -> None:
             "thresholds.min_ok_ops_during_faults",
             None,
         ),
-        ({"expect": {"lost-writes": Verdict.INVALID}}, "expect.lost-writes", None),
         ({"workload": ComponentSpec("set", {"duplicates": True})}, "workload.duplicates", None),
         ({"workload": ComponentSpec("append", {"allow": ["G1a"]})}, "workload.allow", None),
         (
