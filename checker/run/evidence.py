@@ -40,7 +40,7 @@ class DeclaredOperation(Struct, frozen=True):
 
 
 class EvidenceChecker:
-    """Gives the verdict unknown if a workload without checkers of its own proved too little.
+    """Gives the verdict unknown if a workload that defines no checkers proved too little.
 
     By default, each operation must succeed once. The defaults of the built-in workloads do not
     apply, because a correct application may sell out, or stop while its only database is down.

@@ -53,7 +53,7 @@ BUSINESS_ERRORS = frozenset(
     {"status-402", "status-409", "status-410", "status-412", "status-422", "constraint-violated",
      "no-rows", "refused"}
 )  # fmt: skip
-# Messages with which Redis and SQL servers reject a request because of their own state.
+# Messages with which Redis and SQL servers reject a request because of the server's state.
 _SERVER_STATE_MESSAGE = re.compile(
     r"\b(READONLY|LOADING|OOM|MISCONF|NOAUTH|NOPERM|NOREPLICAS|MASTERDOWN|CLUSTERDOWN)\b"
     r"|read.?only|permission denied"

@@ -37,7 +37,7 @@ def drop_allowed_elements(
     transactions, those that the reader itself only wrote later, and repetitions of an earlier
     element.
 
-    A duplicate is an anomaly of its own. An element that occurs twice in a list is therefore
+    A duplicate is a separate anomaly. An element that occurs twice in a list is therefore
     removed only if duplicates are allowed too.
 
     Returns:

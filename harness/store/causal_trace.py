@@ -399,7 +399,7 @@ def _count_function_calls(steps: Sequence[RecordedStep]) -> Counter[str]:
 
 
 def _is_detail(field: str) -> bool:
-    """Return whether a field of a node's state is a minor detail, judging by its path.
+    """Return whether a field of a node's state is a minor detail, based on its path.
 
     Details are entries of collections, such as `log[3]`, and fields with more than two dots in
     their path.

@@ -79,7 +79,7 @@ def read_node_log(run_dir: Path, node: NodeId) -> list[LogLine]:
 def _timestamp_from_samples(
     texts: Sequence[str], samples: _SizeSamples
 ) -> Iterator[tuple[Nanos, str]]:
-    """Yield `(time, text)` for each line of a log that has no timestamps of its own.
+    """Yield `(time, text)` for each line of a log that has no timestamps.
 
     `samples` are `(line count, time)` pairs that were recorded while the log grew. Each line gets
     the time of the first sample that includes the line.

@@ -866,7 +866,7 @@ class RaftReconfigurator:
         """Advance a membership change or leadership transfer after a reply from `node`.
 
         `progress` is the replication state of that follower. If the follower is the chosen next
-        leader and has the whole log, it is told to start an election. A learner that has caught up
+        leader and has the whole log, it is asked to start an election. A learner that has caught up
         becomes a voter. A voter that has lost its disk becomes a learner.
         """
         raft, disk_id = self._leader.raft, progress.disk_id
@@ -891,7 +891,7 @@ class RaftReconfigurator:
     def on_heartbeat(self, now: Nanos) -> None:
         """Advance a leadership transfer, if one is needed, at each heartbeat.
 
-        A leader that has been removed from the cluster starts a transfer by itself. If a transfer
+        A leader that was removed from the cluster starts a transfer automatically. If a transfer
         times out, a removed leader steps down, and any other leader resumes serving requests.
         """
         raft = self._leader.raft

@@ -293,7 +293,7 @@ def classify_events(
 def _looks_malformed(
     result_mode: int, string_count: int, arg0: int, arg1: int, result0: int, result1: int
 ) -> bool:
-    """Return whether an operation may be malformed, judging by its integer codes.
+    """Return whether an operation may be malformed, based on its integer codes.
 
     This is a quick test that decides whether full validation is needed. An operation is suspect if
     its argument is not the expected number of strings. It is also suspect if its result should

@@ -397,8 +397,8 @@ def _add_optional_block(value: int, call: int, blocks: BlockTable) -> None:
     """Record a write that may or may not have taken effect, and that no operation saw.
 
     The write stores the value with ID `value`, and was called at event number `call`. The table
-    `blocks` groups each write with the compare-and-sets that build on it. This write gets a group
-    of its own, with no deadline by which it must take effect.
+    `blocks` groups each write with the compare-and-sets that build on it. This write gets a new
+    group, with no deadline by which it must take effect.
     """
     blocks.block[value], blocks.position[value], blocks.prior_call[value] = value, 0, -1
     blocks.start[value] = FOREVER

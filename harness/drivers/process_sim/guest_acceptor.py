@@ -26,7 +26,7 @@ class GuestAcceptor:
     """Brings new processes into the simulation.
 
     A process may be a script that starts several interpreters. One at a time is attached to the
-    process itself. Any that run next to it are *jobs*, which get simulated PIDs of their own.
+    process itself. Any that run next to it are *jobs*, which get separate simulated PIDs.
 
     Attributes:
         pending: Processes that may be about to start an interpreter, or to exit.

@@ -373,7 +373,7 @@ class GuestProcess:
         """Kill this process's Python interpreter, and close the connection to it.
 
         Set `is_exiting` if the interpreter is already shutting down. The interpreter then gets
-        EXIT_TIMEOUT_S seconds to exit by itself.
+        EXIT_TIMEOUT_S seconds to exit.
         """
         if self._guest_pidfd >= 0:
             if not is_exiting or not _wait_for_exit(self._guest_pidfd, EXIT_TIMEOUT_S):

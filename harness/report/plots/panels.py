@@ -269,7 +269,7 @@ def _draw_band_label(
     """Draw the label of a fault's rectangle, and return the right edge of the space used.
 
     The label goes inside the rectangle if it fits. Otherwise it goes to the right or the left. If
-    there is no room there either, the label is shortened.
+    there is no space there either, the label is shortened.
 
     `x_bounds` holds four x coordinates: the start of the free space, the rectangle's start, the
     rectangle's end, and the start of the next rectangle.

@@ -111,7 +111,7 @@ class ListPage(Struct, frozen=True):
             if _count(value) > size and not (key in ambiguous and self._is_sum(value))
         }
         if limits and not is_full and size < min(limits):
-            totals = {}  # The page has room for more, so the list and its total disagree.
+            totals = {}  # The page is not full, so the list and its total disagree.
         cursors = [
             key
             for key, value in select(_CURSOR_KEY, "next", "cursor", "after").items()
