@@ -4,7 +4,8 @@ Everything here is pure. The poller and the checker share it, so both reach the 
 
 - `evaluations` is the format in which query results are recorded.
 - `operations` says which operations were acknowledged, open or rejected during a query.
-- `values` defines equality, and `shapes` which results can be compared with an expectation.
+- `values` defines equality.
+- `result_shapes` decides which results can be compared with an expectation.
 - `counting` has the rules for lost, duplicated, rejected and invented values.
 - `expectations` combines these into the `assessment` of one evaluation.
 - `timing` turns a series of assessments into a verdict.

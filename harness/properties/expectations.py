@@ -20,7 +20,7 @@ from weaklink.harness.contracts.properties import (
     QueryProperty,
 )
 from weaklink.harness.contracts.requests import COMMON_PAGE_SIZES, RequestKind, ServiceRequest
-from weaklink.harness.properties import counting, shapes
+from weaklink.harness.properties import counting, result_shapes
 from weaklink.harness.properties.assessment import (
     HOLDS,
     Assessment,
@@ -126,7 +126,7 @@ def _assess_answer(query: ServiceRequest, answer: QueryAnswer, expect: Expectati
         query,
         answer,
         expected,
-        shapes.show_value(expected),
+        result_shapes.show_value(expected),
         lambda value: _check_equal(value, expected),
     )
 
@@ -145,7 +145,7 @@ def _assess_single(
     """
 
     def shape_error(if_shape_known: Assessment | None, advice: str = "") -> Assessment:
-        return shapes.shape_error(
+        return result_shapes.shape_error(
             query,
             answer,
             description,
@@ -159,10 +159,10 @@ def _assess_single(
     value = unwrap_single(answer.value)
     if is_empty(value) or example is None:
         return check(value)
-    if shapes.is_wrapped_object(value, example):
+    if result_shapes.is_wrapped_object(value, example):
         return shape_error(check(value))
     parsed = parse_like(value, example)
-    if not shapes.are_comparable([parsed if answer.is_text else value], [example]):
+    if not result_shapes.are_comparable([parsed if answer.is_text else value], [example]):
         is_object = isinstance(value, dict) or isinstance(example, dict)
         rows = answer.value if isinstance(answer.value, list) else []
         has_columns = any(isinstance(unwrap_single(row), (list, dict)) for row in rows)
@@ -173,7 +173,7 @@ def _assess_single(
         if check(parsed).status is AssessmentStatus.HOLDS or (
             is_numeral_expected and are_equal(parsed, parse_like(example, value))
         ):
-            return shape_error(None, shapes.suggest_conversion(query))
+            return shape_error(None, result_shapes.suggest_conversion(query))
         assessment = replace(assessment, distance=check(parsed).distance)
     return replace(assessment, has_shape=True)
 
@@ -230,8 +230,11 @@ def _assess_list(query: ServiceRequest, answer: QueryAnswer, expected: list[Any]
     If the result has exactly one row and `expected` is a flat list, the columns of that row are
     compared with `expected`.
     """
-    elements = None if answer.path_missing else shapes.list_elements(answer)
-    wanted, description = [unwrap_single(item) for item in expected], shapes.show_value(expected)
+    elements = None if answer.path_missing else result_shapes.list_elements(answer)
+    wanted, description = (
+        [unwrap_single(item) for item in expected],
+        result_shapes.show_value(expected),
+    )
     if elements and len(elements) == 1 and isinstance(elements[0], list):
         is_row_expected = not any(isinstance(item, list) for item in wanted)
         elements = elements[0] if is_row_expected else elements
@@ -239,13 +242,13 @@ def _assess_list(query: ServiceRequest, answer: QueryAnswer, expected: list[Any]
         parsed = parse_like(elements, wanted)
         elements = parsed if answer.is_text else elements
         if are_equal(elements, wanted) or not are_equal(parsed, parse_like(wanted, elements)):
-            if shapes.are_comparable(elements, wanted):
+            if result_shapes.are_comparable(elements, wanted):
                 return replace(_check_equal(elements, wanted), has_shape=bool(elements))
         else:
-            advice = shapes.suggest_conversion(query, wants_list=True)
-            return shapes.shape_error(query, answer, description, advice=advice)
+            advice = result_shapes.suggest_conversion(query, wants_list=True)
+            return result_shapes.shape_error(query, answer, description, advice=advice)
     if_missing = _check_equal(None, expected) if answer.path_missing else None
-    return shapes.shape_error(
+    return result_shapes.shape_error(
         query, answer, description, examples=wanted, wants_list=True, if_shape_known=if_missing
     )
 
@@ -266,14 +269,16 @@ def _assess_emptiness(query: ServiceRequest, answer: QueryAnswer, expect: Emptin
         number = "0" if wants_empty else "{min: 1}"
         is_boolean = isinstance(value, bool) or value == "false"
         fixed = str(not wants_empty).lower() if is_boolean else number
-        return shapes.shape_error(query, answer, description, advice=f"write `expect: {fixed}`")
+        return result_shapes.shape_error(
+            query, answer, description, advice=f"write `expect: {fixed}`"
+        )
     elif isinstance(value, dict) and value and not answer.is_text:
         if_known = _check_emptiness(answer, expect) if wants_empty else None
     else:
         return _check_emptiness(answer, expect)
-    has_list = shapes.find_matching_path(value, (), wants_list=True) or answer.path_missing
+    has_list = result_shapes.find_matching_path(value, (), wants_list=True) or answer.path_missing
     advice = "" if has_list else "select a member with `value_path`, and expect its value"
-    return shapes.shape_error(
+    return result_shapes.shape_error(
         query, answer, description, wants_list=True, advice=advice, if_shape_known=if_known
     )
 
@@ -283,7 +288,7 @@ def _check_emptiness(answer: QueryAnswer, expect: Emptiness) -> Assessment:
 
     A result that is not a list counts as one row.
     """
-    rows = shapes.list_elements(answer)
+    rows = result_shapes.list_elements(answer)
     rows = [answer.value] if rows is None else rows
     # A row of nulls does not show that a value exists, but in SQL it is still an offending row.
     if is_only_nulls(rows) and (expect is Emptiness.NOT_EMPTY or answer.is_text):
@@ -334,12 +339,12 @@ def _assess_contains_each(
     If the result is not a list of comparable values, the assessment reports a wrong shape.
     """
     sent = select_field([*states.acknowledged, *states.open], prop.counted_field)
-    such_as = f" such as {shapes.show_value(sent[0])}" if sent else ""
+    such_as = f" such as {result_shapes.show_value(sent[0])}" if sent else ""
     # Text is read as the type of the operations' values, unless some of these are strings.
     example = sent[0] if sent and not any(isinstance(value, str) for value in sent) else None
 
     def shape_error(if_shape_known: Assessment | None = None, advice: str = "") -> Assessment:
-        return shapes.shape_error(
+        return result_shapes.shape_error(
             prop.query,
             answer,
             f"a list of values{such_as}",
@@ -350,7 +355,7 @@ def _assess_contains_each(
         )
 
     def read_elements(source: QueryAnswer | None, *, as_text: bool = False) -> list[Any] | None:
-        elements = shapes.list_elements(source) if source else None
+        elements = result_shapes.list_elements(source) if source else None
         if source and elements and (source.is_text or as_text):
             return [parse_like(element, example) for element in elements]
         return elements
@@ -364,7 +369,7 @@ def _assess_contains_each(
     added = [element for element in elements if equality_key(element) not in initial_keys]
     # Initial values may have any type, but initial objects or rows show the shape of all elements.
     records = [element for element in elements if isinstance(element, (dict, list))]
-    if not shapes.are_comparable(added or records, sent):
+    if not result_shapes.are_comparable(added or records, sent):
         return shape_error()
     assessment = counting.assess_elements(prop, states, elements, initial)
     if assessment.status is not AssessmentStatus.HOLDS and added:
@@ -375,7 +380,7 @@ def _assess_contains_each(
             read_elements(baseline, as_text=True),
         )
         if as_numbers.status is AssessmentStatus.HOLDS:
-            return shape_error(advice=shapes.suggest_conversion(prop.query, wants_list=True))
+            return shape_error(advice=result_shapes.suggest_conversion(prop.query, wants_list=True))
     is_page_sized = prop.query.kind is RequestKind.HTTP and len(elements) in COMMON_PAGE_SIZES
     if assessment.missing_count and is_page_sized and not prop.query.next_page:
         hint = f"the result has exactly {len(elements)} elements; if it is a page, set `next_page`"
@@ -405,9 +410,9 @@ def _assess_lookups(prop: QueryProperty, lookups: tuple[QueryLookup, ...]) -> As
     """
     assessments = [_assess_lookup(prop, lookup) for lookup in lookups]
     if isinstance(prop.expect, Emptiness):
-        for index in shapes.find_non_records(lookups, prop.lookup_fields):
+        for index in result_shapes.find_non_records(lookups, prop.lookup_fields):
             if assessments[index].status is not AssessmentStatus.UNDECIDED:
-                assessments[index] = shapes.shape_error(
+                assessments[index] = result_shapes.shape_error(
                     prop.query, lookups[index].answer, "a record or nothing", advice=_NOT_A_RECORD
                 )
     has_shape = any(assessment.has_shape for assessment in assessments)
@@ -441,7 +446,7 @@ def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
         expect = ExpectEqual(equals=_bind_fields(literal, lookup.fields))
     record = answer.value if isinstance(answer.value, dict) and not answer.path_missing else None
     if isinstance(expect, Emptiness) and record:
-        if not shapes.is_empty_wrapper(record, [*lookup.fields.values()]):
+        if not result_shapes.is_empty_wrapper(record, [*lookup.fields.values()]):
             return _check_emptiness(answer, expect)
         is_lost = expect is Emptiness.NOT_EMPTY and is_only_nulls(record)
         if_known = wrong_result(FindingCode.PROPERTY_ITEMS_MISSING, "null") if is_lost else None

@@ -33,7 +33,14 @@ from weaklink.harness.contracts.requests import QueryResult, ServiceRequest
 from weaklink.harness.drivers.live.property_queries import PropertyPoller
 from weaklink.harness.history.history import encode_jsonl_line, load_line_by_line
 from weaklink.harness.history.op import Op
-from weaklink.harness.properties import counting, expectations, operations, shapes, timing, values
+from weaklink.harness.properties import (
+    counting,
+    expectations,
+    operations,
+    result_shapes,
+    timing,
+    values,
+)
 
 CASE_COUNT = 10_000
 BATCH_SIZE = 2_500  # Batches can run in parallel.
@@ -191,7 +198,7 @@ MUTANTS = {
         values.equality_key, "int(value)", "int(float(value))", "mangles ids"
     ),
     "booleans are not numbers": Mutant(
-        shapes._list_types, "is_number(value)", "isinstance(value, (int, float))", "correct"
+        result_shapes._list_types, "is_number(value)", "isinstance(value, (int, float))", "correct"
     ),
     "strings are not parsed": Mutant(
         values.equality_key,
@@ -203,14 +210,14 @@ MUTANTS = {
         values.parse_like, "if number is None else number", "", "correct"
     ),
     "text is a list of lines": Mutant(
-        shapes.list_elements, "value.splitlines()", "[value]", "correct"
+        result_shapes.list_elements, "value.splitlines()", "[value]", "correct"
     ),
     "a row stands for its only column": Mutant(values.unwrap_single, "== 1", "< 0", "correct"),
     "a range has bounds": Mutant(
         expectations._check_range, "if distance else", "if False else", "loses"
     ),
     "a different shape is an error": Mutant(
-        shapes.are_comparable, "return not", "return True or not", "correct"
+        result_shapes.are_comparable, "return not", "return True or not", "correct"
     ),
     "a missing key is an error": Mutant(
         expectations._assess_emptiness,

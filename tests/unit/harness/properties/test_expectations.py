@@ -23,7 +23,7 @@ from weaklink.harness.properties.evaluations import (
 )
 from weaklink.harness.properties.expectations import assess_evaluation
 from weaklink.harness.properties.operations import OperationLog
-from weaklink.harness.properties.shapes import find_matching_path
+from weaklink.harness.properties.result_shapes import find_matching_path
 
 EACH = {"contains_each": "{order.id}"}
 NOTHING, NOT_FOUND = QueryAnswer(), QueryAnswer(not_found=True)
