@@ -9,6 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from weaklink.harness.base.value_types import is_number
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.contracts.properties import (
     FIELD_REFERENCE,
@@ -42,7 +43,6 @@ from weaklink.harness.properties.values import (
     format_query_value,
     format_sample,
     is_empty,
-    is_number,
     is_only_nulls,
     parse_like,
     unwrap_single,

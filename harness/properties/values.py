@@ -8,17 +8,13 @@ from collections.abc import Hashable, Sequence
 from decimal import Decimal
 from typing import Any
 
+from weaklink.harness.base.value_types import is_number
 from weaklink.harness.history.formatting import join_truncated
 
 MAX_LISTED_VALUES = 5
 # An exponent needs a sign, so that a hexadecimal id such as 68312e65 is not a numeral.
 _NUMERAL = re.compile(r"[+-]?(\d{1,200}(\.\d*)?|\.\d+)([eE][+-]\d{1,2})?", re.ASCII)
 _BOOLEANS = {"true": True, "false": False}
-
-
-def is_number(value: Any) -> bool:
-    """Return whether a value is an integer or a float. Booleans are not numbers."""
-    return isinstance(value, (int, float)) and not isinstance(value, bool)
 
 
 def is_empty(value: Any) -> bool:

@@ -17,6 +17,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from weaklink.harness.base.value_types import is_number
 from weaklink.systems.craq.message import VersionedWrite
 
 LatestVersionLookup = Callable[[Any], tuple[int, Any]]  # Returns a key's newest (version, value).
@@ -109,11 +110,7 @@ def apply_update(f: str, old: Any, value: Any) -> Any:
             return [*old, value]
         raise UpdateRejectedError("refused")
     if f == "increment":
-        if _is_number(value) and (old is None or _is_number(old)):
+        if is_number(value) and (old is None or is_number(old)):
             return (old or 0) + value
         raise UpdateRejectedError("refused")
     raise UpdateRejectedError("unsupported")
-
-
-def _is_number(value: Any) -> bool:
-    return isinstance(value, int | float) and not isinstance(value, bool)

@@ -125,7 +125,7 @@ class KvStateMachine:
             case Extend(_, element) if _is_list(current):
                 self._set(key, [*(current or ()), element])
                 return KvResult(element)
-            case Add(_, amount) if _is_number(current):
+            case Add(_, amount) if _can_increment(current):
                 self._set(key, (current or 0) + amount)
                 return KvResult(self.values[key])
         return KvResult(current, False)
@@ -202,7 +202,7 @@ def _is_list(value: Any) -> bool:
     return value is None or isinstance(value, (list, tuple))
 
 
-def _is_number(value: Any) -> bool:
+def _can_increment(value: Any) -> bool:
     """Return whether `value` can be incremented: an integer, or None (unwritten)."""
     return value is None or (isinstance(value, int) and not isinstance(value, bool))
 

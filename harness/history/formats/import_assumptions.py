@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec import UNSET
 
+from weaklink.harness.base.value_types import is_number
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INFO, OK
 
@@ -92,13 +93,13 @@ def detect_echoed_increments(history: History, increment_ops: Collection[str]) -
             last_echo = history.partner[i]
     if len(echoed) == 1:
         return False
-    numbers = [number for _, number in reads if _is_number(number)]
+    numbers = [number for _, number in reads if is_number(number)]
     if len(echoed) == 2:  # With a single increment, any later read of another number decides.
         return True if any(i > last_echo and (n or 0) != echoed[1] for i, n in reads) else None
     if not indeterminate:
         return True if any(number not in echoed for number in numbers) else None
-    lowest = min(echoed) + sum(value for value in indeterminate if _is_number(value) and value < 0)
-    highest = max(echoed) + sum(value for value in indeterminate if _is_number(value) and value > 0)
+    lowest = min(echoed) + sum(value for value in indeterminate if is_number(value) and value < 0)
+    highest = max(echoed) + sum(value for value in indeterminate if is_number(value) and value > 0)
     return True if any(not lowest <= number <= highest for number in numbers) else None
 
 
@@ -131,10 +132,6 @@ def iter_single_key_ops(
             yield from ((i, type_, op.f, arguments.get(key), returned.get(key)) for key in keys)
         else:
             yield i, type_, op.f, op.value, result
-
-
-def _is_number(value: Any) -> bool:
-    return isinstance(value, (int, float)) and not isinstance(value, bool)
 
 
 def _count_unexplained_cas_failures(history: History) -> int:
