@@ -153,21 +153,6 @@ def ignore_element_order(txns: TransactionTable, keys: Collection[int]) -> Trans
     )
 
 
-def copy_interleaved_reads(txns: TransactionTable, *, in_session: bool) -> TransactionTable:
-    """Copy each interleaved list read into a separate read-only transaction.
-
-    A read is interleaved if its list has another transaction's element after one of the reader's
-    own appends. The reader cannot have started from such a list, so `build_reads_from` derives no
-    dependency from the read. The copy lets the list be checked anyway.
-
-    With `in_session`, each copy must also follow the earlier transactions of its process.
-    """
-    if not txns.is_list_append:
-        return txns
-    size = ReadsFromBuilder(txns).external_sizes()
-    return _copy_reads(txns, np.flatnonzero(size < 0), txns.size, in_session)
-
-
 def detach_reads(
     txns: TransactionTable, reads: Sequence[int], *, in_session: bool
 ) -> TransactionTable:

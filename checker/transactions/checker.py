@@ -20,7 +20,6 @@ from weaklink.checker.base.violation import (
 )
 from weaklink.checker.transactions.allowed_anomalies import (
     TooManyReadsError,
-    copy_interleaved_reads,
     detach_reads,
     drop_allowed_elements,
     ignore_element_order,
@@ -233,9 +232,6 @@ class TransactionChecker:
 
         Adds to `counts` the number of reads with each allowed anomaly that remains in `txns`.
         """
-        if self._find_allowed("internal", reads_from) and txns.is_list_append:
-            txns = copy_interleaved_reads(txns, in_session=self._needs_sessions)
-            reads_from = build_reads_from(txns)
         if divergent := self._find_allowed("incompatible-order", reads_from):
             counts["incompatible-order"] = _count_reads(txns, divergent)
             txns = ignore_element_order(txns, set(txns.key[divergent].tolist()))

@@ -301,7 +301,7 @@ class AnomalyExplainer:
                 f"{value}"
             )
         read, first, second = self._find_ordering_read(step)
-        elements, reader = self._elements_from_others(read), self._label(int(self._txns.txn[read]))
+        elements, reader = self._ordered_elements(read), self._label(int(self._txns.txn[read]))
         seen = _format_value(elements[first])
         text = f"{a} appended {seen} to {key} before {b}"
         if second < 0:
@@ -331,7 +331,7 @@ class AnomalyExplainer:
         reads = np.flatnonzero((txns.key == key) & ~txns.is_write)
         found = -1, -1, -1
         for read in reads[np.argsort(txns.ret[txns.txn[reads]], kind="stable")].tolist():
-            elements = [value_key(element) for element in self._elements_from_others(read)]
+            elements = [value_key(element) for element in self._ordered_elements(read)]
             first = next((i for i, element in enumerate(elements) if element in a), -1)
             if first >= 0:
                 found = (
@@ -385,6 +385,15 @@ class AnomalyExplainer:
         return [
             elements[i] for i in txns.checked_indices(read) if value_key(elements[i]) not in own
         ]
+
+    def _ordered_elements(self, read: int) -> Sequence[Any]:
+        """Return the elements of a list read that show the order of the key's appends.
+
+        These include the reader's own appends only if another transaction's element follows one.
+        """
+        txns, others = self._txns, self._elements_from_others(read)
+        elements = [txns.raw_value(read)[i] for i in txns.checked_indices(read)]
+        return others if others == elements[: len(others)] else elements
 
     def _written_values(self, txn: int, key: int, before: float = inf) -> list[Any]:
         """Return the values that `txn` wrote to `key` before micro-operation index `before`."""

@@ -163,6 +163,8 @@ class ReadsFromBuilder:
         self.committed = txns.outcome == OP_TYPES.index(OK)
         self.anomalies: list[ReadAnomaly] = []
         self.version_order = (np.empty(0, np.int64),) * 2
+        # The list reads in which another transaction's element follows one of the reader's own.
+        self.is_interleaved = np.zeros(len(txns.txn), bool)
         self.txn_key = txns.txn * len(txns.key_names) + txns.key
         order = np.argsort(self.txn_key, kind="stable")
         # For each micro-operation, its transaction's previous and next write to the same key, or
@@ -213,7 +215,9 @@ class ReadsFromBuilder:
                     ReadAnomaly("future-read", int(reads[i]), other=int(writes[i]))
                 )
         is_other = (writes >= 0) & ~is_own
-        self.add_anomalies("G1b", is_other & (self.next_write[writes] >= 0), reads, writes)
+        # An interleaved read is reported as a cycle with this writer, whichever append it saw.
+        is_intermediate = is_other & (self.next_write[writes] >= 0) & ~self.is_interleaved[reads]
+        self.add_anomalies("G1b", is_intermediate, reads, writes)
         self.committed[txn[writes[is_other]]] = True
         is_row = is_other | (values == 0)
         reads, writer = reads[is_row], np.where(is_other, txn[writes], INITIAL_WRITER)[is_row]
@@ -310,11 +314,17 @@ class ReadsFromBuilder:
 
         Returns:
             Two parallel arrays: the indices of the reads, and each read's last foreign element, or
-                0 if it has none. A read is left out if its transaction's own appends are mixed in
-                among the foreign elements.
+                0 if it has none.
         """
         txns, size = self.txns, self.external_sizes()
-        mixed, reads = reads[size[reads] < 0], reads[size[reads] >= 0]
+        last_index = size - 1
+        # The reader's own trailing appends show no order, because they may not be installed yet.
+        # If a foreign element follows one of them, the whole list shows the order of the appends.
+        self.is_interleaved = txns.is_read & (size < 0)
+        for read in np.flatnonzero(self.is_interleaved).tolist():
+            own, seen = self._earlier_writes(read), self._read_elements(read)
+            size[read] = len(seen)
+            last_index[read] = max((i for i, it in enumerate(seen) if it not in own), default=-1)
         order = reads[np.lexsort((size[reads], txns.key[reads]))]
         elements, full_reads = txns.elements.data, dict[int, bool]()
         for key_reads in np.split(order, np.flatnonzero(np.diff(txns.key[order])) + 1):
@@ -325,12 +335,15 @@ class ReadsFromBuilder:
                 strict=True,
             )
             full_reads |= self._compare_lists({read: elements[i : i + n] for read, i, n in rows})
-        self._check_full_lists(full_reads, size)
-        # They may still contain a phantom.
-        self.find_writes(*self.expand_elements(mixed, txns.size))
-        size, last = size[reads], np.zeros(len(reads), np.int64)
-        last[size > 0] = txns.elements[(txns.value[reads] + size - 1)[size > 0]]
+        self._check_full_lists(full_reads, size, last_index)
+        index, last = last_index[reads], np.zeros(len(reads), np.int64)
+        last[index >= 0] = txns.elements[(txns.value[reads] + index)[index >= 0]]
         return reads, last
+
+    def _read_elements(self, read: int) -> list[int]:
+        start = self.txns.value[read]
+        elements: list[int] = self.txns.elements[start : start + self.txns.size[read]].tolist()
+        return elements
 
     def external_sizes(self) -> Column:
         """Return, by list read, the number of leading elements that other transactions appended.
@@ -347,30 +360,23 @@ class ReadsFromBuilder:
         """Count the elements of a list read that were appended by other transactions.
 
         `read` is the index of the read. The list should end with the reading transaction's own
-        appends. An anomaly is recorded if those are missing, repeated, or seen before they were
-        made.
+        appends. An anomaly is recorded if those are missing, or seen before they were made.
 
         Returns -1 if the transaction's own elements are mixed in among the others.
         """
         txns, own = self.txns, self._earlier_writes(read)
-        seen = txns.elements[txns.value[read] :][: txns.size[read]].tolist()
+        seen = self._read_elements(read)
         others = seen[: max(len(seen) - len(own), 0)]
         if others + own != seen:
             self.anomalies.append(ReadAnomaly("internal", read, other=int(self.prev_write[read])))
             others = [element for element in seen if element not in own]
-            if others != seen[: len(others)]:
-                return -1
-        elif not set(own).isdisjoint(others):
-            self.anomalies.append(
-                ReadAnomaly("duplicate-elements", read, _first_duplicate_index(seen))
-            )
-            return -1
         if (
             self.next_write[read] >= 0
             and (later := int(txns.value[self.next_write[read]])) in others[:-1]
         ):
-            self.anomalies.append(ReadAnomaly("future-read", read, others.index(later)))
-        return len(others)
+            self.anomalies.append(ReadAnomaly("future-read", read, seen.index(later)))
+        is_prefix = others == seen[: len(others)] and set(own).isdisjoint(others)
+        return len(others) if is_prefix else -1
 
     def _compare_lists(self, lists: Mapping[int, Sequence[int]]) -> dict[int, bool]:
         """Check that all lists read from one key are prefixes of the longest such list.
@@ -398,7 +404,9 @@ class ReadsFromBuilder:
                 is_ordered = False
         return dict.fromkeys(divergent, False) | ({} if longest is None else {longest: is_ordered})
 
-    def _check_full_lists(self, is_ordered: Mapping[int, bool], size: Column) -> None:
+    def _check_full_lists(
+        self, is_ordered: Mapping[int, bool], size: Column, last_index: Column
+    ) -> None:
         """Check each element of the given list reads, and record any anomalies.
 
         This also derives the order of each key's appends, and stores it in `self.version_order`.
@@ -407,23 +415,29 @@ class ReadsFromBuilder:
             is_ordered: Its keys are the indices of the reads to check. A value is True if that read
                 can be trusted to show the order of the appends.
             size: The number of leading elements to check, indexed by read.
+            last_index: The position of the last foreign element, indexed by read.
         """
         txn = self.txns.txn
         reads, values, index = self.expand_elements(np.array(sorted(is_ordered), np.int64), size)
-        # `_reads_from_rows` reports the last element, but treats null as an empty list.
-        writes = self.find_writes(reads, values, index, (index < size[reads] - 1) | (values == 0))
+        # `_reads_from_rows` reports the last foreign element, but treats null as an empty list.
+        writes = self.find_writes(
+            reads, values, index, (index != last_index[reads]) | (values == 0)
+        )
         reads, writes, index = reads[writes >= 0], writes[writes >= 0], index[writes >= 0]
         self.committed[txn[writes]] = True
         # A transaction's appends to a key must appear in order, each after all its earlier ones. If
         # another transaction's append follows, all of them must be present.
-        position = VectorizedIntMap(reads * len(txn) + writes, index)
+        # The arrays are reversed so that a repeated element has its first position.
+        position = VectorizedIntMap((reads * len(txn) + writes)[::-1], index[::-1])
         previous, following = self.prev_write[writes], self.next_write[writes]
         earlier, later = (position[reads * len(txn) + other] for other in (previous, following))
         is_partial = (previous >= 0) & ((earlier < 0) | (earlier > index))
         self.add_anomalies("partial-append", is_partial, reads, previous, index)
         is_followed = (np.diff(reads, append=-1) == 0) & (txn[np.roll(writes, -1)] != txn[writes])
         is_intermediate = is_followed & (following >= 0) & (later < 0) & (txn[writes] != txn[reads])
-        self.add_anomalies("G1b", is_intermediate, reads, writes, index)
+        self.add_anomalies(
+            "G1b", is_intermediate & (index < last_index[reads]), reads, writes, index
+        )
         rows = np.isin(reads, [read for read in is_ordered if is_ordered[read]])
         self.version_order = self.txns.key[reads[rows]], txn[writes[rows]]
 

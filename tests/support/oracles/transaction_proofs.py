@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import combinations
 from typing import Any
 
 from tests.support.oracles.isolation_levels import OracleTransaction, is_valid_schedule
@@ -208,14 +209,18 @@ class ListProofVerifier(RegisterProofVerifier):
         return [value for f, k, value in self.txns[t].micro_ops if (f, k) == ("append", key)]
 
     def external_reads(self, t: int, key: Any) -> list[list[Any]]:
-        """Return the lists that `t` read from `key`, without its own appends."""
+        """Return the lists that `t` read from `key`, without its own appends.
+
+        A list in which another element follows one of these appends is returned whole.
+        """
         own_appends: list[Any] = []
         reads = []
         for f, k, value in self.txns[t].micro_ops:
             if (f, k) == ("append", key):
                 own_appends.append(value)
             elif k == key and self.txns[t].outcome == "ok":
-                reads.append(value[: len(value) - len(own_appends)])
+                others = [element for element in value if element not in own_appends]
+                reads.append(others if others == list(value[: len(others)]) else list(value))
         return reads
 
     def final_write(self, t: int, key: Any) -> Any:
@@ -225,6 +230,17 @@ class ListProofVerifier(RegisterProofVerifier):
     def assert_read(self, t: int, key: Any, value: Any) -> None:
         assert any((elements or [None])[-1] == value for elements in self.external_reads(t, key))
 
+    def is_read_after_own_append(self, step: ProofStep) -> bool:
+        """Return whether the target read an element of the source after one of its own."""
+        key = self.keys[step.key]
+        assert self.level.isolation != READ_UNCOMMITTED and step.source != step.target
+        own, other = self.appended_values(step.target, key), self.appended_values(step.source, key)
+        return any(
+            a in own and b in other
+            for elements in self.external_reads(step.target, key)
+            for a, b in combinations(elements, 2)
+        )
+
     def has_write_conflict(self, step: ProofStep) -> bool:
         return any(
             self.appended_values(step.source, key) and self.appended_values(step.target, key)
@@ -233,7 +249,8 @@ class ListProofVerifier(RegisterProofVerifier):
 
     def given(self, step: ProofStep, premises: Sequence[ProofStep]) -> None:
         if step.kind != "ww":
-            super().given(step, premises)
+            if not (step.kind == "wr" and self.is_read_after_own_append(step)):
+                super().given(step, premises)
             return
         key = self.keys[step.key]
         reads = (read for t in range(len(self.txns)) for read in self.external_reads(t, key))

@@ -103,6 +103,7 @@ def test_read_with_allowed_anomaly_must_still_have_the_right_elements(
         ("unrepeatable", "strong-session-si", "ax1; rx1 rx", "G-single-process"),
         ("unrepeatable", "strict", "rx rx1; ax1", "G1c-realtime"),
         ("unrepeatable", "read-committed", "ay1 rx rx1 | ry1 ax1", "G1c"),
+        ("internal", "strict", "ax2 rx23 | ax3", "G1c"),
         ("internal", "strict", "ax1; ax2 rx23 | ax3", "G0-process"),
         ("internal", "strict", "ax2 rx23 | ax3; ax4 rx324", "incompatible-order"),
     ],

@@ -395,3 +395,32 @@ def test_lost_update_marks_transaction_that_missed_the_write() -> None:
     anomaly = check_history(history).anomalies[0]
     assert history.ops[anomaly.violating_op].process == 1
     assert anomaly.headline.startswith("lost update: ")
+
+
+@pytest.mark.parametrize(
+    ("reader", "other_outcome", "uncommitted", "committed"),
+    [
+        ("ax1 ax2 rx312", "ok", set(), set()),
+        ("ax1 ax2 rx12", "ok", set(), set()),
+        ("ax1 ax2 rx132", "ok", {"G0"}, {"G0"}),
+        ("ax1 ax2 rx132", "info", {"G0"}, {"G0"}),
+        ("ax1 ax2 rx132", "fail", set(), {"G1a"}),
+        ("ax1 ax2 rx123", "ok", set(), {"G1c"}),
+        ("ax1 rx1 rx13", "ok", set(), {"G1c"}),
+        ("ax1 ax2 rx192", "ok", {"phantom"}, {"phantom"}),
+        ("ax1 rx12 ax2", "ok", {"future-read"}, {"future-read"}),
+    ],
+)
+def test_elements_among_the_readers_own_appends_are_checked(
+    reader: str, other_outcome: str, uncommitted: set[str], committed: set[str]
+) -> None:
+    history = txn_history(list_txn(0, 0, 9, reader), list_txn(1, 0, 9, "ax3", other_outcome))
+    for level, names in (("read-uncommitted", uncommitted), ("read-committed", committed)):
+        result = check_history(history, level=level)
+        assert result.verdict == ("invalid" if names else "valid")
+        assert result.data["names"] == dict.fromkeys(names, 1)
+
+
+def test_dirty_write_that_only_its_writer_reads_is_explained_by_that_read() -> None:
+    history = txn_history(list_txn(0, 0, 9, "ax1 ax2 rx132"), list_txn(1, 0, 9, "ax3"))
+    assert check_history(history, level="read-committed").message.count("T1 read [1, 3, 2]") == 2
