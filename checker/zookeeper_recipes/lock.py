@@ -280,7 +280,8 @@ def check_tenures(
     include in the result. `vocab` has the wording of messages, for a lock or for leader election.
 
     Without a violation, the verdict is unknown if there are no acquires or no accepted writes,
-    if an acquire lacks its fencing token, or if a write lacks its zxid.
+    if an acquire lacks its fencing token, or if an acquire or a write lacks its zxid. A release
+    may lack it: a client that retries a delete does not learn when the first attempt took effect.
     """
     has_tokens = all(result_int_field(tenure.acquire, "token") is not None for tenure in tenures)
     violations = [
@@ -300,6 +301,14 @@ def check_tenures(
     if not has_tokens:
         reason = f"{vocab.acquire_noun} has no token, so the order of the holders is not known"
         return CheckResult.unknown(FindingCode.MISSING_FIELD.finding(reason, field="token"), data)
+    if any(tenure.acquire.position is None for tenure in tenures):
+        reason = (
+            f"{vocab.acquire_noun} has no zxid, so it is not known whether two clients "
+            f"{vocab.held_phrase} at once; record the zxid as the operation's `position`"
+        )
+        return CheckResult.unknown(
+            FindingCode.MISSING_FIELD.finding(reason, field="position"), data
+        )
     if not writes:
         message = "no client wrote while it held the lock or was the leader"
         return CheckResult.unknown(

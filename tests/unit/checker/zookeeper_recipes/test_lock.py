@@ -165,3 +165,21 @@ def test_write_without_a_zxid_is_unknown():
         (3, 0, "ok", "write", 1, {"key": 1}),
     ]
     assert check_lock(build_history(acquire(0, 1, 0, 5), without_zxid)).verdict == "unknown"
+
+
+@pytest.mark.parametrize(("write_zxid", "verdict"), [(4, "unknown"), (9, "invalid")])
+def test_acquire_without_a_zxid_prevents_a_pass(write_zxid: int, verdict: str):
+    history = build_history(
+        acquire(0, 1, 0, 2),
+        keyed_op(2, 3, 1, "acquire", None, {"token": EPOCH_1 | 3}),
+        write(4, 5, 0, 1, write_zxid),
+        write(4, 5, 1, 2, 5),
+        release(6, 7, 0, 10),
+    )
+    result = check_lock(history)
+    assert (result.verdict, result.has_code("missing-field")) == (verdict, verdict == "unknown")
+
+
+def test_release_without_a_zxid_is_valid():
+    history = build_history(*TWO_HOLDERS[:2], keyed_op(4, 5, 0, "release"), *TWO_HOLDERS[3:])
+    assert check_lock(history).verdict == "valid"
