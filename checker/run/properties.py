@@ -18,13 +18,15 @@ from weaklink.harness.analysis.fault_intervals import (
 from weaklink.harness.base.durations import SECOND, format_duration
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
-from weaklink.harness.contracts.properties import PropertyKind, QueryProperty
+from weaklink.harness.contracts.properties import Emptiness, PropertyKind, QueryProperty
+from weaklink.harness.contracts.requests import RequestKind
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import Call, History
 from weaklink.harness.properties.assessment import Assessment, AssessmentStatus
 from weaklink.harness.properties.evaluations import Evaluation, EvaluationPhase, decode_evaluation
 from weaklink.harness.properties.expectations import assess_evaluation
 from weaklink.harness.properties.operations import OperationLog, get_fields
+from weaklink.harness.properties.result_shapes import mentions_absence, show_value
 from weaklink.harness.properties.timing import AlwaysMonitor, EventuallyMonitor, PropertyMonitor
 from weaklink.harness.properties.values import MAX_LISTED_VALUES, equality_key
 from weaklink.harness.store.signature import normalize_message, normalize_summary
@@ -72,6 +74,17 @@ class QueryPropertyChecker:
         has_failures = prop.kind is PropertyKind.ALWAYS and last and monitor.failed
         if has_failures and (gap := _find_unreliable_query(history, evaluations)):
             return CheckResult.unknown(gap, data)
+        if _is_never_found(prop, evaluations):
+            if not (prop.query.not_found_on or prop.query.not_found_if):
+                finding = FindingCode.PROPERTY_NOTHING_COMPARED.finding(
+                    "nothing was compared: every lookup returned 404 or 410, as a misspelled URL "
+                    "would; check the URL, and if it is right, set `not_found_on: 404`"
+                )
+                return CheckResult.unknown(finding, data)
+            data["all_not_found"] = True
+            data["warning"] = "no lookup found anything, as with a misspelled URL; check the URL"
+        elif last and (warning := _warn_about_records(prop, last)):
+            data["warning"] = warning
         return CheckResult(Verdict.VALID, None, data | self._summarize_evidence(monitor, last))
 
     def _find_missing_evidence(self, log: OperationLog, compared: int) -> Finding | None:
@@ -123,9 +136,6 @@ class QueryPropertyChecker:
             parts.append(f"held for {format_duration(prop.settle)}")
         else:
             parts.append(f"evaluated {pluralize(monitor.evaluated, 'time')}")
-        if last and last.lookups and all(lookup.answer.not_found for lookup in last.lookups):
-            data["all_not_found"] = True
-            parts.append("every lookup returned 404 or the like, as a misspelled URL would")
         if monitor.failed:
             parts.append(f"{pluralize(monitor.failed, 'evaluation')} failed")
         return data | {"evidence": "; ".join(parts)}
@@ -202,6 +212,29 @@ class FunctionPropertyChecker:
         )
         fields = {"message": normalize_summary(str(problem))}
         return result_from_violations(history, [Violation(rule, str(problem), fields=fields)], {})
+
+
+def _is_never_found(prop: QueryProperty, evaluations: Sequence[Evaluation]) -> bool:
+    """Return whether the property has HTTP lookups, and all that were answered found nothing."""
+    answers = [lookup.answer for evaluation in evaluations for lookup in evaluation.lookups]
+    not_found = {answer.not_found for answer in answers if answer.error is None}
+    return prop.query.kind is RequestKind.HTTP and not_found == {True}
+
+
+def _warn_about_records(prop: QueryProperty, last: Evaluation) -> str:
+    """Return a warning if results that satisfied `not_empty` may mean "not found", or else ""."""
+    if prop.expect is not Emptiness.NOT_EMPTY or prop.query.ok_if:
+        return ""
+    results = [lookup.answer.value for lookup in last.lookups]
+    suspects = [*filter(mentions_absence, results)]
+    if all(isinstance(it, dict) and (it.get("error") or it.get("errors")) for it in results):
+        suspects = results
+    if not suspects:
+        return ""
+    return (
+        f"{len(suspects):,} of {len(results):,} lookups counted as records but report an error, "
+        f'such as {show_value(suspects[0])}; if that means "not found", set `not_found_if`'
+    )
 
 
 def _find_unreliable_query(history: History, evaluations: Sequence[Evaluation]) -> Finding | None:

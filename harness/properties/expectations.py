@@ -55,6 +55,7 @@ _NOT_A_RECORD = (
     "other lookups returned objects with the value that they looked up; if this response means "
     '"not found", set `not_found_if`, and otherwise select a member with `value_path`'
 )
+_SAYS_NOT_FOUND = 'if this response means "not found", set `not_found_if`, and otherwise `ok_if`'
 
 
 def assess_evaluation(
@@ -444,6 +445,10 @@ def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
     if not isinstance(expect, (Emptiness, ExpectRange)):
         literal = expect.equals if isinstance(expect, ExpectEqual) else expect
         expect = ExpectEqual(equals=_bind_fields(literal, lookup.fields))
+    if isinstance(expect, Emptiness) and _is_undeclared_absence(prop, lookup):
+        return result_shapes.shape_error(
+            prop.query, answer, "a record or nothing", advice=_SAYS_NOT_FOUND
+        )
     record = answer.value if isinstance(answer.value, dict) and not answer.path_missing else None
     if isinstance(expect, Emptiness) and record:
         if not result_shapes.is_empty_wrapper(record, [*lookup.fields.values()]):
@@ -458,6 +463,15 @@ def _assess_lookup(prop: QueryProperty, lookup: QueryLookup) -> Assessment:
     if assessment.status is AssessmentStatus.WRONG and is_absent:
         return wrong_result(FindingCode.PROPERTY_ITEMS_MISSING, "not found")
     return assessment
+
+
+def _is_undeclared_absence(prop: QueryProperty, lookup: QueryLookup) -> bool:
+    """Return whether an HTTP response says "not found" in a way that the plan does not classify."""
+    query = prop.query
+    if query.kind is not RequestKind.HTTP or query.value_path or query.not_found_if or query.ok_if:
+        return False
+    looked_up = [lookup.fields.get(name) for name in prop.lookup_fields]
+    return result_shapes.is_absence_message(lookup.answer.value, looked_up)
 
 
 def _bind_fields(expected: Any, fields: Mapping[str, Any]) -> Any:

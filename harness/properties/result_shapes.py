@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
@@ -24,6 +25,14 @@ from weaklink.harness.properties.values import (
 _MAX_SEARCH_DEPTH = 5
 _MAX_SEARCHED_KEYS = 50  # Of each object.
 _MAX_SHOWN_CHARS = 60
+_NOT_FOUND_PHRASE = re.compile(
+    r"not[ _-]?found|no[ _-]?such|does[ _-]?n.?t[ _-]?exist|\bno \w+ found", re.IGNORECASE
+)
+# The keys that an error response usually has, without case and punctuation.
+_DIAGNOSTIC_KEY = re.compile(
+    r"ok|success|found|exists|errors?|result|type|title|path|timestamp|(request|trace)id"
+    r"|(error|status)?(status|state|code|message|msg|details?|description|reason)"
+)
 
 
 def list_elements(answer: QueryAnswer) -> list[Any] | None:
@@ -95,6 +104,54 @@ def is_empty_wrapper(record: dict[str, Any], sent_values: Sequence[Any]) -> bool
     if _contains_any(record, sent_values):
         return False
     return [] in record.values() or _is_blank(record) or _is_blank(record.get("data", True))
+
+
+def mentions_absence(value: Any, key: str = "") -> bool:
+    """Return whether a result says "not found", as text or in a member that describes an error.
+
+    >>> mentions_absence({"error": {"code": "NOT_FOUND"}}), mentions_absence({"note": "not found"})
+    (True, False)
+    """
+    if isinstance(value, dict):
+        return any(mentions_absence(item, _normalize_key(name)) for name, item in value.items())
+    if isinstance(value, list):
+        return key.startswith("error") and any(mentions_absence(item, key) for item in value)
+    if key in ("found", "exists"):
+        return value is False
+    if key.endswith(("status", "code")) and value in (404, "404"):
+        return True
+    is_message = isinstance(value, str) and (not key or _DIAGNOSTIC_KEY.fullmatch(key))
+    return bool(is_message and _NOT_FOUND_PHRASE.search(value))
+
+
+def is_absence_message(value: Any, looked_up: Sequence[Any]) -> bool:
+    """Return whether a result says "not found", and has no data but the `looked_up` values.
+
+    >>> is_absence_message({"id": 7, "error": "not found"}, [7])
+    True
+    >>> is_absence_message({"id": 7, "file": "a.txt", "error": "not found"}, [7])
+    False
+    """
+    keys = set(map(equality_key, looked_up))
+
+    def has_data(item: Any) -> bool:
+        if not isinstance(item, dict):
+            return not _is_blank(item) and equality_key(item) not in keys
+        return any(
+            has_data(member)
+            for name, member in item.items()
+            if not _DIAGNOSTIC_KEY.fullmatch(_normalize_key(name))
+        )
+
+    if isinstance(value, str):
+        return "\n" not in value.strip() and mentions_absence(value)
+    # In {"code": 404}, the number may be the value that was looked up.
+    is_echo = "404" in keys and not _NOT_FOUND_PHRASE.search(str(value))
+    return mentions_absence(value) and not has_data(value) and not is_echo
+
+
+def _normalize_key(name: str) -> str:
+    return re.sub(r"[^a-z]", "", name.lower())
 
 
 def find_non_records(lookups: Sequence[QueryLookup], lookup_fields: Sequence[str]) -> list[int]:

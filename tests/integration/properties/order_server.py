@@ -13,6 +13,7 @@ from tests.support.generators.order_store import (
     Request,
     Row,
     Scenario,
+    render_lookup,
     render_response,
 )
 
@@ -47,8 +48,8 @@ class OrderHandler(BaseHTTPRequestHandler):
         ]
         if self.scenario.is_lookup:
             rows = [row for row in rows if self.path == f"/{row.id}"]
-            if not rows:
-                return self.reply(404)
+            response = render_lookup(self.scenario, rows, self.path[1:])
+            return self.reply(200, *response) if response else self.reply(404)
         self.reply(200, *render_response(self.scenario, rows))
 
     def reply(self, status: int, body: str = "", content_type: str = "text/plain") -> None:

@@ -175,6 +175,7 @@ def is_supported(scenario: Scenario, protocol: str) -> bool:
         scenario.form == "mapping"
         or scenario.behavior == "query breaks"
         or not scenario.has_baseline
+        or (scenario.form == "lookup" and scenario.mistake)
     ):
         return False
     if protocol == "redis":

@@ -115,9 +115,12 @@ class InMemoryRun:
         rows = self.scenario.visible_rows(read)
         if self.scenario.is_lookup:
             rows = [row for row in rows if row.id == fields["id"]]
-            if not rows:
-                return QueryResult(None, not_found=True)
-        value, is_text = parse_body(*order_store.render_response(self.scenario, rows))
+            response = order_store.render_lookup(self.scenario, rows, fields["id"])
+        else:
+            response = order_store.render_response(self.scenario, rows)
+        if response is None:
+            return QueryResult(None, not_found=True)
+        value, is_text = parse_body(*response)
         return QueryResult(select_path(value, query.value_path or "@"), is_text)
 
     def _now(self) -> float:
@@ -292,6 +295,12 @@ MUTANTS = {
     ),
     "a lookup compares the field": Mutant(
         expectations._assess_lookup, "return assessment", "return HOLDS", "reuses ids"
+    ),
+    "a lookup that never finds anything proves nothing": Mutant(
+        QueryPropertyChecker.check, "_is_never_found(prop, evaluations)", "False", "correct"
+    ),
+    "a not-found message is not a record": Mutant(
+        result_shapes.is_absence_message, "not has_data(value)", "False", "correct"
     ),
     "a pass needs compared values": Mutant(
         QueryPropertyChecker._find_missing_evidence, "not name or compared", "True", "rejects all"

@@ -270,6 +270,8 @@ def _list_possible_mistakes(scenario: Scenario) -> list[str]:
         mistakes += ["no path", "misspelled path"]
     if scenario.form == "maximum" and scenario.shape != "rows":  # The row [0] is not empty.
         mistakes.append("empty on a number")
+    if scenario.form == "lookup":
+        mistakes += ["empty on a misspelled URL", "undeclared not-found body"]
     if scenario.form == "boolean":
         mistakes.append("number for a boolean")
     if scenario.shape == "rows" and scenario.form in ("contains_each", "count", "number"):
@@ -294,7 +296,11 @@ def build_property(scenario: Scenario, query: dict[str, Any]) -> dict[str, Any]:
         "lookup": "not_empty",
         "lookup field": "{order.item}",
     }
-    mistaken = {"empty on a number": "empty", "number for a boolean": 1}
+    mistaken = {
+        "empty on a number": "empty",
+        "empty on a misspelled URL": "empty",
+        "number for a boolean": 1,
+    }
     expect = mistaken.get(scenario.mistake, expectations[scenario.form])
     options = {"expect": expect, "within": f"{WITHIN}s"}
     options |= {"every": "500ms"} if scenario.kind == "always" else {"settle": f"{SETTLE}s"}
@@ -324,6 +330,14 @@ def compute_result(scenario: Scenario, rows: list[Row]) -> Any:
         "list": list(range(1, 3 + count)),
         "mapping": {"pending": count},
     }[scenario.form]
+
+
+def render_lookup(scenario: Scenario, rows: list[Row], order_id: Any) -> tuple[str, str] | None:
+    """Return the response to a lookup that selects `rows`, or None for status 404."""
+    if scenario.mistake == "undeclared not-found body":
+        return json.dumps({"id": order_id, "error": "not found"}), "application/json"
+    is_found = rows and scenario.mistake != "empty on a misspelled URL"
+    return render_response(scenario, rows) if is_found else None
 
 
 def render_response(scenario: Scenario, rows: list[Row]) -> tuple[str, str]:

@@ -43,6 +43,8 @@ def predict_outcomes(scenario: Scenario, queries: Sequence[QueryTimes]) -> set[s
     Args:
         queries: The queries of an `always` property.
     """
+    if scenario.mistake == "empty on a misspelled URL":
+        return {"unknown property-nothing-compared"}
     if scenario.mistake:
         return {"unknown property-shape-mismatch"}
     if scenario.behavior == "query breaks":

@@ -194,3 +194,34 @@ def test_failed_queries_of_always_count_only_without_a_fault(
     final = query_result(30, None, phase="final", answer=[], evaluated=6, failed=5)
     spec = {"name": "each order is there", "always": {"sql": "select", "expect": "empty"}}
     assert check_property(spec, *faults.ops, *failures, final).verdict == verdict
+
+
+NOT_FOUND = {"answer": None, "not_found": True}
+
+
+@pytest.mark.parametrize(
+    ("options", "answers", "verdict", "has_warning"),
+    [
+        ({"expect": "empty"}, [NOT_FOUND], "unknown", False),
+        ({"expect": "empty", "not_found_on": 404}, [NOT_FOUND], "valid", True),
+        ({"expect": "empty"}, [{"answer": {"id": 1}}, NOT_FOUND], "valid", False),
+        ({"expect": "empty"}, [{"answer": []}], "valid", False),
+        ({}, [NOT_FOUND], "invalid", False),
+        ({}, [{"answer": {"id": 1, "error": None}}], "valid", False),
+        ({}, [{"answer": {"id": 1, "error": "not found"}}], "unknown", False),
+        ({}, [{"answer": {"id": 1, "error": "not found", "shard": 3}}], "valid", True),
+        ({}, [{"answer": {"id": 1, "error": "introuvable"}}], "valid", True),
+        ({"ok_if": {"path": "id"}}, [{"answer": {"id": 1, "error": "not found"}}], "valid", False),
+    ],
+)
+def test_lookups_that_may_have_found_nothing_do_not_pass_silently(
+    options: dict[str, Any], answers: list[Any], verdict: str, has_warning: bool
+) -> None:
+    query = {"get": "/{order.id}", "expect": "not_empty", "settle": "1s", **options}
+    results = [
+        query_result(9 + 40 * n, None, phase="poll", lookups=[{"fields": {"id": 1}, **answer}])
+        for n, answer in enumerate([*answers, answers[-1]])
+    ]
+    spec = {"name": "each order is there", "eventually": query}
+    result = check_property(spec, *order_ops(0, 1, 1, ok), *results)
+    assert (result.verdict, "warning" in result.data) == (verdict, has_warning)

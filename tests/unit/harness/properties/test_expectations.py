@@ -234,6 +234,15 @@ def test_suggested_path_selects_the_expected_values(document: Any) -> None:
         ),
         ("not_empty", [{"order": {"state": "paid", "note": None}}], "holds"),
         ("empty", [{"data": {"order": None}}], "shape-mismatch"),
+        ("not_empty", [{"id": 1, "error": "not found"}], "shape-mismatch"),
+        ("not_empty", [{"id": 1, "found": False}], "shape-mismatch"),
+        ("not_empty", [{"data": {"id": 1, "found": False}}], "shape-mismatch"),
+        ("not_empty", [{"id": 1, "statusCode": 404}], "shape-mismatch"),
+        ("not_empty", [{"id": "1", "errors": [{"code": "NoSuchKey"}]}], "shape-mismatch"),
+        ("not_empty", [text("Order 1 doesn't exist")], "shape-mismatch"),
+        ("empty", [{"id": 1, "error": "not found"}], "shape-mismatch"),
+        ("not_empty", [{"id": 1, "error": "declined"}, {"id": 2, "note": "not found"}], "holds"),
+        ("not_empty", [{"id": 1, "file": "a.txt", "error": "not found"}], "holds"),
     ],
 )
 def test_lookups_are_combined(expect: Any, results: list[Any], code: str) -> None:
