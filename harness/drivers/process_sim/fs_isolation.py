@@ -24,6 +24,7 @@ from weaklink.harness.drivers.process_sim.overlay_main import (
     STABLE_ROOT,
     STABLE_RUN_DIR,
     list_mounts,
+    remove_unused_mount_point,
     writable_mounts,
 )
 
@@ -70,6 +71,8 @@ class FileSystemView:
         problems = {Path(path): text for path, _, text in (line.partition("\0") for line in lines)}
         if Path("/") not in problems:
             self._namespaces.symlink_to(f"/proc/{self._helper.pid}/ns")
+        parent = Path(STABLE_ROOT).parent
+        self._has_real_mount_point = parent not in self._overlaid or parent in problems
         self.unstable_reason = problems.get(Path("/")) or problems.pop(Path(STABLE_ROOT), "")
         self._stable_paths = (  # By real path, innermost first.
             {}
@@ -132,9 +135,11 @@ class FileSystemView:
         return enter
 
     def close(self) -> None:
-        """Stop the process that keeps the overlay's mount namespace alive."""
+        """Stop the process that keeps the mount namespace alive, and remove the mount point."""
         with self._helper:
             self._helper.kill()
+        if self._has_real_mount_point:
+            remove_unused_mount_point(STABLE_ROOT)
 
     def collect_writes(self, destination: Path) -> list[str]:
         """Move the files that simulated programs wrote to the overlay into `destination`.

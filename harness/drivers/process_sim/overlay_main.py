@@ -13,6 +13,7 @@ because only a single-threaded process can create a user namespace.
 
 import ctypes
 import errno
+import fcntl
 import os
 import re
 import stat
@@ -26,6 +27,7 @@ KERNEL_DIRECTORIES = ("proc", "sys", "dev")
 OTHER_MOUNTS = "*"  # Reported instead of a directory if another mount stays writable.
 STABLE_ROOT = "/tmp/weaklink-sim"
 STABLE_RUN_DIR = f"{STABLE_ROOT}/run"
+MAX_LOCK_ATTEMPTS = 10
 
 
 def main() -> None:
@@ -111,7 +113,8 @@ def _mount_overlays(
         if not any(os.path.commonpath([directory, other]) == other for other in overlaid):
             _bind(directory, directory)
     try:
-        _create_stable_root(is_private=os.path.dirname(STABLE_ROOT) in overlaid)
+        # The lock is held until this process exits.
+        acquire_mount_point(STABLE_ROOT, is_private=os.path.dirname(STABLE_ROOT) in overlaid)
         for directory, target in zip(kept, (STABLE_ROOT, STABLE_RUN_DIR), strict=True):
             _bind(fd_paths[directory], target)
     except OSError as error:
@@ -128,8 +131,8 @@ def _mount_overlays(
                 _report(OTHER_MOUNTS, f"{path} cannot be made read-only: {error.strerror}")
 
 
-def _create_stable_root(*, is_private: bool) -> None:
-    """Create STABLE_ROOT, the fixed directory at which a run's files are mounted.
+def acquire_mount_point(path: str, *, is_private: bool) -> int:
+    """Create the directory `path`, and return a descriptor that holds a shared lock on it.
 
     Concurrent simulations share this mount point. It must normally belong to the current user,
     because its owner could replace it during the run. Pass `is_private=True` to skip the ownership
@@ -138,12 +141,48 @@ def _create_stable_root(*, is_private: bool) -> None:
     Raises:
         OSError: If the directory is a link, is not empty, or belongs to another user.
     """
-    os.makedirs(STABLE_ROOT, exist_ok=True)
-    status = os.lstat(STABLE_ROOT)
-    if stat.S_ISLNK(status.st_mode) or not (is_private or status.st_uid == os.geteuid()):
-        raise OSError(errno.EPERM, "it is a link, or belongs to another user")
-    if os.listdir(STABLE_ROOT):
-        raise OSError(errno.ENOTEMPTY, "it is not empty")
+    for _ in range(MAX_LOCK_ATTEMPTS):  # A simulation that ends may remove it before it is locked.
+        try:
+            os.makedirs(path, mode=0o700, exist_ok=True)
+            status = os.lstat(path)
+            if stat.S_ISLNK(status.st_mode) or not (is_private or status.st_uid == os.geteuid()):
+                raise OSError(errno.EPERM, "it is a link, or belongs to another user")
+            fd = _lock_directory(path, fcntl.LOCK_SH)
+        except (FileNotFoundError, FileExistsError):
+            continue
+        if os.listdir(fd):
+            os.close(fd)
+            raise OSError(errno.ENOTEMPTY, "it is not empty")
+        return fd
+    raise OSError(errno.ENOTDIR, "it is not a directory, or keeps being removed")
+
+
+def remove_unused_mount_point(path: str) -> None:
+    """Remove the empty directory `path`, unless a simulation has acquired it.
+
+    Removing a directory detaches what other mount namespaces have mounted on it.
+    """
+    try:
+        fd = _lock_directory(path, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        try:
+            os.rmdir(path)
+        finally:
+            os.close(fd)
+    except OSError:
+        return  # It is in use, already removed, or not ours.
+
+
+def _lock_directory(path: str, operation: int) -> int:
+    """Open and `flock` a directory. Raise FileNotFoundError if it was replaced meanwhile."""
+    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+    try:
+        fcntl.flock(fd, operation)
+        if not os.path.samestat(os.fstat(fd), os.lstat(path)):
+            raise FileNotFoundError(path)
+    except OSError:
+        os.close(fd)
+        raise
+    return fd
 
 
 def _bind(source: str, target: str) -> None:
