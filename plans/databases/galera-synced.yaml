@@ -12,5 +12,4 @@ nemesis:
 time_limit: 7s
 concurrency: 6
 rate: 100
-recovery_time: 10s
 thresholds: {min_ok_ops_during_faults: 0}     # all nodes are down
