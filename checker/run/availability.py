@@ -17,7 +17,9 @@ from weaklink.checker.run.recovery import (
     ClientPlacement,
     Disruption,
     LastingRejection,
+    OldValueRejection,
     RecoveryAnalysis,
+    RequestGroup,
 )
 from weaklink.harness.analysis.fault_intervals import (
     NODE_STATUS_BY_FAULT,
@@ -154,8 +156,11 @@ class AvailabilityChecker:
         duration = format_duration(round(recovery_ns, -8 if recovery_ns > SECOND else -6))
         is_late = any(found.is_overdue for found in analysis.disruptions)
         rejections = list(analysis.find_lasting_rejections())
-        if rejections and (self._allow_late_recovery or not is_late):
-            return _report_lasting_rejections(rejections, data)
+        if self._allow_late_recovery or not is_late:
+            if rejections:
+                return _report_lasting_rejections(rejections, data)
+            if old := list(analysis.find_old_value_rejections()):
+                return _report_old_value_rejections(old, data)
         data["recovery_ns"] = recovery_ns
         data["evidence"] = (
             f"recovered {'at most ' * analysis.is_upper_bound()}{duration} after the last fault"
@@ -203,11 +208,17 @@ def _describe_disruption(found: Disruption) -> str:
         requests = f"{group.f} requests".strip() + f" to {group.node}" * bool(group.node)
         before = "" if found.baseline is None else f" ({found.baseline:.0%} before the faults)"
         return f"only {found.served} of {found.attempts} {requests} were served {since}{before}"
+    if group.created_before is not None:
+        return f"no {group.f} succeeded {since} for {_describe_old_values(group)}"
     subject = (group.f or "operation") + f" of key {group.key}" * bool(group.key)
     if not group.node:
         return f"no {subject} succeeded {since}"
     outcome = f"no successful {subject}" if group.f else "no response"
     return f"clients at {group.node} got {outcome} {since}"
+
+
+def _describe_old_values(group: RequestGroup) -> str:
+    return f"any {group.key} from before the fault at {format_duration(group.created_before or 0)}"
 
 
 def _explain_permanent_disruption(
@@ -293,6 +304,30 @@ def _report_lasting_rejections(
         f"no {names} succeeded after the last fault; the system only rejected them. To test "
         "recovery, start with enough data for the whole run"
     )
+    return None
+
+
+def _report_old_value_rejections(
+    rejections: Sequence[OldValueRejection], data: dict[str, Any]
+) -> Finding | None:
+    """Report an operation that was only rejected for the values from before a fault.
+
+    Returns a finding if the rejections began with the fault. Otherwise, adds a warning to `data`.
+    """
+    found = max(rejections, key=lambda found: found.began_with_fault)
+    group = found.group
+    message = (
+        f"after the last fault, {group.f} was rejected for {_describe_old_values(group)} "
+        f"({found.attempts:,} x {found.code}). To check whether these values were lost, add a "
+        "property that looks up each one. If that is a normal answer, declare it with "
+        "`not_found_on`, `fail_on`, `fail_if` or `on_no_rows`"
+    )
+    if found.began_with_fault:
+        return FindingCode.RECOVERY_NOT_OBSERVED.finding(
+            message, operations=group.f, key=group.key, time_ns=group.created_before
+        )
+    data["evidence"] = f"not shown, because {group.f} succeeded only for newer values"
+    data["warning"] = message
     return None
 
 

@@ -9,12 +9,17 @@ import math
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain, groupby
-from typing import Any
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.op_queries import group_by
+from weaklink.checker.run.value_references import (
+    FieldValue,
+    ValueReference,
+    find_value_references,
+    scalar_fields,
+)
 from weaklink.harness.analysis.fault_intervals import FaultInterval, nemesis_events
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.history.history import Call, History
@@ -53,6 +58,8 @@ BUSINESS_ERRORS = frozenset(
     {"status-402", "status-409", "status-410", "status-412", "status-422", "constraint-violated",
      "no-rows", "refused"}
 )  # fmt: skip
+# A restart may legitimately end the sessions that began before it.
+_AUTHENTICATION_ERRORS = frozenset({"status-401", "status-403"})
 # Messages with which Redis and SQL servers reject a request because of the server's state.
 _SERVER_STATE_MESSAGE = re.compile(
     r"\b(READONLY|LOADING|OOM|MISCONF|NOAUTH|NOPERM|NOREPLICAS|MASTERDOWN|CLUSTERDOWN)\b"
@@ -114,11 +121,16 @@ UNKNOWN_PLACEMENT = ClientPlacement()
 
 
 class RequestGroup(Struct, frozen=True):
-    """The requests of one operation type, node or key. An empty field matches all requests."""
+    """The requests of one operation type, node or key. An empty field matches all requests.
+
+    If `created_before` is set, `key` is the name of a field. The group then has the requests in
+    which that field refers to a value from before this time.
+    """
 
     f: str = ""
     node: NodeId = ""
     key: str = ""
+    created_before: Nanos | None = None
 
 
 ALL_REQUESTS = RequestGroup()
@@ -171,6 +183,21 @@ class LastingRejection(Struct, frozen=True):
     began_with_fault: bool
 
 
+class OldValueRejection(Struct, frozen=True):
+    """A custom operation that has only been rejected for the values from before a fault.
+
+    Attributes:
+        code: The error code of the first rejection after the last fault.
+        attempts: The number of rejections after the last fault.
+        began_with_fault: Whether the fault is the likely cause, rather than chance or expiry.
+    """
+
+    group: RequestGroup
+    code: str
+    attempts: int
+    began_with_fault: bool
+
+
 class RecoveryAnalysis:
     """Compares how requests were served before the first fault and after the last one.
 
@@ -206,6 +233,7 @@ class RecoveryAnalysis:
             for call in history.calls
             if (done := call.completion) is not None and done.code != NOT_SENT_ERROR
         ]
+        self._references = list(find_value_references(history)) if faults else []
         # Failures before the first response belong to the start of the system.
         self._serving_since = next((a.invoke.time for a in self._attempts if a.served), 0)
         evidence = [event.evidence for event in nemesis_events(history)]
@@ -249,6 +277,78 @@ class RecoveryAnalysis:
                 earlier[-1].completion.time,
                 any(_began_with_fault(earlier, rejected, fault) for fault in self._faults),
             )
+
+    def find_old_value_rejections(self) -> Iterator[OldValueRejection]:
+        """Yield each custom operation that is rejected only for values that lived through a fault.
+
+        Values that another operation may have deleted are ignored.
+        """
+        for reference in self._references:
+            deleted = self._find_possibly_deleted(reference)
+            answered = [
+                a
+                for a in self._attempts
+                if a.invoke.f == reference.f and reference.value_of(a.invoke) not in deleted
+                if a.served or a.completion.code in _AUTHENTICATION_ERRORS
+            ]
+            rejected = [a for a in answered if a.completion.type != OK]
+            if not all(self._spans_fault(reference, attempt) for attempt in rejected):
+                continue  # The operation is also rejected without a fault.
+            ages = [
+                a.invoke.time - reference.creation_time(a.invoke)
+                for a in answered
+                if a.completion.type == OK
+            ]
+            for group, old in self._group_by_age(reference, self._after_faults(answered)):
+                if min(len(old), len(ages)) < MIN_BASELINE_OPS or any(
+                    a.completion.type == OK or _is_declared_rejection(a.completion) for a in old
+                ):
+                    continue
+                youngest = min(a.completion.time - reference.creation_time(a.invoke) for a in old)
+                began_with_fault = (
+                    len({reference.value_of(a.invoke) for a in old}) >= MIN_FAILED_ATTEMPTS
+                    and youngest < max(ages)  # Otherwise the values may have expired.
+                    and all(attempt.served for attempt in old)
+                )
+                yield OldValueRejection(
+                    group, str(old[0].completion.code), len(old), began_with_fault
+                )
+
+    def _find_possibly_deleted(self, reference: ValueReference) -> set[FieldValue]:
+        """Return the values of `reference` that another operation may have deleted or closed.
+
+        An operation deletes nothing if `reference.f` has succeeded after it for the same value.
+        """
+        last_success = {
+            reference.value_of(a.invoke): a.invoke.time
+            for a in self._attempts
+            if a.invoke.f == reference.f and a.completion.type == OK
+        }
+        deleted: set[FieldValue] = set()
+        for other in self._references:
+            if other.f == reference.f or not other.sources & reference.sources:
+                continue
+            uses = [
+                (other.value_of(a.invoke), a.completion)
+                for a in self._attempts
+                if a.invoke.f == other.f and a.completion.type != FAIL
+            ]
+            if not any(done.type == OK and done.time < last_success.get(v, 0) for v, done in uses):
+                deleted.update(value for value, _ in uses)
+        return deleted
+
+    def _spans_fault(self, reference: ValueReference, attempt: _Attempt) -> bool:
+        """Return whether a fault was active between the creation of a value and this use of it."""
+        created = reference.creation_time(attempt.invoke)
+        return any(created <= f.end and f.start <= attempt.completion.time for f in self._faults)
+
+    def _group_by_age(
+        self, reference: ValueReference, attempts: Sequence[_Attempt]
+    ) -> Iterator[tuple[RequestGroup, list[_Attempt]]]:
+        """Yield, for each fault from the last to the first, the requests for older values."""
+        for start in sorted({fault.start for fault in self._faults}, reverse=True):
+            attempts = old = [a for a in attempts if reference.creation_time(a.invoke) < start]
+            yield RequestGroup(reference.f, key=reference.field, created_before=start), old
 
     def _before_faults(self, attempts: Iterable[_Attempt]) -> list[_Attempt]:
         """Return the requests that completed before the first fault began.
@@ -303,8 +403,14 @@ class RecoveryAnalysis:
         scopes: dict[RequestGroup, Sequence[_Attempt]] = {RequestGroup(f): by_f[f] for f in by_f}
         scopes |= {group: sent for group, sent in node_groups.items() if group.f}
         for scope, sent in scopes.items():
-            for key, key_attempts in self._find_suspect_keys(sent):
-                yield from examine(replace(scope, key=key), key_attempts, ())
+            for group, suspects in self._find_suspect_groups(sent, _group_by_key(scope, sent)):
+                yield from examine(group, suspects, ())
+        for reference in self._references:
+            uses = by_f.get(reference.f, ())
+            sent = [a for a in uses if a.completion.code not in _AUTHENTICATION_ERRORS]
+            by_age = dict(self._group_by_age(reference, sent))
+            for group, suspects in self._find_suspect_groups(sent, by_age):
+                yield from examine(group, suspects, ())
 
     def _find_outages(
         self, group: RequestGroup, attempts: Sequence[_Attempt]
@@ -446,22 +552,18 @@ class RecoveryAnalysis:
             for f in common_fs:
                 yield RequestGroup(f, node), [attempt for attempt in sent if attempt.invoke.f == f]
 
-    def _find_suspect_keys(
-        self, attempts: Sequence[_Attempt]
-    ) -> Iterator[tuple[str, Sequence[_Attempt]]]:
-        """Yield `(key, requests)` for each key that seems to stay unavailable after the faults.
+    def _find_suspect_groups(
+        self, attempts: Sequence[_Attempt], groups: Mapping[RequestGroup, Sequence[_Attempt]]
+    ) -> Iterator[tuple[RequestGroup, Sequence[_Attempt]]]:
+        """Yield those `groups` of `attempts` that seem to stay unavailable after the faults.
 
-        Such a key has a series of consecutive failures that is too long to be chance, given the
+        Such a group has a series of consecutive failures that is too long to be chance, given the
         failure rate of the other requests.
         """
-        by_key: dict[str, list[_Attempt]] = {}
-        for attempt in attempts:
-            for key in _list_keys(attempt.invoke):
-                by_key.setdefault(key, []).append(attempt)
         fault_free = self._after_faults(attempts)
         fault_free += self._before_faults(attempts) if self._has_faults else []
         failures = sum(not attempt.served for attempt in fault_free)
-        for key, sent in by_key.items():
+        for group, sent in groups.items():
             runs = groupby(self._after_faults(sent), lambda attempt: attempt.served)
             series = max((list(run) for served, run in runs if not served), key=len, default=[])
             if len(series) < MIN_FAILED_ATTEMPTS:
@@ -471,9 +573,26 @@ class RecoveryAnalysis:
                 continue
             other_rate = (failures - len(series) + 1) / (len(fault_free) - len(series) + 2)
             if len(fault_free) > failures and other_rate ** len(series) * len(sent) < (
-                SIGNIFICANCE / len(by_key)
+                SIGNIFICANCE / len(groups)
             ):
-                yield key, sent
+                yield group, sent
+
+
+def _group_by_key(
+    scope: RequestGroup, attempts: Sequence[_Attempt]
+) -> dict[RequestGroup, list[_Attempt]]:
+    """Group the requests of `scope` by key. A request may have several keys."""
+    by_key: dict[str, list[_Attempt]] = {}
+    for attempt in attempts:
+        for key in _list_keys(attempt.invoke):
+            by_key.setdefault(key, []).append(attempt)
+    return {replace(scope, key=key): sent for key, sent in by_key.items()}
+
+
+def _is_declared_rejection(completion: Op) -> bool:
+    """Return whether the plan declares an operation's failure to be a normal answer."""
+    # A bare "refused" comes from `fail_on` or `fail_if`.
+    return completion.error == "refused" or completion.code in {*APPLICATION_ERRORS, "on-no-rows"}
 
 
 def _began_with_fault(
@@ -495,8 +614,7 @@ def _began_with_fault(
     if during >= MIN_BASELINE_OPS and rejected_at < fault.end:
         normal_codes |= BUSINESS_ERRORS  # Neither the start of the fault nor its end changed it.
     unexplained = sum(
-        # A bare "refused" is a rejection that the plan declares.
-        done.error != "refused" and done.code not in normal_codes | APPLICATION_ERRORS
+        not _is_declared_rejection(done) and done.code not in normal_codes
         for done in (attempt.completion for attempt in rejected)
     )
     rejection_rate = 1 - successes / (len(before) + 1)
@@ -510,8 +628,7 @@ def _list_keys(invocation: Op) -> list[str]:
     """Return the key of an operation or, for a custom operation, its fields as "name=value"."""
     if invocation.key is not UNSET:
         return [str(invocation.key)]
-    fields: Mapping[str, Any] = invocation.value if isinstance(invocation.value, dict) else {}
-    return [f"{name}={value}" for name, value in fields.items() if isinstance(value, int | str)]
+    return [f"{name}={value}" for name, value in scalar_fields(invocation).items()]
 
 
 def _served_fraction(attempts: Sequence[_Attempt]) -> float:
