@@ -308,6 +308,7 @@ IS_DEFINITE_FAILURE: dict[str, bool] = {
     "session-moved": False,  # The request reached a server that the session had left.
     "refused": True,
     "no-rows": True,
+    "on-no-rows": True,  # The plan says that a statement without rows rejects the operation.
     "unsupported": True,
 }
 

@@ -68,6 +68,16 @@ PARAMETER_PARSERS: Mapping[str, Callable[[str], Any]] = {
     **dict.fromkeys(("time", "timetz"), time.fromisoformat),
     **dict.fromkeys(("timestamp", "timestamptz"), datetime.fromisoformat),
 }
+_INTERVAL_UNIT = r"(?:year|month|day|hour|minute|second)\b"
+_TYPED_PARAMETER = re.compile(
+    r"\b(interval|date|time(?:stamp)?(?:tz|\s+with(?:out)?\s+time\s+zone)?|jsonb?|uuid|numeric"
+    rf"|decimal|text|bytea|inet|cidr|bool(?:ean)?|(?:big|small)?int|integer)\s*%s"
+    rf"(?:\s+({_INTERVAL_UNIT})(?!\s+to\b)|(?!\s+{_INTERVAL_UNIT}))",
+    re.IGNORECASE,
+)
+_INTERVAL_CAST = re.compile(
+    rf"(?<!%)%s(?=(?:\s*::\s*|\s+as\s+)interval\b(?!\s+{_INTERVAL_UNIT}))", re.IGNORECASE
+)
 INITDB = "initdb"  # The section of initdb's options.
 # initdb would take these from the machine's environment.
 INITDB_SETTINGS = make_settings(SettingReason.REQUIRED, {"encoding": "UTF8", "locale": "C"}, INITDB)
@@ -261,9 +271,11 @@ class PostgresSession:
         Raises:
             SqlStatementError: If the statement fails.
         """
-        numbers = count(1)
+        numbers, statement = count(1), _cast_typed_literals(statement)
         text = re.sub("%[%s]", lambda m: "%" if m[0] == "%%" else f"${next(numbers)}", statement)
         with translate_errors():
+            if self._connection.is_closed():
+                raise ConnectionError("the connection to the server was closed")
             if text not in self._prepared:
                 self._prepared[text] = await self._connection.prepare(text)
             prepared = self._prepared[text]
@@ -280,6 +292,28 @@ class PostgresSession:
     def close(self) -> None:
         """Close the connection immediately."""
         self._connection.terminate()
+
+
+def _cast_typed_literals(statement: str) -> str:
+    """Rewrite each `TYPE %s` as a cast from text, because that syntax requires a constant.
+
+    A parameter that is cast to `interval` also becomes text, because asyncpg needs a timedelta.
+
+    >>> _cast_typed_literals("now() + interval %s, DATE %s, timestamp with time zone %s")
+    'now() + (%s::text::interval), (%s::text::DATE), (%s::text::timestamp with time zone)'
+    >>> _cast_typed_literals("interval %s day, %s::interval")
+    "((%s::text || ' day')::interval day), %s::text::interval"
+    >>> _cast_typed_literals("date = %s and due at time zone %s like 'text %%s'")
+    "date = %s and due at time zone %s like 'text %%s'"
+    """
+
+    def rewrite(match: re.Match[str]) -> str:
+        type_name, unit = match.groups()
+        if unit:  # A cast to `interval minute` would read a bare number as seconds.
+            return f"((%s::text || ' {unit}')::{type_name} {unit})"
+        return f"(%s::text::{type_name})"
+
+    return _TYPED_PARAMETER.sub(rewrite, _INTERVAL_CAST.sub("%s::text", statement))
 
 
 def _connection_defaults(url: str) -> dict[str, Any]:

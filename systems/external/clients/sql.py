@@ -270,7 +270,9 @@ class SqlClientFactory:
 
 def _changed_no_row(statement: SqlStatement, session: sql.SqlSession, rows: Sequence[Any]) -> bool:
     """Return whether the session's last statement was meant to change rows, and changed none."""
-    return session.rows_affected == 0 or (not rows and bool(_RETURNING.search(statement.text)))
+    if session.rows_affected is not None:  # RETURNING may still occur, in a WITH clause.
+        return session.rows_affected == 0
+    return not rows and bool(_RETURNING.search(statement.text))
 
 
 class SqlRequestExecutor:
@@ -329,7 +331,7 @@ class SqlRequestExecutor:
             SqlPreconditionError: If the operation is rejected.
         """
         rows, objects, first_row = list[list[Any]](), list[dict[str, Any]](), dict[str, Any]()
-        for statement in self._statements:
+        for number, statement in enumerate(self._statements, 1):
             fetched = await session.execute(
                 statement.text, *statement.render_parameters(placeholders)
             )
@@ -340,8 +342,11 @@ class SqlRequestExecutor:
             else:
                 is_empty = bool(session.columns) and not fetched
                 is_rejected = on_no_rows == "fail" and (is_unchanged or is_empty)
-            if is_rejected:  # Only a rejection that the plan declares is "refused".
-                raise sql.SqlPreconditionError("refused" if on_no_rows else "no-rows")
+            if is_rejected and on_no_rows:
+                detail = f"`on_no_rows`: statement {number} changed or returned no row"
+                raise sql.SqlPreconditionError(["on-no-rows", detail])
+            if is_rejected:
+                raise sql.SqlPreconditionError("no-rows")
             if session.columns:
                 names = [column.name for column in session.columns]
                 rows = [list(map(_convert_cell, session.columns, row)) for row in fetched]

@@ -220,6 +220,9 @@ LOST = SqlStatementError(OSError("lost"), None)
         ({"sql": ["insert", "update"]}, {"insert": 0, "update": 1}, "ok", "commit"),
         ({"sql": ["insert", "update"], "on_no_rows": "fail"}, {"insert": 0}, "fail", "rollback"),
         ({"sql": ["select", "update"], "on_no_rows": "fail"}, {"select": []}, "fail", "rollback"),
+        ({"sql": "with d as (delete returning id) insert"}, {"with": 1}, "ok", "commit"),
+        ({"sql": "with d as (delete returning id) insert"}, {"with": 0}, "fail", "rollback"),
+        ({"sql": "with (returning id) insert", "on_no_rows": "fail"}, {"with": 1}, "ok", "commit"),
         ({"sql": "delete", "on_no_rows": "ok"}, {"delete": 0}, "ok", "commit"),
         ({"sql": "select", "fail_if": {"path": "id"}}, {"select": [(1, None)]}, "fail", "rollback"),
         ({"sql": "insert"}, {"insert": LOST}, "fail", "insert"),
@@ -231,6 +234,12 @@ def test_sql_result_is_classified(
 ) -> None:
     database.results = results
     assert (run_op(operation).type, database.sent[-1]) == (outcome, last_statement)
+
+
+def test_rejection_by_on_no_rows_names_the_statement(database: FakeDatabase) -> None:
+    database.results = {"insert": 1, "update": 0}
+    op = run_op({"sql": ["insert", "update"], "on_no_rows": "fail"})
+    assert op.error == ["on-no-rows", "`on_no_rows`: statement 2 changed or returned no row"]
 
 
 def test_capture_reads_columns_of_any_statement(database: FakeDatabase) -> None:
