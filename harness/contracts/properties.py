@@ -128,6 +128,19 @@ Expectation = (
 )
 
 
+_EXPIRY_COMMANDS = ("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME")
+_COUNTING_COMMANDS = (
+    "EXISTS", "HEXISTS", "SISMEMBER", "STRLEN", "HSTRLEN", "LLEN", "HLEN", "XLEN", "SCARD", "ZCARD",
+    "ZCOUNT", "ZLEXCOUNT", "PFCOUNT", "BITCOUNT", "GETBIT", "DBSIZE",
+)  # fmt: skip
+# The Redis commands that have an ordinary reply, instead of nil, if they find nothing.
+_MISSING_KEY_REPLIES: dict[str, int | str] = {
+    "TYPE": "none",
+    **dict.fromkeys(_EXPIRY_COMMANDS, -2),
+    **dict.fromkeys(_COUNTING_COMMANDS, 0),
+}
+
+
 class PropertyQuery(ServiceRequest):
     """A request and its expected result. It uses connections that faults do not affect.
 
@@ -184,6 +197,33 @@ class PropertyQuery(ServiceRequest):
                 f"`expect: {fixes[0]}` for a number, or `expect: {fixes[1]}` for a boolean"
             )
             yield OptionError(("expect",), message, OptionCode.CONFLICT)
+        if problem := self._explain_undetected_missing_key():
+            yield OptionError(("expect",), problem, OptionCode.CONFLICT)
+
+    def _explain_undetected_missing_key(self) -> str | None:
+        """Return why `expect` cannot tell a missing Redis key from an existing one, or None."""
+        if not self.redis or self.value_path or self.not_found_if:
+            return None
+        command, expect = str(self.redis[0]).upper(), self.expect
+        if isinstance(expect, Emptiness) and command in _MISSING_KEY_REPLIES:
+            reply = _MISSING_KEY_REPLIES[command]
+            present = "string" if command == "TYPE" else "{min: 1}" if reply == 0 else "{min: -1}"
+            return (
+                f"{command} replies {reply} if it finds nothing, so its result is never empty; "
+                f"write, for example, `expect: {reply if expect is Emptiness.EMPTY else present}`"
+            )
+        if (
+            isinstance(expect, ExpectRange)
+            and command in _EXPIRY_COMMANDS
+            and expect.min is UNSET
+            and expect.max is not UNSET
+            and expect.max >= 0
+        ):
+            return (
+                f"{command} replies -2 for a missing key and -1 for a key that never expires, "
+                "which are both in this range; add `min: 0`, or `min: -2` to allow them"
+            )
+        return None
 
 
 class PropertyOptions(Options):

@@ -104,3 +104,22 @@ def test_duplicate_property_names_are_rejected() -> None:
     entry = {"name": "a", "always": {"sql": "select", "expect": 1}}
     errors = option_errors(lambda: parse_properties([entry, entry], OP_TEMPLATES))
     assert errors == [("1.name", "duplicate-key")]
+
+
+@pytest.mark.parametrize(
+    ("command", "expect"),
+    [("type", "not_empty"), ("EXISTS", "empty"), ("TTL", "not_empty"), ("PTTL", {"max": 9})],
+)
+def test_expectation_that_overlooks_a_missing_redis_key_is_rejected(
+    command: str, expect: Any
+) -> None:
+    errors = option_errors(lambda: parse_query(redis=[command, "k"], expect=expect))
+    assert errors == [("0.eventually.expect", "conflict")]
+
+
+@pytest.mark.parametrize(
+    ("command", "expect"),
+    [("TYPE", "none"), ("GET", "empty"), ("TTL", {"min": -2, "max": 9}), ("LLEN", {"max": 9})],
+)
+def test_other_expectations_of_redis_replies_are_accepted(command: str, expect: Any) -> None:
+    assert parse_query(redis=[command, "k"], expect=expect).query.redis == [command, "k"]
