@@ -65,6 +65,14 @@ class EvidenceChecker:
         self._operations, self._thresholds = operations, thresholds
         self._nodes, self._has_checks = nodes, has_checks
 
+    def required_successes(self) -> dict[str, int]:
+        """Return how often each operation must succeed."""
+        default = 1 if self._thresholds.min_ok_ops is UNSET else self._thresholds.min_ok_ops
+        return {
+            name: default if operation.min_ok_ops is None else operation.min_ok_ops
+            for name, operation in self._operations.items()
+        }
+
     def check(self, history: History, budget: CheckBudget) -> CheckResult:
         """Check that the run did enough successful work for its verdict to be meaningful.
 
@@ -94,10 +102,9 @@ class EvidenceChecker:
         """
         calls = group_by(history.calls, lambda call: call.invoke.f)
         succeeded = Counter(call.invoke.f for call in history.calls if call.is_ok)
-        default = 1 if self._thresholds.min_ok_ops is UNSET else self._thresholds.min_ok_ops
+        required = self.required_successes()
         for name in sorted(self._operations, key=lambda name: name not in calls):
-            operation = self._operations[name]
-            minimum = default if operation.min_ok_ops is None else operation.min_ok_ops
+            operation, minimum = self._operations[name], required[name]
             if succeeded[name] >= minimum:
                 continue
             if succeeded[name]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from weaklink.harness.base.durations import SECOND, Nanos
@@ -25,9 +25,15 @@ class OperationHealthCheck:
     Failures during a fault, or shortly after one, are ignored. After the first fault, a run is
     aborted only if no operation has ever worked, because otherwise it may show that the system does
     not recover.
+
+    Args:
+        required_successes: For a workload of custom operations, how often each must succeed. Such
+            a run is aborted only for an invalid SQL statement, and only if no operation works. The
+            evidence check reports other failures after the run.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, required_successes: Mapping[str, int] | None = None) -> None:
+        self._required_successes = required_successes
         self._next_index = 0
         self._working_ops: set[str] = set()
         self._error_counts: dict[str, Counter[str]] = {}  # By `f`, then by error code.
@@ -54,6 +60,10 @@ class OperationHealthCheck:
             return
         for f, codes in self._error_counts.items():
             [(code, count)] = codes.most_common(1)
+            if (required := self._required_successes) is not None and (
+                self._working_ops or code != "invalid-statement" or not required.get(f)
+            ):
+                continue
             grace_period = MALFORMED_GRACE_PERIOD if code == "odd-answer" else GRACE_PERIOD
             total = codes.total()
             never_succeeds = (

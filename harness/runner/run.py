@@ -12,6 +12,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.run.evidence import EvidenceChecker
 from weaklink.harness.analysis.state_coverage import find_coverage_points
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.durations import Nanos
@@ -279,11 +280,10 @@ def _drive_test(
     nodes' files go to a temporary directory. `ops` is the history, which grows as `interpreter`
     records events.
     """
-    # A custom operation may be meant to fail. The evidence check decides that after the run.
     is_external = isinstance(test.driver_config.system, ExternalSystem)
-    health_check = (
-        OperationHealthCheck() if is_external and EVIDENCE_CHECK not in test.checkers else None
-    )
+    evidence = test.checkers.get(EVIDENCE_CHECK)
+    required = evidence.required_successes() if isinstance(evidence, EvidenceChecker) else None
+    health_check = OperationHealthCheck(required) if is_external else None
     path = run_dir.path if run_dir else None
     with ExitStack() as stack:
         if path is None and (test.capabilities.runs_processes or _has_forbidden_patterns(test)):

@@ -79,3 +79,12 @@ def test_grace_period_restarts_after_a_fault() -> None:
     health_check.poll(ops, 29 * SECOND)
     with pytest.raises(InfrastructureError, match="all 100 failed with: timed out"):
         health_check.poll(ops, 31 * SECOND)
+
+
+def test_custom_operation_aborts_the_run_only_for_an_invalid_statement() -> None:
+    invalid = failed_ops(30, ["invalid-statement", "syntax error"], "pay")
+    with pytest.raises(InfrastructureError, match="syntax error"):
+        OperationHealthCheck({"pay": 1}).poll(invalid, 11 * SECOND)
+    OperationHealthCheck({"pay": 0}).poll(invalid, 11 * SECOND)
+    OperationHealthCheck({"pay": 1}).poll([*invalid, ok_op({}, "order")], 11 * SECOND)
+    OperationHealthCheck({"pay": 1}).poll(failed_ops(30, "status-401", "pay"), 11 * SECOND)
