@@ -188,6 +188,14 @@ class EventuallyMonitor(PropertyMonitor):
         """
         return self.conclusion or self._conclude_incomplete()
 
+    def can_miss_conclude(self, now: Nanos) -> bool:
+        """Return whether an evaluation that begins `now` and does not hold may end the polling."""
+        within = self._property.within
+        return (
+            now - (self._last_progress or 0) >= within
+            or now - (self._started or 0) >= MAX_WITHIN_FACTOR * within
+        )
+
     def next_poll_delay(self, now: Nanos) -> Nanos:
         """Return how long to wait before the next evaluation."""
         if self._failing_since is not None:

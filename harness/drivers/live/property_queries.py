@@ -158,12 +158,29 @@ class PropertyPoller:
     async def _poll_eventually(self, prop: QueryProperty) -> None:
         """Evaluate an `eventually` property repeatedly, until it has passed or failed."""
         monitor = EventuallyMonitor(prop)
-        await self._evaluate(prop, monitor)
+        last = await self._evaluate(prop, monitor)
         while monitor.conclusion is None:
             await asyncio.sleep(monitor.next_poll_delay(self._clock.now()) / SECOND)
-            await self._evaluate(prop, monitor)
+            is_due = monitor.can_miss_conclude(self._clock.now())
+            if is_due or not await self._is_still_wrong(prop, last):
+                last = await self._evaluate(prop, monitor)
 
-    async def _evaluate(self, prop: QueryProperty, monitor: PropertyMonitor) -> None:
+    async def _is_still_wrong(self, prop: QueryProperty, last: Evaluation) -> bool:
+        """Repeat one lookup that was wrong in `last`, and return whether it is wrong again.
+
+        The newest one is chosen, because a system that is catching up usually corrects it last.
+        """
+
+        def is_wrong(lookup: QueryLookup) -> bool:
+            alone = replace(last, lookups=(lookup,))
+            return self._assess(prop, alone).status is AssessmentStatus.WRONG
+
+        wrong = next(filter(is_wrong, reversed(last.lookups or ())), None)
+        return wrong is not None and is_wrong(
+            QueryLookup(wrong.fields, await self._run_query(prop, wrong.fields))
+        )
+
+    async def _evaluate(self, prop: QueryProperty, monitor: PropertyMonitor) -> Evaluation:
         """Query a property once, and pass the result to `monitor`, which decides the verdict.
 
         The evaluation is recorded in the history only if the verdict may depend on it.
@@ -171,6 +188,7 @@ class PropertyPoller:
         evaluation = await self._run_queries(prop, EvaluationPhase.POLL)
         if monitor.add(evaluation, self._assess(prop, evaluation)):
             self._record(prop, monitor, evaluation)
+        return evaluation
 
     def _assess(self, prop: QueryProperty, evaluation: Evaluation) -> Assessment:
         """Compare the query results in `evaluation` with what the property expects."""

@@ -355,3 +355,33 @@ def test_oracle_detects_broken_rule(rule: str, monkeypatch: pytest.MonkeyPatch) 
             assert outcome in acceptable  # The mutant is the cause.
             return
     pytest.fail("no scenario has a wrong verdict")
+
+
+def test_polling_does_not_repeat_every_lookup_while_one_stays_wrong() -> None:
+    query = {"get": "/{order.id}", "expect": "not_empty"}
+    (prop,) = parse_properties([{"name": "kept", "eventually": query}], OPERATIONS)
+    assert isinstance(prop, QueryProperty)
+    selector, counts, recorded = VirtualTimeSelector(), Counter[int](), list[Op]()
+
+    async def find_nothing(query: object, addresses: object, fields: Any) -> QueryResult:
+        counts[fields["id"]] += 1
+        return QueryResult(None, not_found=True)
+
+    async def run_workload() -> None:
+        for number in range(5):
+            for event in ("invoke", "ok"):
+                op = Op(index=0, time=0, process=0, type=event, f="order", value={"id": number})
+                poller.operations.add(op)
+
+    system: Any = SimpleNamespace(run_query=find_nothing)
+    clock: Any = SimpleNamespace(now=lambda: round(selector.now * SECOND))
+    poller = PropertyPoller([prop], system, {}, clock, recorded.append)
+    loop: Any = asyncio.SelectorEventLoop(selector)
+    loop.time = lambda: selector.now
+    try:
+        loop.run_until_complete(poller.poll_during(run_workload))
+    finally:
+        loop.close()
+    assert [counts[number] for number in range(4)] == [2] * 4
+    assert counts[4] > 10
+    assert [len(op.value["lookups"]) for op in recorded] == [5, 5]
