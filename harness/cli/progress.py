@@ -83,7 +83,7 @@ def show_run_progress(
     method as the run's status callback.
     """
     out, label = out or _default_stream(), sanitize_line(label)
-    total = plan.time_limit + plan.final_read_delay
+    total = plan.time_limit
     return RunProgressBar(label, total) if out.isatty() else RunProgressLines(label, total, out)
 
 

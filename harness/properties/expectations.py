@@ -524,5 +524,4 @@ def _describe_wrong_lookups(
         message=f"{prop.for_each} {format_query_value(lookup.fields)}: {first.message}{suffix}",
         related_values=[value for lookup, _ in wrong for value in lookup.fields.values()],
         label="unexpected result",
-        summary=f"{fraction} acknowledged {pluralize_name(prop.for_each)} violated the property",
     )

@@ -223,15 +223,17 @@ def shape_error(
     """
     value = answer.value
     if answer.path_missing:
-        problem = f"`value_path: {query.value_path}` selects nothing from {show_value(value)}"
+        problem = f"`value_path: {query.value_path}` cannot be applied to {show_value(value)}"
     elif isinstance(value, list) and len(value) > 1:
         problem = f"the query returned {len(value):,} elements such as {show_value(value[0])}"
     else:
         problem = f"the query returned {show_value(unwrap_single(value))}"
     advice = advice or _suggest_fix(query, answer, examples, wants_list=wants_list)
+    if not answer.path_missing:
+        problem += f", but the plan expects {expected}"
     return undecided(
         FindingCode.PROPERTY_SHAPE_MISMATCH,
-        f"{problem}, but the plan expects {expected}; {advice}",
+        f"{problem}; {advice}",
         if_shape_known=if_shape_known,
     )
 
