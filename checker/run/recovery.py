@@ -347,7 +347,7 @@ class RecoveryAnalysis:
     ) -> Iterator[tuple[RequestGroup, list[_Attempt]]]:
         """Yield, for each fault from the last to the first, the requests for older values."""
         for start in sorted({fault.start for fault in self._faults}, reverse=True):
-            attempts = old = [a for a in attempts if reference.creation_time(a.invoke) < start]
+            old = [a for a in attempts if reference.creation_time(a.invoke) < start]
             yield RequestGroup(reference.f, key=reference.field, created_before=start), old
 
     def _before_faults(self, attempts: Iterable[_Attempt]) -> list[_Attempt]:
