@@ -378,10 +378,8 @@ class RecoveryAnalysis:
         ]
         yield from overall
         resumed = max((d.last_failure for d in overall if d.is_over and d.is_overdue), default=-1)
-        # A final read proves nothing about the other operations unless reads had failed too.
-        after = self._after_faults(self._attempts)
-        failed_fs = {a.invoke.f for a in after if not a.served and a.invoke.time <= resumed}
-        if not any(a.served and a.invoke.f in failed_fs for a in after if a.invoke.time > resumed):
+        # A final read proves nothing about the other operations unless reads failed until then.
+        if not any(self._recovered_at(resumed, attempts) for attempts in by_f.values()):
             resumed = -1
 
         def examine(
@@ -411,6 +409,16 @@ class RecoveryAnalysis:
             by_age = dict(self._group_by_age(reference, sent))
             for group, suspects in self._find_suspect_groups(sent, by_age):
                 yield from examine(group, suspects, ())
+
+    def _recovered_at(self, time: Nanos, attempts: Sequence[_Attempt]) -> bool:
+        """Return whether `attempts` mostly failed just before `time`, and one was served later."""
+        earlier = [a for a in self._after_faults(attempts) if a.invoke.time <= time]
+        recent = [a for a in earlier if a.invoke.time >= time - self._limit] or earlier[-1:]
+        return (
+            bool(recent)
+            and _served_fraction(recent) < 0.5
+            and any(attempt.served and attempt.invoke.time > time for attempt in attempts)
+        )
 
     def _find_outages(
         self, group: RequestGroup, attempts: Sequence[_Attempt]

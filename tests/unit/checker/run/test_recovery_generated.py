@@ -149,6 +149,15 @@ def test_final_reads_do_not_show_that_a_write_only_workload_recovered() -> None:
     assert summarize(result) == ("invalid", "service-stopped")
 
 
+def test_final_reads_do_not_show_that_writes_recovered_if_reads_worked_before(seeds: Seeds) -> None:
+    def fails(request: Request) -> bool:
+        return request.f == "write" or request.seconds_since_restart < 4
+
+    for seed in seeds(4):
+        result = check_run(fails, seed, final_reads_s=35, fs=("read", *["write"] * 39))
+        assert result.verdict == "invalid"
+
+
 def test_key_that_only_its_final_read_shows_to_be_unreadable_is_invalid() -> None:
     result = check_run(lambda r: r.key == 2, workload_s=1, final_reads_s=6, keys_after_restart=2)
     assert summarize(result) == ("invalid", "key-unavailable")
