@@ -209,11 +209,16 @@ class SqlClientFactory:
         """Run the `setup` statements that have not succeeded yet.
 
         Raises:
-            InfrastructureError: If a statement fails. The next call resumes with that statement.
-            SqlStatementError: If the connection fails.
+            InfrastructureError: If the connection or a statement fails. The next call resumes
+                with that statement.
         """
         while self._setup:
-            with closing(await self._open_session(node)) as session:
+            try:
+                session = await self._open_session(node)
+            except sql.SqlStatementError as error:
+                message = f"cannot connect: {error}"
+                raise sql.make_setup_error(message, is_permanent=False) from error
+            with closing(session):
                 await sql.execute_setup(session, self._setup[0])
             self._setup = self._setup[1:]
 

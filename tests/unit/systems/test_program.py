@@ -7,6 +7,7 @@ import contextlib
 import json
 import os
 import re
+import socket
 import sys
 import venv
 from base64 import b64encode
@@ -335,6 +336,16 @@ def detect_rest_client(
             return detected and detected.options["client"]
 
     return asyncio.run(main())
+
+
+def test_no_protocol_is_detected_if_the_port_refuses_connections(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(protocol_detection, "MAX_ROUNDS", 0)
+    with socket.socket() as not_listening:
+        not_listening.bind(("127.0.0.1", 0))
+        node = NodeAddress("n1", "127.0.0.1", {"client": not_listening.getsockname()[1]})
+        assert asyncio.run(protocol_detection.detect_protocol(node)) is None
 
 
 def test_common_rest_protocols_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
