@@ -371,6 +371,8 @@ def _is_watch_valid(store: ReferenceEtcd, watch: Json) -> bool:
         next_revision = next_revision or (events[0]["Revision"] if events else end_revision + 1)
         if not last_revision <= end_revision < len(store.states):
             return False
+        if response["IsProgressNotify"] and end_revision + 1 < request["Revision"]:
+            return False  # Resuming here would deliver events from before the start.
         if events != [
             event
             for revision in range(next_revision, end_revision + 1)
