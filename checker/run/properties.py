@@ -75,7 +75,10 @@ class QueryPropertyChecker:
         if has_failures and (gap := _find_unreliable_query(history, evaluations)):
             return CheckResult.unknown(gap, data)
         if _is_never_found(prop, evaluations):
-            if not (prop.query.not_found_on or prop.query.not_found_if):
+            url_exists = any(
+                call.is_ok and call.invoke.f in prop.operations_on_url for call in history.calls
+            )
+            if not (url_exists or prop.query.not_found_on or prop.query.not_found_if):
                 finding = FindingCode.PROPERTY_NOTHING_COMPARED.finding(
                     "nothing was compared: every lookup returned 404 or 410, as a misspelled URL "
                     "would; check the URL, and if it is right, set `not_found_on: 404`"

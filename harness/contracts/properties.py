@@ -27,7 +27,12 @@ from weaklink.harness.base.options import (
     raise_errors,
 )
 from weaklink.harness.contracts.op_templates import COUNT_FIELD, OperationTemplate, check_reference
-from weaklink.harness.contracts.requests import EXIT_STATUS, ServiceRequest, check_one_of
+from weaklink.harness.contracts.requests import (
+    EXIT_STATUS,
+    RequestKind,
+    ServiceRequest,
+    check_one_of,
+)
 from weaklink.harness.contracts.sql_aggregates import returns_one_aggregate
 from weaklink.harness.contracts.system import is_import_path
 
@@ -277,6 +282,8 @@ class QueryProperty(Struct, frozen=True):
         distinct: Whether operations with the same value share one element of the result.
         ignore_others: Whether the result may contain rejected and unknown values.
         settle: How long an `EVENTUALLY` property must keep holding, in nanoseconds.
+        operations_on_url: The operations that request the same URL as the query, apart from the
+            values of placeholders. If one of them succeeds, the URL is not misspelled.
     """
 
     name: str
@@ -291,6 +298,7 @@ class QueryProperty(Struct, frozen=True):
     distinct: bool = False
     ignore_others: bool = False
     settle: Nanos = LIVE_SETTLE
+    operations_on_url: frozenset[str] = frozenset()
 
     @property
     def counted_operation(self) -> str:
@@ -383,10 +391,11 @@ def _parse_property(
     del request["expect"]
     if query.expect is UNSET:
         request["value_path"] = EXIT_STATUS
+    query_request = ServiceRequest(**_strip_operation_names(request))
     parsed = QueryProperty(
         name=options.name,
         kind=kind,
-        query=ServiceRequest(**_strip_operation_names(request)),
+        query=query_request,
         expect=Emptiness.EMPTY if query.expect is UNSET else query.expect,
         occurs=query.occurs or Occurrence.EXACTLY_ONCE,
         within=query.within,
@@ -396,9 +405,22 @@ def _parse_property(
         distinct=query.distinct,
         ignore_others=query.ignore_others,
         settle=default_settle if query.settle is UNSET else query.settle,
+        operations_on_url=frozenset(
+            name
+            for name, operation in (operations or {}).items()
+            if _have_same_url(query_request, operation.request)
+        ),
     )
     raise_errors(_check_references(parsed, request, operations))
     return parsed
+
+
+def _have_same_url(*requests: ServiceRequest) -> bool:
+    """Return whether all are HTTP requests for one URL, ignoring the names of placeholders."""
+    if any(request.kind is not RequestKind.HTTP for request in requests):
+        return False
+    urls = {(it.service, re.sub(r"\{[^{}]*\}", "{}", getattr(it, it.method))) for it in requests}
+    return len(urls) == 1
 
 
 def _check_references(

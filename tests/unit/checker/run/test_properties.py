@@ -21,7 +21,12 @@ from weaklink.harness.report.plots.anomaly import compute_time_window
 from weaklink.harness.store.run_result import compare_with_expected
 
 OPERATIONS = parse_custom_operations(
-    {"operations": {"order": {"post": "/", "json": {"id": "{unique}"}}}}
+    {
+        "operations": {
+            "order": {"put": "/orders/{id=unique}"},
+            "never-run": {"delete": "/drafts/{order.id}"},
+        }
+    }
 )
 EVENTUALLY_PROPERTY = {
     "name": "each order is there",
@@ -204,6 +209,9 @@ NOT_FOUND = {"answer": None, "not_found": True}
     [
         ({"expect": "empty"}, [NOT_FOUND], "unknown", False),
         ({"expect": "empty", "not_found_on": 404}, [NOT_FOUND], "valid", True),
+        ({"expect": "empty", "get": "/orders/{order.id}"}, [NOT_FOUND], "valid", True),
+        ({"expect": "empty", "get": "/oders/{order.id}"}, [NOT_FOUND], "unknown", False),
+        ({"expect": "empty", "get": "/drafts/{order.id}"}, [NOT_FOUND], "unknown", False),
         ({"expect": "empty"}, [{"answer": {"id": 1}}, NOT_FOUND], "valid", False),
         ({"expect": "empty"}, [{"answer": []}], "valid", False),
         ({}, [NOT_FOUND], "invalid", False),
