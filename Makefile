@@ -36,6 +36,7 @@ bench: .venv/ready-dev
 	@for b in $(filter-out $(SLOW_BENCHMARKS),$(wildcard bench/performance/*.py)); do echo "== $$b"; $(BIN)/python -m bench.performance.$$(basename $$b .py) || exit 1; done
 
 night: .venv/ready-dev
+	@mkdir -p results
 	@$(TESTS) --night $(BUDGET) --basetemp results/night -o tmp_path_retention_policy=failed
 
 claims: .venv/ready
