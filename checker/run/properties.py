@@ -116,7 +116,7 @@ class QueryPropertyChecker:
         if not name or compared:
             return None
         reason = (
-            f"no result contained a value that a {name} operation sent; check the query"
+            f"no result contained a value that the {name} operations sent; check the query"
             if succeeded
             else f"no {name} operation succeeded; check its request, and the errors in the history"
         )
