@@ -1,16 +1,39 @@
 name: ci
 on: [push, pull_request]
+permissions:
+  contents: read
 jobs:
-  test:
+  check:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with: {python-version: "3.11"}
       - run: make check
       - run: make docs
+  test:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.12", "3.13", "3.14"]
+    container:
+      # .ci/install needs root and Debian's package names.
+      image: python:${{ matrix.python }}-bookworm
+      # The tests use namespaces, mounts and FUSE. The init process reaps killed daemons.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+      - name: Trust the checkout, which belongs to the runner's user
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Allow unprivileged user namespaces
+        run: sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
+      # If the installation fails, .ci/run only skips tests. This step fails the job instead.
+      - name: Install the databases
+        run: .ci/install
       - run: bash .ci/run
       - if: failure()
         uses: actions/upload-artifact@v4
-        with: {name: results, path: results/}
+        with: {name: "results-${{ matrix.python }}", path: results/}
