@@ -9,7 +9,7 @@ SLOW_BENCHMARKS := bench/performance/shrinking.py
 # Allow bytecode caching. Without it, each of hundreds of processes recompiles all its imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo test real check docs bench night claims format clean
+.PHONY: demo test real check docs bench night claims format constraints clean
 
 demo: .venv/ready
 	@$(BIN)/weaklink run plans/demo/demo-zookeeper.yaml plans/demo/demo-craq.yaml --driver live
@@ -45,6 +45,13 @@ claims: .venv/ready
 format: .venv/ready-dev
 	$(BIN)/ruff check --fix . ; $(BIN)/ruff format .
 
+# Existing pins are kept where possible. To upgrade them all: make constraints UV_FLAGS=--upgrade
+# uv ignores pip's configuration, so set UV_DEFAULT_INDEX if you use a mirror.
+constraints: | .venv/bin/python
+	@$(BIN)/python -m pip install -q --disable-pip-version-check uv
+	@$(BIN)/uv pip compile --quiet pyproject.toml --extra dev --universal --python-version 3.11 \
+		--no-annotate --custom-compile-command "make constraints" --output-file constraints.txt $(UV_FLAGS)
+
 .venv/bin/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "weaklink needs Python 3.11 or newer, this is " + sys.version.split()[0] + "; try: make PYTHON=python3.12 demo")'
 	@echo "creating .venv ..."
@@ -55,9 +62,9 @@ format: .venv/ready-dev
 	@$(BIN)/python -m pip install -q --disable-pip-version-check -e .
 	@touch $@
 
-.venv/ready-dev: pyproject.toml | .venv/bin/python
+.venv/ready-dev: pyproject.toml constraints.txt | .venv/bin/python
 	@echo "installing weaklink and the test tools into .venv; this can take a few minutes ..."
-	@$(BIN)/python -m pip install -q --disable-pip-version-check -e '.[dev]'
+	@$(BIN)/python -m pip install -q --disable-pip-version-check -c constraints.txt -e '.[dev]'
 	@touch $@ .venv/ready
 
 .venv/ready-docs: pyproject.toml | .venv/bin/python

@@ -5,11 +5,17 @@ from __future__ import annotations
 import ast
 import functools
 import re
+import sys
 import tomllib
+from collections.abc import Iterable, Iterator
+from importlib.metadata import packages_distributions
+from pathlib import Path
 
 import grimp
 import networkx as nx
 import pytest
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 from tests.support.paths import ROOT
 from tests.support.text_matching import find_matches_on_own_text
@@ -133,6 +139,96 @@ def test_wheel_and_editable_install_have_the_same_packages() -> None:
     }
     assert linked == in_wheel
     assert set(in_wheel) <= set(build["only-include"])
+
+
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+# Top-level modules that need no declared distribution.
+EXEMPT_MODULES = {
+    *sys.stdlib_module_names,
+    "_typeshed",  # Exists only for type checkers.
+    "weaklink",
+    "weaklink_guest",
+}
+installed_distributions = functools.cache(packages_distributions)
+
+
+def find_requirements(extras: Iterable[str]) -> list[Requirement]:
+    """Return the direct requirements of Weaklink with these extras."""
+    lines = [line for extra in extras for line in PROJECT["optional-dependencies"][extra]]
+    requirements = []
+    for requirement in map(Requirement, [*PROJECT["dependencies"], *lines]):
+        is_own_extra = requirement.name == "weaklink"
+        requirements += find_requirements(requirement.extras) if is_own_extra else [requirement]
+    return requirements
+
+
+def find_imports(node: ast.AST) -> Iterator[str]:
+    """Yield the modules of all absolute import statements, including nested ones."""
+    if isinstance(node, ast.Import):
+        yield from (alias.name for alias in node.names)
+    elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
+        yield node.module
+    for child in ast.iter_child_nodes(node):
+        if not isinstance(child, ast.expr):  # Expressions contain no statements.
+            yield from find_imports(child)
+
+
+def find_undeclared_imports(paths: Iterable[Path], extras: Iterable[str]) -> dict[str, set[Path]]:
+    """Map each imported module that no direct requirement provides to the files that import it."""
+    declared = {canonicalize_name(requirement.name) for requirement in find_requirements(extras)}
+    undeclared: dict[str, set[Path]] = {}
+    for path in paths:
+        text = path.read_text()
+        imports = [*find_imports(ast.parse(text)), *re.findall(r'importorskip\("(\w+)', text)]
+        for module in {name.partition(".")[0] for name in imports} - EXEMPT_MODULES:
+            distributions = installed_distributions().get(module, [module])
+            if declared.isdisjoint(map(canonicalize_name, distributions)):
+                undeclared.setdefault(module, set()).add(path)
+    return undeclared
+
+
+def test_product_imports_are_declared() -> None:
+    extras = PROJECT["optional-dependencies"].keys() - {"dev", "docs"}
+    # Only pytest loads the plugin, so pytest is installed whenever the plugin is imported.
+    assert find_undeclared_imports(FILES, extras) == {"pytest": {ROOT / "harness/pytest_plugin.py"}}
+
+
+@pytest.mark.parametrize(
+    ("directory", "extra"), [("tests", "dev"), ("bench", "dev"), ("docs/site", "docs")]
+)
+def test_development_imports_are_declared(directory: str, extra: str) -> None:
+    local_modules = {"bench", "docs", "tests", "tiny"}  # The last is docs/examples/tiny.py.
+    undeclared = find_undeclared_imports((ROOT / directory).rglob("*.py"), [extra])
+    assert {name: paths for name, paths in undeclared.items() if name not in local_modules} == {}
+
+
+@pytest.mark.parametrize(
+    ("source", "expected"),
+    [
+        ("import os, yaml, redis.asyncio\nfrom . import sibling", set()),
+        ("import not_installed.submodule", {"not_installed"}),
+        ("from httpcore import Request", {"httpcore"}),  # Installed, but only through httpx.
+        ("import kazoo", {"kazoo"}),  # Declared in another extra.
+        ("def load():\n try: pass\n except OSError: import nested", {"nested"}),
+        ("pytest.importorskip" + '("optional.submodule")', {"optional"}),
+    ],
+)
+def test_undeclared_import_is_detected(source: str, expected: set[str], tmp_path: Path) -> None:
+    path = tmp_path / "module.py"
+    path.write_text(source)
+    assert find_undeclared_imports([path], ["redis"]).keys() == expected
+
+
+def test_constraints_pin_every_development_requirement() -> None:
+    lines = (ROOT / "constraints.txt").read_text().splitlines()
+    pins = [re.fullmatch(r"([\w-]+)==(\S+)( ; .+)?", line) for line in lines if line[0] != "#"]
+    assert all(pins), "constraints.txt may contain only name==version, with an optional marker"
+    for requirement in find_requirements(["dev"]):
+        versions = [pin[2] for pin in pins if pin and pin[1] == canonicalize_name(requirement.name)]
+        assert versions, f"{requirement} is not pinned: run `make constraints`"
+        assert all(version in requirement.specifier for version in versions), (
+            f"{requirement} is pinned to {versions}: run `make constraints`"
+        )
 
 
 # Phrases from text that Weaklink does not write at run time, but that also occur in its source.

@@ -134,7 +134,7 @@ def find_keyboard_problems(page: Any) -> list[str]:
 
 
 def _capture_pixels(page: Any, style: str) -> Any:
-    from PIL import Image  # Installed with matplotlib.
+    from PIL import Image
 
     screenshot = page.screenshot(full_page=True, style=style)
     return np.asarray(Image.open(BytesIO(screenshot)).convert("RGB"))

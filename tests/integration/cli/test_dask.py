@@ -22,7 +22,7 @@ from weaklink.harness.cli.commands.fuzz import ShrinkTask
 from weaklink.harness.cli.main import main
 
 pytest.importorskip("distributed", reason="pip install distributed")
-import psutil  # A dependency of `distributed`.
+import psutil
 
 from weaklink.harness.cli.executors import dask as cluster
 from weaklink.harness.runner import process_pool
