@@ -40,7 +40,7 @@ class CounterModel(Model):
         """Require amounts and results to be numbers."""
         if f == "increment" and not _is_finite(value):
             return f"an increment must be a number, not {value!r}"
-        if result is UNKNOWN or result is None or _is_count(result):
+        if result is UNKNOWN or result is None or _is_non_nan_number(result):
             return None
         return f"{f} must return a number, not {result!r}"
 
@@ -109,7 +109,7 @@ class UniqueIdsModel(Model):
 
 def is_same_number(a: Any, b: Any) -> bool:
     """Return whether both values are numbers and are equal. 1 equals 1.0, but not True."""
-    return _is_count(a) and _is_count(b) and bool(a == b)
+    return _is_non_nan_number(a) and _is_non_nan_number(b) and bool(a == b)
 
 
 def add_numbers(number: Any, amount: Any) -> Any:
@@ -118,7 +118,7 @@ def add_numbers(number: Any, amount: Any) -> Any:
     >>> add_numbers(1.5, -(10**400)), add_numbers(1, 1.5), add_numbers("1", 1)
     (-inf, 2.5, None)
     """
-    if not (_is_count(number) and _is_count(amount)):
+    if not (_is_non_nan_number(number) and _is_non_nan_number(amount)):
         return None
     try:
         return number + amount
@@ -127,10 +127,10 @@ def add_numbers(number: Any, amount: Any) -> Any:
         return other if isinf(other) else inf if integer > 0 else -inf
 
 
-def _is_count(value: Any) -> bool:
+def _is_non_nan_number(value: Any) -> bool:
     """Return whether `value` is an int or float, excluding bools and NaN."""
     return is_number(value) and value == value
 
 
 def _is_finite(value: Any) -> bool:
-    return _is_count(value) and (isinstance(value, int) or isfinite(value))
+    return _is_non_nan_number(value) and (isinstance(value, int) or isfinite(value))

@@ -188,8 +188,8 @@ class EventuallyMonitor(PropertyMonitor):
         """
         return self.conclusion or self._conclude_incomplete()
 
-    def can_miss_conclude(self, now: Nanos) -> bool:
-        """Return whether an evaluation that begins `now` and does not hold may end the polling."""
+    def has_reached_deadline(self, now: Nanos) -> bool:
+        """Return whether a wrong evaluation that begins `now` could end the polling."""
         within = self._property.within
         return (
             now - (self._last_progress or 0) >= within

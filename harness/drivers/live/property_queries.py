@@ -161,7 +161,7 @@ class PropertyPoller:
         last = await self._evaluate(prop, monitor)
         while monitor.conclusion is None:
             await asyncio.sleep(monitor.next_poll_delay(self._clock.now()) / SECOND)
-            is_due = monitor.can_miss_conclude(self._clock.now())
+            is_due = monitor.has_reached_deadline(self._clock.now())
             if is_due or not await self._is_still_wrong(prop, last):
                 last = await self._evaluate(prop, monitor)
 
