@@ -271,14 +271,13 @@ class PostgresSession:
         Raises:
             SqlStatementError: If the statement fails.
         """
-        numbers, statement = count(1), _cast_typed_literals(statement)
-        text = re.sub("%[%s]", lambda m: "%" if m[0] == "%%" else f"${next(numbers)}", statement)
         with translate_errors():
             if self._connection.is_closed():
                 raise ConnectionError("the connection to the server was closed")
-            if text not in self._prepared:
-                self._prepared[text] = await self._connection.prepare(text)
-            prepared = self._prepared[text]
+            if statement not in self._prepared:
+                text = _number_parameters(_cast_typed_literals(statement))
+                self._prepared[statement] = await self._connection.prepare(text)
+            prepared = self._prepared[statement]
             type_names = [parameter.name for parameter in prepared.get_parameters()]
             rows: Sequence[Any] = await prepared.fetch(*map(_coerce_parameter, values, type_names))
             row_count = str(prepared.get_statusmsg() or "").rpartition(" ")[2]
@@ -292,6 +291,16 @@ class PostgresSession:
     def close(self) -> None:
         """Close the connection immediately."""
         self._connection.terminate()
+
+
+def _number_parameters(statement: str) -> str:
+    """Convert `%s` parameters to PostgreSQL's numbered ones.
+
+    >>> _number_parameters("select %s, %s %% 2")
+    'select $1, $2 % 2'
+    """
+    numbers = count(1)
+    return re.sub("%[%s]", lambda m: "%" if m[0] == "%%" else f"${next(numbers)}", statement)
 
 
 def _cast_typed_literals(statement: str) -> str:
