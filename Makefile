@@ -6,6 +6,8 @@ BUDGET ?= 30m
 ONLY ?= real
 # This takes hours, so `make bench` leaves it out.
 SLOW_BENCHMARKS := bench/performance/shrinking.py
+# Installing the package compiles these, so a change to one of them installs it again.
+NATIVE_SOURCES := hatch_build.py harness/drivers/live/c_sources.py $(wildcard harness/drivers/*/native/*.c)
 # Allow bytecode caching. Without it, each of hundreds of processes recompiles all its imports.
 export PYTHONDONTWRITEBYTECODE :=
 
@@ -57,12 +59,12 @@ constraints: | .venv/bin/python
 	@echo "creating .venv ..."
 	@$(PYTHON) -m venv .venv
 
-.venv/ready: pyproject.toml | .venv/bin/python
+.venv/ready: pyproject.toml $(NATIVE_SOURCES) | .venv/bin/python
 	@echo "installing weaklink and its dependencies into .venv; this can take a few minutes ..."
 	@$(BIN)/python -m pip install -q --disable-pip-version-check -e .
 	@touch $@
 
-.venv/ready-dev: pyproject.toml constraints.txt | .venv/bin/python
+.venv/ready-dev: pyproject.toml constraints.txt $(NATIVE_SOURCES) | .venv/bin/python
 	@echo "installing weaklink and the test tools into .venv; this can take a few minutes ..."
 	@$(BIN)/python -m pip install -q --disable-pip-version-check -c constraints.txt -e '.[dev]'
 	@touch $@ .venv/ready
@@ -74,3 +76,4 @@ constraints: | .venv/bin/python
 
 clean:
 	rm -rf .venv build .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis
+	find checker harness -name '*.so' -delete

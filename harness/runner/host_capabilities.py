@@ -78,6 +78,7 @@ NON_ROOT = Prerequisite("non-root", NON_ROOT_HINT)
 NAMESPACE_HINT = "see docs/reference/network.md for how to enable namespaces, with or without root"
 IP = _apt_package("ip", "iproute2")
 NFT = _apt_package("nft", "nftables")
+SHIMS = _apt_package("shims", "gcc", "libc6-dev")
 DRIVERS_GROUP, FAULTS_GROUP, DATABASES_GROUP = (
     "Drivers and hosts",
     "Faults",
@@ -86,6 +87,13 @@ DRIVERS_GROUP, FAULTS_GROUP, DATABASES_GROUP = (
 
 HOST_FEATURES = (
     HostFeature(DRIVERS_GROUP, "driver: sim", controller_only=True),
+    HostFeature(
+        DRIVERS_GROUP,
+        "simulated C code and databases",
+        (SHIMS,),
+        controller_only=True,
+        fallback="only the Python code of a program is simulated; databases need --driver live",
+    ),
     HostFeature(DRIVERS_GROUP, "driver: live, hosts: local", controller_only=True),
     HostFeature(
         DRIVERS_GROUP,
@@ -129,9 +137,7 @@ HOST_FEATURES = (
         remote_prerequisites=(ROOT,),
         fallback="bundled systems use Weaklink's proxy; databases cannot get these faults",
     ),
-    HostFeature(
-        FAULTS_GROUP, "clock faults (databases)", (_apt_package("cc", "gcc", "libc6-dev"),)
-    ),
+    HostFeature(FAULTS_GROUP, "clock faults (databases)", (SHIMS,)),
     HostFeature(
         FAULTS_GROUP,
         "power failures (databases)",

@@ -1,12 +1,16 @@
-"""Compile the project's C files on first use, and cache the results by source hash.
+"""Provide the binaries of the project's C files, in a cache that is keyed by source hash.
 
-Each host compiles them locally, so this module must not depend on third-party packages.
+A shim that was built at installation is copied into the cache, because LD_PRELOAD cannot express
+an installation path with a space or a colon. Anything else is compiled on first use: the FUSE file
+system, an edited shim, or a shim that does not suit a remote host.
+
+This module runs on each host, so it must not depend on third-party packages.
 """
 
 from __future__ import annotations
 
-import hashlib
 import os
+import shutil
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
@@ -15,6 +19,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import log_command
 from weaklink.harness.base.path_permissions import is_private_path
+from weaklink.harness.drivers.live import c_sources
 from weaklink.harness.drivers.live.hosts.capability_probe import which
 from weaklink.harness.drivers.live.hosts.ssh_bootstrap import cache_directory
 
@@ -23,7 +28,7 @@ BUILD_TIMEOUT_S = 60.0
 
 
 def ensure_built(source: str | Path, *, shared: bool = False, packages: Sequence[str] = ()) -> Path:
-    """Return the path of the binary for a C file, compiling it if it is not cached.
+    """Return the path of the binary for a C file, compiling it unless it is cached or prebuilt.
 
     Args:
         source: A file name in native/, or an absolute path.
@@ -34,18 +39,35 @@ def ensure_built(source: str | Path, *, shared: bool = False, packages: Sequence
         InfrastructureError: If a dependency is missing or the compilation fails.
     """
     path = SOURCE_DIR / source
-    flags = ["-O2", "-Wall", *(["-shared", "-fPIC"] if shared else [])]
-    key = hashlib.sha256(path.read_bytes() + repr((flags, packages)).encode()).hexdigest()[:16]
+    flags = c_sources.SHIM_FLAGS if shared else c_sources.EXECUTABLE_FLAGS
+    key = c_sources.build_key(path, [*flags, *packages])
     try:
         cache_dir = Path(cache_directory("native"))
     except OSError as error:
-        raise InfrastructureError(
-            f"{path.name} cannot be built: {error}", code=ErrorCode.BUILD_FAILED, errno=error.errno
-        ) from None
+        raise _build_error(path, error) from None
     binary = cache_dir / f"{path.stem}-{key}{'.so' if shared else ''}"
-    if not (binary.exists() and is_private_path(str(binary))):
-        _compile(path, binary, [*flags, *_query_pkg_config(path.name, packages)], packages)
+    if binary.exists() and is_private_path(str(binary)):
+        return binary
+    # The file is renamed into place, because other processes may build it concurrently.
+    temporary = binary.with_name(f"{binary.name}.{os.getpid()}")
+    try:
+        if shared and (prebuilt := c_sources.find_prebuilt_shim(path)):
+            shutil.copyfile(prebuilt, temporary)
+        else:
+            _compile(path, temporary, [*flags, *_query_pkg_config(path.name, packages)])
+        temporary.chmod(0o755)
+        temporary.replace(binary)
+    except OSError as error:
+        raise _build_error(path, error) from None
+    finally:
+        temporary.unlink(missing_ok=True)
     return binary
+
+
+def _build_error(source: Path, error: OSError) -> InfrastructureError:
+    return InfrastructureError(
+        f"{source.name} cannot be built: {error}", code=ErrorCode.BUILD_FAILED, errno=error.errno
+    )
 
 
 def _query_pkg_config(source: str, packages: Sequence[str]) -> list[str]:
@@ -76,12 +98,8 @@ def _query_pkg_config(source: str, packages: Sequence[str]) -> list[str]:
     return result.stdout.split()
 
 
-def _compile(source: Path, binary: Path, flags: Sequence[str], packages: Sequence[str]) -> None:
-    """Compile a C file to `binary`, or raise InfrastructureError.
-
-    The output is renamed into place, because other processes may build it concurrently. `flags` are
-    passed to the compiler.
-    """
+def _compile(source: Path, binary: Path, flags: Sequence[str]) -> None:
+    """Compile a C file to `binary` with these compiler flags, or raise InfrastructureError."""
     compiler = which("cc") or which("gcc")
     if compiler is None:
         raise InfrastructureError(
@@ -89,16 +107,12 @@ def _compile(source: Path, binary: Path, flags: Sequence[str], packages: Sequenc
             code=ErrorCode.DEPENDENCY_MISSING,
             program="cc",
         )
-    temporary = binary.with_name(f"{binary.name}.{os.getpid()}")
-    command = [compiler, str(source), "-o", str(temporary), *flags]
+    command = [compiler, str(source), "-o", str(binary), *flags]
     log_command("local", command)
     result = subprocess.run(command, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S)
     if result.returncode:
-        temporary.unlink(missing_ok=True)
         raise InfrastructureError(
             f"{source.name} cannot be built: {result.stderr.strip()}",
             code=ErrorCode.BUILD_FAILED,
             output=result.stderr.strip(),
         )
-    temporary.chmod(0o755)
-    temporary.replace(binary)

@@ -181,6 +181,9 @@ def test_missing_compiler_error_has_install_hint(
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setattr("weaklink.harness.drivers.live.native_build.which", lambda name: None)
+    monkeypatch.setattr(
+        "weaklink.harness.drivers.live.c_sources.find_prebuilt_shim", lambda _: None
+    )
     with pytest.raises(
         InfrastructureError, match=r"faketime\.c needs a C compiler: apt-get install gcc"
     ):

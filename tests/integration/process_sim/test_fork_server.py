@@ -13,7 +13,7 @@ import pytest
 from weaklink.harness.drivers.process_sim import fork_server
 from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 
-pytestmark = pytest.mark.needs("clock faults (databases)")  # That is, a C compiler.
+pytestmark = pytest.mark.needs("simulated C code and databases")
 
 # Each module stores a process-specific value when it is imported.
 PROCESS_DEPENDENT_MODULES = {

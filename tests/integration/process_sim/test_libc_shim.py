@@ -85,6 +85,9 @@ def test_without_compiler_python_clocks_are_simulated_and_gap_is_reported(
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setattr("weaklink.harness.drivers.live.native_build.which", lambda name: None)
+    monkeypatch.setattr(
+        "weaklink.harness.drivers.live.c_sources.find_prebuilt_shim", lambda _: None
+    )
     world = ProcessSimulator(1, [])
     world.close()
     assert world.shim_error == "libc_shim.c needs a C compiler: apt-get install gcc libc6-dev"

@@ -23,6 +23,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import NON_ROOT_HINT
 from weaklink.harness.base.log import log_command
+from weaklink.harness.drivers.live import c_sources
 from weaklink.harness.drivers.live.disks import seccomp
 
 PROBE_TIMEOUT_S = 10.0
@@ -313,6 +314,21 @@ def _find_blocking_sysctls() -> Iterator[tuple[str, str]]:
             yield sysctl, value
 
 
+def _probe_compiler() -> ProbeResult:
+    """Return whether a C compiler is installed, and its version."""
+    return _version_probe("gcc" if which("gcc") and not which("cc") else "cc", "--version")()
+
+
+def _probe_shims() -> ProbeResult:
+    """Return whether the LD_PRELOAD shims are prebuilt or can be compiled, and which applies."""
+    if all(map(c_sources.find_prebuilt_shim, c_sources.SHIM_SOURCES)):
+        return True, "the C shims are prebuilt"
+    has_compiler, detail = _probe_compiler()
+    if has_compiler:
+        return True, f"the C shims are compiled on first use, with {detail}"
+    return False, f"the C shims are not prebuilt for this host, and {detail}"
+
+
 def _probe_fuse() -> ProbeResult:
     """Return whether FUSE is usable, and the path of fusermount or what is missing."""
     if not os.access("/dev/fuse", os.R_OK | os.W_OK):
@@ -382,7 +398,8 @@ PROBES: dict[str, Callable[[], ProbeResult]] = {
     ),
     "netem": _network_probe("sh", "-e", stdin=NETEM_SCRIPT, success_message="netem, ifb"),
     "rto-max": _network_probe("sysctl", "net.ipv4.tcp_rto_max_ms"),
-    "cc": _version_probe("cc", "--version"),
+    "cc": _probe_compiler,
+    "shims": _probe_shims,
     "fuse": _probe_fuse,
     "seccomp": _probe_seccomp,
     "libfuse3": _version_probe("pkg-config", "--modversion", "fuse3"),

@@ -1,0 +1,158 @@
+"""Compile Weaklink's native code when a wheel or an editable installation is built.
+
+The environment variable WEAKLINK_NATIVE selects what happens:
+
+- `try` (the default): leave out whatever cannot be compiled. The package works without it.
+- `must`: fail if anything cannot be compiled. Use this for wheels that you distribute.
+- `no`: compile nothing.
+
+An editable installation gets its binaries beside their sources. A wheel is built in a temporary
+directory, so it neither uses nor changes those.
+"""
+
+from __future__ import annotations
+
+import os
+import platform
+import runpy
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+
+ROOT = Path(__file__).parent
+MODES = ("try", "must", "no")
+# Where ziglang has wheels. Requiring it elsewhere would make the installation fail.
+ZIG_SYSTEMS, ZIG_MACHINES = ("linux", "darwin"), ("x86_64", "aarch64", "arm64")
+
+
+class BuildError(Exception):
+    """A compiler is missing or has failed."""
+
+
+class Binary(NamedTuple):
+    """A file that the hook builds.
+
+    Attributes:
+        path: Its place in the source tree, relative to ROOT.
+        build: Writes the file to the given path, or raises BuildError. Its directory is private
+            to this call, and may be used for intermediate files.
+        outdated: A glob pattern, relative to the file's directory, for its earlier versions.
+    """
+
+    path: Path
+    build: Callable[[Path], None]
+    outdated: str
+
+
+def list_binaries() -> list[Binary]:
+    """Return everything to build. The slowest come first, because they are built in parallel."""
+    return [*list_shims()]
+
+
+def list_shims() -> list[Binary]:
+    """Return the LD_PRELOAD shims, which exist only for Linux with glibc."""
+    c_sources = runpy.run_path(str(ROOT / "harness/drivers/live/c_sources.py"))
+    if (glibc := c_sources["glibc_version"]()) is None:
+        return []
+    return [
+        Binary(
+            c_sources["prebuilt_shim_path"](source, glibc).relative_to(ROOT),
+            partial(compile_c, source, flags=c_sources["SHIM_FLAGS"]),
+            outdated=f"{source.stem}-*.so",
+        )
+        for source in c_sources["SHIM_SOURCES"]
+    ]
+
+
+def compile_c(source: Path, output: Path, flags: Sequence[str]) -> None:
+    """Compile and link a C file with `cc`, or with Zig's C compiler if there is no `cc`."""
+    arguments = [str(source), "-o", str(output), *flags]
+    if shutil.which("cc"):
+        run_tool(["cc", *arguments])
+    else:
+        # By default, Zig optimizes for this CPU, and leaves 50 MB in the user's cache directory.
+        cache = str(output.parents[1] / "zig-cache")
+        run_tool(
+            [sys.executable, "-m", "ziglang", "cc", "-mcpu=baseline", "-s", *arguments],
+            ZIG_GLOBAL_CACHE_DIR=cache,
+            ZIG_LOCAL_CACHE_DIR=cache,
+        )
+
+
+def run_tool(command: Sequence[str], **environment: str) -> None:
+    """Run a command with additional environment variables, and raise BuildError if it fails."""
+    try:
+        result = subprocess.run(
+            command, capture_output=True, text=True, errors="replace", env=os.environ | environment
+        )
+    except OSError as error:
+        raise BuildError(f"{shlex.join(command)}: {error}") from None
+    if result.returncode:
+        raise BuildError(f"{shlex.join(command)}:\n{result.stdout}{result.stderr}".strip())
+
+
+def read_mode() -> str:
+    """Return the value of WEAKLINK_NATIVE, or raise BuildError if it is invalid."""
+    mode = os.environ.get("WEAKLINK_NATIVE") or "try"
+    if mode not in MODES:
+        raise BuildError(f"WEAKLINK_NATIVE is {mode!r}, but must be one of: {', '.join(MODES)}")
+    return mode
+
+
+class NativeBuildHook(BuildHookInterface):
+    """Builds the binaries, and adds them to the wheel or to the source tree."""
+
+    def dependencies(self) -> list[str]:
+        """Require a compiler from PyPI, which is large, only if this machine has none."""
+        has_zig_wheel = sys.platform in ZIG_SYSTEMS and platform.machine() in ZIG_MACHINES
+        needs_compiler = read_mode() != "no" and not shutil.which("cc")
+        return ["ziglang>=0.13"] if needs_compiler and has_zig_wheel else []
+
+    def initialize(self, version: str, build_data: dict[str, Any]) -> None:
+        """Build the binaries. `version` is "standard" for a wheel, or "editable"."""
+        self._scratch = tempfile.TemporaryDirectory(prefix="weaklink-build-")
+        binaries = [] if read_mode() == "no" else list_binaries()
+        with ThreadPoolExecutor(os.cpu_count()) as pool:
+            outputs = list(pool.map(self._build, binaries))
+        for binary, output in zip(binaries, outputs, strict=True):
+            if output is None:
+                continue
+            if version == "editable":
+                _install_in_tree(binary, output)
+            else:
+                build_data["force_include"][str(output)] = f"weaklink/{binary.path.as_posix()}"
+                build_data.update(pure_python=False, infer_tag=True)
+
+    def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
+        """Remove the temporary directory."""
+        self._scratch.cleanup()
+
+    def _build(self, binary: Binary) -> Path | None:
+        """Build a binary in the temporary directory, and return its path, or None if left out."""
+        output = Path(tempfile.mkdtemp(dir=self._scratch.name), binary.path.name)
+        try:
+            binary.build(output)
+        except BuildError as error:
+            if read_mode() == "must":
+                raise
+            self.app.display_warning(f"{binary.path} was not built, and is left out: {error}")
+            return None
+        return output
+
+
+def _install_in_tree(binary: Binary, output: Path) -> None:
+    """Move a new binary beside its source, and remove its earlier versions."""
+    destination = ROOT / binary.path
+    # Overwriting a library in place would crash the processes that have loaded it.
+    for path in [destination, *destination.parent.glob(binary.outdated)]:
+        path.unlink(missing_ok=True)
+    shutil.move(output, destination)
