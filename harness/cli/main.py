@@ -6,7 +6,9 @@ Each command imports its implementation when it is called, so that `weaklink --h
 
 from __future__ import annotations
 
+import atexit
 import errno
+import gc
 import io
 import logging
 import os
@@ -183,6 +185,13 @@ def run(
     shard: ShardOption = "",
     dask_scheduler: DaskSchedulerOption = "",
     results_dir: ResultsDirOption = DEFAULT_RESULTS_DIR,
+    plot: Annotated[
+        bool,
+        typer.Option(
+            "--plot",
+            help="Plot every run. Default: only runs with an anomaly, and single live runs.",
+        ),
+    ] = False,
     json: JsonOption = False,
     junit_xml: JUnitXmlOption = None,
 ) -> int:
@@ -196,7 +205,7 @@ def run(
     from weaklink.harness.runner.plan_loader import PlanOverrides
 
     overrides = PlanOverrides(
-        driver, seed, time_limit, test_count, tuple(set_ or ()), results_dir, hosts
+        driver, seed, time_limit, test_count, tuple(set_ or ()), results_dir, hosts, plot=plot
     )
     return commands.run_plans(
         plans,
@@ -827,6 +836,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     command_name = next((word for word in sys.argv[1:] if not word.startswith("-")), "")
     if arguments is None and resolve_name(command_name, SIMULATING_COMMANDS) in SIMULATING_COMMANDS:
         hash_seed.reexec_with_fixed_hash_seed()
+    if arguments is None:  # Collecting every module's objects at exit would take up to 0.2 s.
+        atexit.register(gc.freeze)
     return run_app(app, "weaklink", arguments)
 
 

@@ -35,7 +35,7 @@ from weaklink.harness.report.warnings import (
     order_failures_first,
 )
 from weaklink.harness.runner.plan_info import describe_system
-from weaklink.harness.runner.repro_command import executable_name, format_replay_command
+from weaklink.harness.runner.repro_command import format_replay_command, format_report_command
 from weaklink.harness.store.error_findings import find_crash_cause
 from weaklink.harness.store.run_directory import FAILURE_REPORT_FILE, find_first_plot
 from weaklink.harness.store.run_evidence import RunEvidence
@@ -82,11 +82,10 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
     evidence = outcome.evidence
     has_remarks = outcome.notes or evidence.warnings or extra_fields
     if plan.test_count > 1 and outcome.exit_code == EXIT_OK and not has_remarks:
-        has_anomaly = any(check.verdict == Verdict.INVALID for check in outcome.results.values())
         settings = sanitize_line(", ".join(check.setting for check in evidence.disabled))
         parts = (
             heading,
-            "expected anomaly" * has_anomaly,
+            "expected anomaly" * outcome.has_anomaly,
             settings and f"disabled: {settings}",
             str(outcome.directory or ""),
         )
@@ -286,9 +285,10 @@ def _list_files(run_dir: Path | None) -> dict[str, str]:
     if run_dir is None:
         return {}
     report, failure_report = run_dir / "report.html", run_dir / FAILURE_REPORT_FILE
-    render_hint = f"create it with `{executable_name()} report {run_dir}`"
+    render_hint = f"create it with `{format_report_command(run_dir)}`"
+    lacks_plots = report.is_file() and not (run_dir / "timeline.svg").is_file()
     return {
-        "Plot": str(find_first_plot(run_dir) or ""),
+        "Plot": str(find_first_plot(run_dir) or (render_hint if lacks_plots else "")),
         "Failure": str(failure_report) if failure_report.is_file() else "",
         "Report": str(report) if report.is_file() else render_hint,
         "Directory": str(run_dir),

@@ -13,7 +13,7 @@ from weaklink.harness.store.run_directory import find_first_plot
 
 if TYPE_CHECKING:
     from weaklink.harness.analysis.fault_intervals import FaultInterval
-    from weaklink.harness.contracts.checker import CheckResult
+    from weaklink.harness.contracts.checker import Anomaly, CheckResult
     from weaklink.harness.contracts.server_settings import DatabaseSettings
     from weaklink.harness.contracts.workload import SystemInfo
     from weaklink.harness.history.history import History
@@ -37,6 +37,7 @@ def write_report(
     error: ErrorInfo | None = None,
     replay: ReplayResult | None = None,
     changed_settings: Sequence[DatabaseSettings] = (),
+    plot_command: str = "",
 ) -> list[RunNote]:
     """Write a run's HTML report and plots into `run_dir`.
 
@@ -58,6 +59,8 @@ def write_report(
         error: The error that ended the run, if any.
         replay: Whether the failure reproduced, if the run was replayed.
         changed_settings: How each built-in database differed from a stock server.
+        plot_command: If given, the timeline, latency and rate plots are not rendered, and the page
+            says that this command renders them.
 
     Returns:
         A note for each file that could not be rendered. Such failures never raise, and never change
@@ -65,7 +68,7 @@ def write_report(
     """
     from weaklink.harness.report import failure_report
     from weaklink.harness.report.html import anomaly_index, run_page
-    from weaklink.harness.report.plots import latency, panels, rate, timeline
+    from weaklink.harness.report.plots import panels
     from weaklink.harness.report.warnings import RenderErrorLog
     from weaklink.harness.store.run_result import primary_failures
 
@@ -104,14 +107,7 @@ def write_report(
             replay=replay,
         ),
     )
-    threads = plan.concurrency
-    plotters: dict[str, Callable[[Path], None]] = {
-        "timeline": lambda svg_path: timeline.plot_timeline(
-            svg_path, history, faults, anomalies, concurrency=threads
-        ),
-        "latency": lambda svg_path: latency.plot_latency(svg_path, history, faults),
-        "rate": lambda svg_path: rate.plot_rate(svg_path, history, faults),
-    }
+    plotters = {} if plot_command else _list_plotters(history, faults, anomalies, plan.concurrency)
     plot_files = []
     for name, plot in plotters.items():
         path = run_dir / f"{name}.svg"
@@ -126,6 +122,7 @@ def write_report(
         outcomes=outcomes,
         anomalies=rendered_anomalies,
         plots=plot_files,
+        plot_command=plot_command,
         changed_settings=changed_settings,
         facts=(
             ("seed", str(plan.seed)),
@@ -138,6 +135,21 @@ def write_report(
     )
     render_errors.try_render("report.html", write_page)
     return [RunNote(NoteCode.REPORT_FAILED, line) for line in render_errors.messages]
+
+
+def _list_plotters(
+    history: History, faults: Sequence[FaultInterval], anomalies: Sequence[Anomaly], threads: int
+) -> dict[str, Callable[[Path], None]]:
+    """Return the plots of a whole run by name, each as a function that writes an SVG file."""
+    from weaklink.harness.report.plots import latency, rate, timeline
+
+    return {
+        "timeline": lambda svg_path: timeline.plot_timeline(
+            svg_path, history, faults, anomalies, concurrency=threads
+        ),
+        "latency": lambda svg_path: latency.plot_latency(svg_path, history, faults),
+        "rate": lambda svg_path: rate.plot_rate(svg_path, history, faults),
+    }
 
 
 def write_results_index(results_dir: Path, executable: str = "weaklink") -> Path:

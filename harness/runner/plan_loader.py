@@ -45,6 +45,7 @@ class PlanOverrides(Struct, frozen=True):
     results_dir: Path = Path("results")
     hosts: str | None = None
     fuzz_targets: tuple[str, ...] = ()  # The arguments of `fuzz`, which generates a plan per seed.
+    plot: bool = False
 
     def to_list(self) -> list[str | FieldOverride]:
         """Return these command-line flags as a list of changes to apply to a plan.

@@ -51,6 +51,11 @@ def format_replay_command(run_dir: Path, plan: Plan | None = None) -> str:
     return prefix + shlex.join([executable_name(), "replay", str(run_dir)])
 
 
+def format_report_command(run_dir: Path) -> str:
+    """Return the shell command that renders the report and plots of a saved run."""
+    return shlex.join([executable_name(), "report", str(run_dir)])
+
+
 def _format_env_prefix(plan: Plan) -> str:
     """Return `NAME="${NAME?}" ` for each environment variable that the plan uses.
 

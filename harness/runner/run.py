@@ -55,6 +55,7 @@ from weaklink.harness.runner import build, plan_info, seeded_bugs
 from weaklink.harness.runner.health_check import OperationHealthCheck
 from weaklink.harness.runner.log_monitor import LogMonitor, find_forbidden_lines
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
+from weaklink.harness.runner.repro_command import format_report_command
 from weaklink.harness.runner.run_options import Retention, RunOptions, StatusCallback
 from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.store.causal_trace import TRACE_FILE as TRAIL
@@ -198,12 +199,13 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
         return outcome
 
     outcome = replace(outcome, directory=run_dir.path)
-    if retention is Retention.ALL or (outcome.exit_code != EXIT_OK and not is_known):
+    is_notable = outcome.exit_code != EXIT_OK or outcome.has_anomaly
+    if retention is Retention.ALL or (is_notable and not is_known):
         save_provisional_results(run_dir.path, outcome)  # Plotting is slow, and may be interrupted.
         trace_notes = _save_causal_trace(run_dir.path, run, check_results, outcome)
-        outcome = _with_notes(
-            outcome, *trace_notes, *_render_report(run_dir.path, run, check_results, outcome)
-        )
+        plot = options.plot or outcome.has_anomaly or not plan.driver.deterministic
+        report_notes = _render_report(run_dir.path, run, check_results, outcome, plot=plot)
+        outcome = _with_notes(outcome, *trace_notes, *report_notes)
     return _save_results(run_dir, outcome)
 
 
@@ -652,9 +654,14 @@ def _save_causal_trace(
 
 
 def _render_report(
-    run_dir: Path, run: _FinishedRun, results: Mapping[str, CheckResult], outcome: RunResult
+    run_dir: Path,
+    run: _FinishedRun,
+    results: Mapping[str, CheckResult],
+    outcome: RunResult,
+    *,
+    plot: bool,
 ) -> list[RunNote]:
-    """Write the report and plots, and return notes about any errors instead of raising.
+    """Write the report, with plots if `plot`, and return notes about errors instead of raising.
 
     `results` are the checkers' full results, and `outcome` is the run's summary.
     """
@@ -673,6 +680,7 @@ def _render_report(
             run_notes=outcome.notes,
             replay=outcome.replay,
             changed_settings=outcome.changed_settings,
+            plot_command="" if plot else format_report_command(run_dir),
         )
     except Exception as error:
         message = f"the report could not be rendered: {type(error).__name__}: {error}"

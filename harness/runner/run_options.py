@@ -23,7 +23,7 @@ class Retention(StrEnum):
 
     Attributes:
         ALL: Save every run, with a report.
-        HISTORIES: Save every run, but write a report only if it does not pass.
+        HISTORIES: Save every run, but write a report only if it has an anomaly or does not pass.
         FAILURES_AND_UNKNOWNS: Save only runs that fail or have an unknown verdict.
         FAILURES: Save only runs that fail. An unknown verdict counts as passing.
         NONE: Save nothing. Real processes still have a directory while they run.
@@ -52,6 +52,8 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     Attributes:
         results_dir: The results directory. None saves nothing.
         retention: Which runs to save there.
+        plot: Whether the report of a simulated run has plots even if there is no anomaly. Plotting
+            takes longer than many simulated runs.
         known_failures: Signatures of failures that were already reported. Such a run gets no
             report, and may be discarded if its seed reproduces it.
         replay_failure: Whether to repeat a simulated run that has a new, unexpected failure, and
@@ -66,6 +68,7 @@ class RunOptions(Struct, frozen=True, kw_only=True):
 
     results_dir: Path | None = None
     retention: Retention = Retention.ALL
+    plot: bool = False
     known_failures: Collection[str] = ()
     replay_failure: bool = False
     command: str = ""

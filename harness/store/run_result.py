@@ -143,6 +143,11 @@ class RunResult(Struct, frozen=True):
     replay: ReplayResult | None = None
     changed_settings: tuple[DatabaseSettings, ...] = ()
 
+    @property
+    def has_anomaly(self) -> bool:
+        """Whether any verdict is invalid, even if the plan expects that."""
+        return any(check.verdict == Verdict.INVALID for check in self.results.values())
+
 
 def get_expected_verdict(name: str, expect: Mapping[str, str]) -> Verdict:
     """Return the verdict that a plan's `expect` mapping requires of the check `name`."""

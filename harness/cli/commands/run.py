@@ -64,9 +64,8 @@ def run_plans(
 ) -> int:
     """Run each plan `test_count` times with consecutive seeds, and return the exit code.
 
-    If a plan runs more than once, only failing runs are plotted, because plotting takes longer than
-    a simulated run. `weaklink report` can plot the others later. If the user interrupts, the
-    completed runs are still reported.
+    If a plan runs more than once, its passing runs without an anomaly get a report only with
+    `--plot`. If the user interrupts, the completed runs are still reported.
     """
     outcomes: list[RunResult] = []
     built = plan_loader.build_plans(names, overrides)
@@ -179,12 +178,14 @@ def _run_silently(
     called periodically with the driver's status and the operations so far.
     """
     plan = as_plan(runnable)
+    reports_all = plan.test_count == 1 or overrides.plot
     return run_catching_errors(
         runnable,
         RunOptions(
             results_dir=overrides.results_dir,
             command=command or format_repro_command(plan, overrides),
-            retention=Retention.ALL if plan.test_count == 1 else Retention.HISTORIES,
+            retention=Retention.ALL if reports_all else Retention.HISTORIES,
+            plot=overrides.plot,
             on_status=on_status,
             replay_failure=replay_failure,
         ),

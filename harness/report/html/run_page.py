@@ -234,6 +234,7 @@ def create_jinja_env() -> Environment:
     env = Environment(
         loader=FileSystemLoader(TEMPLATES_DIR),
         autoescape=True,
+        optimized=False,  # Optimizing a template costs more than it saves in a few renderings.
         trim_blocks=True,
         lstrip_blocks=True,
         finalize=lambda value: strip_control_chars(value) if type(value) is str else value,
@@ -318,11 +319,13 @@ def write_run_page(
     notes: Sequence[str],
     warning: str = "",
     changed_settings: Sequence[DatabaseSettings] = (),
+    plot_command: str = "",
 ) -> None:
     """Write report.html into the run directory.
 
     `plots` are `(name, SVG path)` pairs, and `facts` are extra `(label, value)` rows about the
     run. `command` reproduces the run. `warning` is a caveat about the whole report, or "".
+    `plot_command` is the command that renders the plots, or "" if they have been rendered.
     """
     from markupsafe import Markup
 
@@ -366,6 +369,7 @@ def write_run_page(
         recovery_times=describe_recovery_times(outcomes),
         omitted_faults=max(len(faults) - MAX_FAULTS, 0),
         plots=[_embed_svg(run_dir, path, name, name) for name, path in plots],
+        plot_command=plot_command,
         notes=[sanitize_line(note) for note in notes],
         files=_list_run_files(run_dir),
     )

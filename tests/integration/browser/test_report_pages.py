@@ -30,7 +30,7 @@ PLANS: dict[str, dict[str, Any]] = {
 def run_named_plan(name: str, results: Path) -> tuple[Path, str]:
     """Run one of `PLANS`, and return its run directory and its failure summary."""
     plan = load_plan({"name": name, **SHORT_RUN_SETTINGS, **PLANS[name]})
-    outcome = run_plan(plan, RunOptions(results_dir=results, command="again"))
+    outcome = run_plan(plan, RunOptions(results_dir=results, command="again", plot=True))
     assert outcome.directory and bool(outcome.summary) == (name != "passing")
     return outcome.directory, outcome.summary
 

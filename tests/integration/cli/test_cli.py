@@ -317,13 +317,48 @@ def test_run_prints_one_json_object_per_run(capsys: Output) -> None:
 
 
 SAVED_FILES = {"history.edn", "history.jsonl", "n1", "plan.yaml", "results.json", "weaklink.log"}
-RENDERED_FILES = {"latency.svg", "rate.svg", "report.html", "timeline.svg"}
+PLOT_FILES = {"latency.svg", "rate.svg", "timeline.svg"}
 
 
-def test_run_saves_history_results_and_plots(passing_run: Path) -> None:
-    assert {
-        path.name for path in passing_run.iterdir() if path.suffix != ".png"
-    } == SAVED_FILES | RENDERED_FILES
+def test_passing_simulated_run_says_how_to_plot_it(
+    sample_runs: CompletedCommand, passing_run: Path
+) -> None:
+    assert {path.name for path in passing_run.iterdir()} == SAVED_FILES | {"report.html"}
+    command, page = f"weaklink report {passing_run}", passing_run / "report.html"
+    assert f"Plot:      create it with `{command}`" in sample_runs.stdout
+    assert command in page.read_text()
+    assert "<img" not in page.read_text() and "<figure" not in page.read_text()
+
+    assert main(command.split()[1:]) == 0
+    assert {path.name for path in passing_run.glob("*.svg")} == PLOT_FILES
+    assert page.read_text().count("<figure") == len(PLOT_FILES)
+    assert command not in page.read_text()
+
+
+def test_passing_simulated_run_does_not_import_matplotlib(
+    monkeypatch: pytest.MonkeyPatch, capsys: Output
+) -> None:
+    for name in {"matplotlib", *(name for name in sys.modules if name.startswith("matplotlib."))}:
+        monkeypatch.setitem(sys.modules, name, None)  # Importing it now raises an error.
+    assert main(["run", "toy"]) == 0
+    assert "could not be rendered" not in capsys.readouterr().out
+    assert Path("results/latest/report.html").is_file()
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [["toy", "--plot"], ["plans/split.yaml", "--set", "expect={linearizable: invalid}"]],
+    ids=["on request", "expected anomaly"],
+)
+def test_every_passing_run_is_plotted(
+    arguments: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reports: list[dict[str, Any]] = []
+    monkeypatch.setattr(
+        "weaklink.harness.report.write_report", lambda *_, **kwargs: reports.append(kwargs) or []
+    )
+    assert main(["run", *arguments, "--seed", "1", "--test-count", "2", "--jobs", "1"]) == 0
+    assert [report["plot_command"] for report in reports] == ["", ""]
 
 
 def test_repeated_runs_are_saved_but_not_rendered(capsys: Output) -> None:

@@ -18,6 +18,7 @@ from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_directory import load_run
 
 STARTED = datetime(2026, 1, 1, tzinfo=UTC)
+pytestmark = pytest.mark.usefixtures("in_process_runs")  # The anomalies need no plots.
 
 
 def run_until_violation(tmp_path: Path, driver: str = "sim") -> Path:
