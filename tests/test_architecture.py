@@ -113,7 +113,7 @@ def test_systems_import_only_the_systems_they_are_built_on() -> None:
 
 def test_terminal_output_goes_through_one_module() -> None:
     """Only terminal.py strips control characters from untrusted text."""
-    assert {path.name for path in FILES if "typer.echo(" in path.read_text()} == {"terminal.py"}
+    assert {path.name for path in FILES if "click.echo(" in path.read_text()} == {"terminal.py"}
 
 
 def test_functions_missing_from_conda_python_are_guarded() -> None:

@@ -19,10 +19,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from typer.main import get_command
 
+from weaklink.harness.cli.app import app
 from weaklink.harness.cli.commands import check, maelstrom
-from weaklink.harness.cli.main import app
 from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.build import find_plan_errors
 
@@ -167,7 +166,7 @@ def test_documented_command_has_valid_arguments(
 
 def validate_cli_args(argv: list[str]) -> None:
     """Parse a command line as `weaklink` does, and load the plans that it names."""
-    command: Any = get_command(app)
+    command: Any = app
     while hasattr(command, "commands"):
         command = command.commands[argv.pop(0)]
     params = command.make_context(command.name, argv).params
@@ -192,7 +191,7 @@ def validate_cli_args(argv: list[str]) -> None:
 
 
 def test_inline_commands_and_flags_exist() -> None:
-    root_command: Any = get_command(app)
+    root_command: Any = app
     for page in PAGES:
         text = CODE_BLOCK.sub("", page.read_text())
         for line in re.findall(r"`(?:\.venv/bin/)?weaklink ([a-z][^`]*)`", text):

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from typer.main import get_command
 
 import weaklink
 from docs.site import api_reference, cli_reference, pages, plan_reference
@@ -16,7 +15,7 @@ from docs.site.markdown import format_table
 from tests.support.paths import ROOT
 from weaklink import nemesis, systems, workloads
 from weaklink.harness.base.options import Duration, compile_shape
-from weaklink.harness.cli.main import app
+from weaklink.harness.cli.app import app
 from weaklink.harness.plan.json_schema import SchemaBuilder
 from weaklink.harness.runner.plan_schema import plan_json_schema
 
@@ -59,13 +58,13 @@ def test_docstring_examples_become_code_and_results_are_unindented() -> None:
 
 def test_cli_reference_has_every_command_option_and_example() -> None:
     sections = split_sections(cli_reference.format_cli_reference(), 3)
-    pending: list[tuple[str, Any]] = [("weaklink", get_command(app))]
+    pending: list[tuple[str, Any]] = [("weaklink", app)]
     while pending:
         path, command = pending.pop()
         if hasattr(command, "commands"):
             pending += [(f"{path} {name}", child) for name, child in command.commands.items()]
             continue
-        options = [p for p in command.params if p.param_type_name == "option" and not p.hidden]
+        options = [p for p in command.params if p.param_type_name == "option" and p.expose_value]
         for text in [*command.examples, *(flag for option in options for flag in option.opts)]:
             assert text in sections[path]
 
@@ -73,7 +72,6 @@ def test_cli_reference_has_every_command_option_and_example() -> None:
 def test_cli_reference_has_the_global_options_of_the_installed_command() -> None:
     section = split_sections(cli_reference.format_cli_reference(), 2)["Global options"]
     assert "--verbose" in section
-    assert "--install-completion" not in section
 
 
 def test_plan_reference_has_every_component() -> None:

@@ -4,59 +4,54 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated
 
-import typer
+import click
 
-from weaklink.harness.cli.main import (
-    DEFAULT_RESULTS_DIR,
-    TYPER_SETTINGS,
-    ResultsDirOption,
-    register_command,
-    run_app,
-)
+from weaklink.harness.cli.app import CONTEXT_SETTINGS, register_command, results_dir_option
+from weaklink.harness.cli.help_format import argument
+from weaklink.harness.cli.invocation import run_app
 
 PROGRAM_NAME = "python -m bench.bugs"
-app = typer.Typer(add_completion=False, **TYPER_SETTINGS)
 
 
 @register_command(
     f"{PROGRAM_NAME} raft vote-not-persisted",
     f"{PROGRAM_NAME} craq --fuzz --black-box --control-runs 100",
-    parent=app,
-    context_settings=TYPER_SETTINGS["context_settings"],
+    parent=None,
+    context_settings=CONTEXT_SETTINGS,
 )
+@argument("system", metavar="SYSTEM", help="craq, raft or zookeeper.")
+@argument("names", nargs=-1, metavar="[BUG]...", help="The bugs to search for. Default: all.")
+@click.option(
+    "--seeds", default=300, metavar="INTEGER", help="Runs after which a bug counts as missed."
+)
+@click.option(
+    "--control-runs",
+    default=0,
+    metavar="INTEGER",
+    help="Total runs of the unmodified system and its correct variants, to detect false positives.",
+)
+@click.option("--jobs", default=2, metavar="INTEGER", help="Number of worker processes.")
+@click.option("--table", type=Path, metavar="FILE", help="Write the results as a Markdown table.")
+@click.option(
+    "--fuzz", is_flag=True, help="Use generated plans instead of those written for each bug."
+)
+@click.option(
+    "--black-box", is_flag=True, help="Disable the invariants that inspect the nodes' state."
+)
+@click.option("--list", "list_", is_flag=True, help="List the bugs and exit.")
+@results_dir_option
 def search_bugs(
-    system: Annotated[str, typer.Argument(metavar="SYSTEM", help="craq, raft or zookeeper.")],
-    names: Annotated[
-        list[str] | None,
-        typer.Argument(metavar="[BUG]...", help="The bugs to search for. Default: all."),
-    ] = None,
-    seeds: Annotated[
-        int, typer.Option(metavar="INTEGER", help="Runs after which a bug counts as missed.")
-    ] = 300,
-    control_runs: Annotated[
-        int,
-        typer.Option(
-            metavar="INTEGER",
-            help="Total runs of the unmodified system and its correct variants, to detect false "
-            "positives.",
-        ),
-    ] = 0,
-    jobs: Annotated[int, typer.Option(metavar="INTEGER", help="Number of worker processes.")] = 2,
-    table: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Write the results as a Markdown table.")
-    ] = None,
-    fuzz: Annotated[
-        bool,
-        typer.Option("--fuzz", help="Use generated plans instead of those written for each bug."),
-    ] = False,
-    black_box: Annotated[
-        bool,
-        typer.Option("--black-box", help="Disable the invariants that inspect the nodes' state."),
-    ] = False,
-    list_: Annotated[bool, typer.Option("--list", help="List the bugs and exit.")] = False,
-    results_dir: ResultsDirOption = DEFAULT_RESULTS_DIR,
+    system: str,
+    names: tuple[str, ...],
+    seeds: int,
+    control_runs: int,
+    jobs: int,
+    table: Path | None,
+    fuzz: bool,
+    black_box: bool,
+    list_: bool,
+    results_dir: Path,
 ) -> int:
     """Measure how quickly the simulator detects the seeded bugs of a bundled system.
 
@@ -70,7 +65,7 @@ def search_bugs(
         return cli.list_bugs(system)
     return cli.run_bug_search(
         system,
-        names or [],
+        names,
         seeds=seeds,
         control_runs=control_runs,
         jobs=jobs,
@@ -83,7 +78,7 @@ def search_bugs(
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command and return its exit code."""
-    return run_app(app, PROGRAM_NAME, arguments)
+    return run_app(search_bugs, PROGRAM_NAME, arguments)
 
 
 if __name__ == "__main__":

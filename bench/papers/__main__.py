@@ -4,44 +4,39 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated
 
-import typer
+import click
 
-from weaklink.harness.cli.main import (
-    DEFAULT_RESULTS_DIR,
-    TYPER_SETTINGS,
-    ResultsDirOption,
-    register_command,
-    run_app,
-)
+from weaklink.harness.cli.app import CONTEXT_SETTINGS, register_command, results_dir_option
+from weaklink.harness.cli.help_format import argument
+from weaklink.harness.cli.invocation import run_app
 
 PROGRAM_NAME = "python -m bench.papers"
-app = typer.Typer(add_completion=False, **TYPER_SETTINGS)
 
 
 @register_command(
     f"{PROGRAM_NAME} cr-latency",
     f"{PROGRAM_NAME} --no-live --table claims.md",
-    parent=app,
-    context_settings=TYPER_SETTINGS["context_settings"],
+    parent=None,
+    context_settings=CONTEXT_SETTINGS,
 )
+@argument("names", nargs=-1, metavar="[CLAIM]...", help="The claims to measure. Default: all.")
+@click.option(
+    "--live/--no-live", default=True, help="Include experiments that start real processes."
+)
+@click.option("--jobs", default=2, metavar="INTEGER", help="Number of worker processes.")
+@click.option(
+    "--table", type=Path, metavar="FILE", help="Write a Markdown page, with its plots next to it."
+)
+@click.option("--list", "list_", is_flag=True, help="List the claims and exit.")
+@results_dir_option
 def measure(
-    names: Annotated[
-        list[str] | None,
-        typer.Argument(metavar="[CLAIM]...", help="The claims to measure. Default: all."),
-    ] = None,
-    live: Annotated[
-        bool,
-        typer.Option("--live/--no-live", help="Include experiments that start real processes."),
-    ] = True,
-    jobs: Annotated[int, typer.Option(metavar="INTEGER", help="Number of worker processes.")] = 2,
-    table: Annotated[
-        Path | None,
-        typer.Option(metavar="FILE", help="Write a Markdown page, with its plots next to it."),
-    ] = None,
-    list_: Annotated[bool, typer.Option("--list", help="List the claims and exit.")] = False,
-    results_dir: ResultsDirOption = DEFAULT_RESULTS_DIR,
+    names: tuple[str, ...],
+    live: bool,
+    jobs: int,
+    table: Path | None,
+    list_: bool,
+    results_dir: Path,
 ) -> int:
     """Measure the bundled systems, and compare the results with the papers and lectures.
 
@@ -52,14 +47,12 @@ def measure(
 
     if list_:
         return cli.list_claims()
-    return cli.measure_claims(
-        names or [], live=live, jobs=jobs, results=results_dir, table_path=table
-    )
+    return cli.measure_claims(names, live=live, jobs=jobs, results=results_dir, table_path=table)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command and return its exit code."""
-    return run_app(app, PROGRAM_NAME, arguments)
+    return run_app(measure, PROGRAM_NAME, arguments)
 
 
 if __name__ == "__main__":

@@ -1,74 +1,74 @@
-"""Options that every command accepts, before or after its name, and the logging they set up."""
+"""Options that do not belong to a single command: -q, -v, --version and --show-completion."""
 
 from __future__ import annotations
 
 import logging
-from typing import Annotated, Any
+from collections.abc import Callable
+from typing import Any, TypeVar
 
-import typer
-from typer.main import get_command
+import click
 
+from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.log import log_to_stderr, set_quiet
 
+COMPLETION_VARIABLE = "_WEAKLINK_COMPLETE"  # Set by the shell's completion script.
 
-def add_verbosity_options(command: Any) -> None:
-    """Add -q and -v to a Click command and to all its subcommands."""
-    holder = typer.Typer(add_completion=False)
-    holder.command()(_verbosity_options)
-    options = get_command(holder).params
-    pending = [command]
-    while pending:
-        current = pending.pop()
-        current.params = [*current.params, *options]
-        pending += getattr(current, "commands", {}).values()
+Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
 
-def remove_completion_installer(command: Any) -> None:
-    """Remove Typer's --install-completion, which overwrites files in the user's home directory."""
-    command.params = [param for param in command.params if param.name != "install_completion"]
+def _action_option(
+    *names: str, action: Callable[[click.Context], None], **settings: Any
+) -> Callable[[Decorated], Decorated]:
+    """Declare a flag that calls `action` during parsing, and is not passed to the command."""
+
+    def call_if_given(context: click.Context, _: click.Parameter, is_given: bool) -> None:
+        if is_given and not context.resilient_parsing:
+            action(context)
+
+    return click.option(
+        *names, is_flag=True, expose_value=False, callback=call_if_given, **settings
+    )
 
 
-def print_version(requested: bool) -> None:
-    """Print the installed version and exit, if `--version` was given."""
-    if requested:
-        from importlib.metadata import version
+def _print_version(context: click.Context) -> None:
+    from importlib.metadata import version
 
-        from weaklink.harness.cli.terminal import echo
-
-        echo(f"weaklink {version('weaklink')}")
-        raise typer.Exit
+    print(f"weaklink {version('weaklink')}")
+    context.exit()
 
 
-def _set_quiet(enabled: bool) -> None:
-    if enabled:
-        set_quiet(True)
+def _print_completion_script(context: click.Context) -> None:
+    import shellingham
+    from click.shell_completion import get_completion_class
+
+    try:
+        completion = get_completion_class(shellingham.detect_shell()[0])
+    except shellingham.ShellDetectionFailure:
+        completion = None
+    if completion is None:
+        raise UserError("--show-completion: run this command from bash, zsh or fish")
+    print(completion(context.command, {}, "weaklink", COMPLETION_VARIABLE).source())
+    context.exit()
 
 
-def _set_verbose(enabled: bool) -> None:
-    if enabled:
-        log_to_stderr(logging.DEBUG)
-
-
-def _verbosity_options(
-    quiet: Annotated[
-        bool,
-        typer.Option(
-            "-q",
-            "--quiet",
-            help="Do not show progress or runs that pass.",
-            callback=_set_quiet,
-            expose_value=False,
-        ),
-    ] = False,
-    verbose: Annotated[
-        bool,
-        typer.Option(
-            "-v",
-            "--verbose",
-            help="Log each external command to standard error.",
-            callback=_set_verbose,
-            expose_value=False,
-        ),
-    ] = False,
-) -> None:
-    """Declare -q and -v. Typer only reads this function's signature, and never calls it."""
+version_option = _action_option(
+    "--version", action=_print_version, is_eager=True, help="Show the version and exit."
+)
+completion_option = _action_option(
+    "--show-completion",
+    action=_print_completion_script,
+    is_eager=True,
+    help="Print the completion script for the current shell and exit.",
+)
+quiet_option = _action_option(
+    "-q",
+    "--quiet",
+    action=lambda _: set_quiet(True),
+    help="Do not show progress or runs that pass.",
+)
+verbose_option = _action_option(
+    "-v",
+    "--verbose",
+    action=lambda _: log_to_stderr(logging.DEBUG),
+    help="Log each external command to standard error.",
+)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
-from typer.core import TyperCommand, TyperGroup
+import click
 
 # Section title -> command names, in the order of `weaklink --help`.
 COMMAND_SECTIONS = {
@@ -15,7 +17,18 @@ COMMAND_SECTIONS = {
 }
 
 
-class SectionedGroup(TyperGroup):
+class DescribedArgument(click.Argument):
+    """A positional argument with a help text, which Click only supports from version 8.5."""
+
+    def __init__(self, names: Sequence[str], *, help: str, **settings: Any) -> None:
+        super().__init__(names, **settings)
+        self.help = help
+
+
+argument = partial(click.argument, cls=DescribedArgument)
+
+
+class SectionedGroup(click.Group):
     """Lists commands by section, each with the whole first paragraph of its help."""
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
@@ -37,11 +50,8 @@ class SectionedGroup(TyperGroup):
             command.format_epilog(ctx, formatter)
 
 
-class CommandWithExamples(TyperCommand):
-    """Treats each line of the epilog as an example, and prints it without wrapping.
-
-    Arguments are shown by their metavar alone, because Typer would add brackets and Python types.
-    """
+class CommandWithExamples(click.Command):
+    """Treats each line of the epilog as an example, and prints it without wrapping."""
 
     @property
     def examples(self) -> list[str]:
@@ -55,7 +65,10 @@ class CommandWithExamples(TyperCommand):
 
     def collect_usage_pieces(self, ctx: Any) -> list[str]:
         """Return the parts of the usage line: "[OPTIONS]" and the name of each argument."""
-        return ["[OPTIONS]", *(argument.metavar for argument in self.arguments)]
+        return ["[OPTIONS]", *(param.metavar for param in self.arguments)]
+
+    def format_arguments(self, ctx: Any, formatter: Any) -> None:
+        """Write nothing, because older versions of Click only call `format_options`."""
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
         """Write the "Arguments" and "Options" sections of `--help`."""

@@ -6,8 +6,6 @@ from collections.abc import Collection, Sequence
 from itertools import islice
 from typing import Any
 
-from weaklink.harness.base.errors import UserError
-
 # (old, new). A row applies to each command that accepts the new name and not the old one.
 RENAMES = (
     ("explore", "fuzz"),
@@ -58,6 +56,8 @@ def translate_arguments(root: Any, arguments: Sequence[str]) -> tuple[list[str],
     Raises:
         UserError: If the command is no longer part of the CLI.
     """
+    from weaklink.harness.base.errors import UserError  # Too slow to import for `main`.
+
     command, remaining = root, iter(arguments)
     translated: list[str] = []
     replacements: dict[str, str] = {}

@@ -13,8 +13,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
+import click
 import msgspec
-import typer
 
 from weaklink.harness.base.errors import (
     PlanDeprecationWarning,
@@ -37,8 +37,8 @@ def echo(text: str, *, err: bool = False, color: str = "") -> None:
     """
     first, *rest = strip_control_chars(text).split("\n")
     if color:
-        first = typer.style(first, fg=color, bold=True)
-    typer.echo("\n".join([first, *rest]), err=err)
+        first = click.style(first, fg=color, bold=True)
+    click.echo("\n".join([first, *rest]), err=err)
 
 
 @contextlib.contextmanager
@@ -70,7 +70,7 @@ def echo_json(value: Any) -> None:
     text = msgspec.json.encode(value).decode()
     if not text.isprintable():
         text = "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
-    typer.echo(text)
+    click.echo(text)
 
 
 class ShellTerminal:
@@ -108,7 +108,7 @@ class ShellTerminal:
             with self._lock:
                 self._prompt = None
             if line is None:  # After Ctrl-D or Ctrl-C, end the prompt's line.
-                typer.echo()
+                click.echo()
         return line
 
     def write_line(self, text: str) -> None:
@@ -116,10 +116,10 @@ class ShellTerminal:
         text = strip_control_chars(text)
         with self._lock:
             if self._prompt is None:
-                typer.echo(text)
+                click.echo(text)
                 return
             pending_input = self._readline.get_line_buffer() if self._readline is not None else ""
-            typer.echo(f"\r\x1b[K{text}\n{self._prompt}{pending_input}", nl=False)
+            click.echo(f"\r\x1b[K{text}\n{self._prompt}{pending_input}", nl=False)
         sys.stdout.flush()
 
 

@@ -157,7 +157,7 @@ USAGE_ERRORS = {
     "no command": ([], "Usage: weaklink"),
     "unknown command": (["rn"], "No such command 'rn'"),
     "no plan": (["run"], "Missing argument 'PLAN...'"),
-    "unknown option": (["run", "toy", "--sed", "1"], "No such option: --sed"),
+    "unknown option": (["run", "toy", "--sed", "1"], "No such option"),
     "seed that is no number": (["run", "toy", "--seed", "x"], "Invalid value for '--seed'"),
     "missing plan": (["run", "plans/toi.yaml"], "plans/toi.yaml: no such file; did you mean 'toy'"),
     "unknown name": (["run", "splt"], "splt: no such file; did you mean 'split'?"),

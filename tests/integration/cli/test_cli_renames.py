@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from typer.main import get_command
 
-from weaklink.harness.cli.main import app, main
+from weaklink.harness.cli.app import app
+from weaklink.harness.cli.main import main
 from weaklink.harness.cli.renames import translate_arguments
 from weaklink.harness.store.triage import _safe_repro_command
 
@@ -36,7 +36,7 @@ from weaklink.harness.store.triage import _safe_repro_command
 def test_only_command_and_option_names_are_translated(
     old: str, new: str, warning_count: int
 ) -> None:
-    arguments, warnings = translate_arguments(get_command(app), old.split())
+    arguments, warnings = translate_arguments(app, old.split())
     assert (arguments, len(warnings)) == (new.split(), warning_count)
 
 

@@ -71,11 +71,11 @@ def test_logged_commands_hold_no_secrets_or_control_characters(
 def test_bash_completes_commands_and_options(
     typed: str, expected: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setenv("_WEAKLINK_COMPLETE", "complete_bash")
+    monkeypatch.setenv("_WEAKLINK_COMPLETE", "bash_complete")
     monkeypatch.setenv("COMP_WORDS", typed)
     monkeypatch.setenv("COMP_CWORD", str(typed.count(" ")))
     assert main([]) == 0
-    assert capsys.readouterr().out.split() == [expected]
+    assert capsys.readouterr().out.split() == [f"plain,{expected}"]
 
 
 def test_show_completion_prints_a_script_for_the_calling_shell() -> None:
@@ -83,7 +83,7 @@ def test_show_completion_prints_a_script_for_the_calling_shell() -> None:
     process = subprocess.run(
         [*command, sys.executable], env=os.environ, capture_output=True, text=True
     )
-    assert process.returncode == 0 and "_WEAKLINK_COMPLETE=complete_bash" in process.stdout
+    assert process.returncode == 0 and "_WEAKLINK_COMPLETE=bash_complete" in process.stdout
 
 
 def test_completion_is_never_installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

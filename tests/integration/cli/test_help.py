@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from typer.main import get_command
 
 from bench.bugs import __main__ as bugs
 from bench.papers import __main__ as papers
+from weaklink.harness.cli.app import app
 from weaklink.harness.cli.help_format import COMMAND_SECTIONS
-from weaklink.harness.cli.main import app, main
+from weaklink.harness.cli.main import main
 
 
 def walk_commands(name: str, command: Any) -> Iterator[tuple[str, Any]]:
@@ -22,9 +22,10 @@ def walk_commands(name: str, command: Any) -> Iterator[tuple[str, Any]]:
         yield from walk_commands(f"{name} {child_name}", child)
 
 
-ROOT_COMMAND: Any = get_command(app)
+ROOT_COMMAND: Any = app
 COMMANDS = dict(walk_commands("weaklink", ROOT_COMMAND)) | {
-    module.PROGRAM_NAME: get_command(module.app) for module in (bugs, papers)
+    bugs.PROGRAM_NAME: bugs.search_bugs,
+    papers.PROGRAM_NAME: papers.measure,
 }
 
 

@@ -7,7 +7,7 @@ import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, get_type_hints
+from typing import Any
 
 import pytest
 
@@ -15,7 +15,7 @@ from tests.support.builders.histories import build_history, ok_op, pending_op
 from tests.support.paths import ROOT
 from weaklink import MODELS, UNKNOWN as UNKNOWN_RESULT, Model, check
 from weaklink.harness.base.errors import UserError
-from weaklink.harness.cli import main
+from weaklink.harness.cli import app, main
 from weaklink.harness.cli.commands.check import jepsen_workload_names
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.history.history import dump_jsonl
@@ -225,8 +225,8 @@ def test_every_model_is_in_the_document_and_the_help() -> None:
     cells = re.findall(r"^\| (`[^|]+`) \|", (DOCS_DIR / "reference/models.md").read_text(), re.M)
     rows = {name for cell in cells for name in re.findall("`(.+?)`", cell)}
     assert rows == {*MODELS, *jepsen_workload_names(), "list-append"}
-    model = get_type_hints(main.check, include_extras=True)["model"]
-    assert set(re.findall(r"[a-z-]+", model.__metadata__[0].help)) >= set(MODELS)
+    model = next(param for param in app.check.params if param.name == "model")
+    assert set(re.findall(r"[a-z-]+", model.help)) >= set(MODELS)
 
 
 def test_model_without_unknown_result_support_is_still_explained() -> None:

@@ -1,0 +1,875 @@
+"""Define the `weaklink` commands and their options.
+
+The docstrings and option descriptions here are the text of `--help` and of the CLI reference.
+Each command imports its implementation when it is called, so that it loads only what it needs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import click
+
+from weaklink.harness.cli.global_options import (
+    completion_option,
+    quiet_option,
+    verbose_option,
+    version_option,
+)
+from weaklink.harness.cli.help_format import CommandWithExamples, SectionedGroup, argument
+
+DEFAULT_RESULTS_DIR = Path("results")
+CONTEXT_SETTINGS = {
+    "help_option_names": ["-h", "--help"],
+    "max_content_width": 100,
+}
+
+plans_argument = argument(
+    "plans",
+    nargs=-1,
+    required=True,
+    metavar="PLAN...",
+    help="Plan files, directories of plans, or plan names.",
+)
+run_argument = argument(
+    "run", metavar="RUN", help="A run directory, or `latest` for the newest run."
+)
+driver_option = click.option(
+    "--driver",
+    metavar="sim|live",
+    help="Use deterministic simulation (sim) or real processes (live). Default: from the plan.",
+)
+hosts_option = click.option(
+    "--hosts",
+    metavar="HOSTS",
+    help="Where live nodes run: `local` (this machine), `namespaces` (one network namespace "
+    "per node), or a comma-separated list of ssh://user@host:port.",
+)
+seed_option = click.option(
+    "--seed", type=int, metavar="INTEGER", help="First seed. Default: from the plan."
+)
+random_seed_option = click.option(
+    "--seed",
+    type=int,
+    metavar="INTEGER",
+    help="First seed. If omitted, saved failures are retried first, and then random seeds "
+    "are used.",
+)
+max_time_option = click.option(
+    "--max-time",
+    default="60s",
+    metavar="DURATION",
+    help="Total time to search, such as 90s or 30m.",
+)
+time_limit_option = click.option(
+    "--time-limit",
+    metavar="DURATION",
+    help="Workload duration of each run, such as 20s or 2m. Default: from the plan.",
+)
+set_option = click.option(
+    "--set",
+    "set_",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Override a plan key, such as nodes=5. Repeatable.",
+)
+results_dir_option = click.option(
+    "--results-dir",
+    type=Path,
+    default=DEFAULT_RESULTS_DIR,
+    metavar="DIRECTORY",
+    help="Directory for saved runs and reports.",
+)
+json_option = click.option("--json", is_flag=True, help="Print JSON, one object per line.")
+jobs_option = click.option(
+    "--jobs",
+    type=click.IntRange(min=1),
+    metavar="INTEGER",
+    help="Number of parallel runs. Default: the CPU count, or 1 for live runs.",
+)
+shard_option = click.option(
+    "--shard",
+    default="",
+    metavar="K/N",
+    help="Execute every Nth run, starting with the Kth, to divide the work among N machines.",
+)
+dask_scheduler_option = click.option(
+    "--dask-scheduler",
+    default="",
+    metavar="ADDRESS",
+    help="Distribute the runs over the Dask cluster with this scheduler.",
+)
+junit_xml_option = click.option(
+    "--junit-xml", type=Path, metavar="FILE", help="Write a JUnit XML report to this file."
+)
+
+
+@click.group(
+    "weaklink",
+    cls=SectionedGroup,
+    epilog="Run `weaklink COMMAND --help` for a command's options and examples.",
+    context_settings=CONTEXT_SETTINGS,
+)
+@version_option
+@completion_option
+@quiet_option
+@verbose_option
+def app() -> None:
+    """Test distributed systems: inject faults, record a history, and check it for anomalies."""
+
+
+@app.group("maelstrom", cls=SectionedGroup)
+@quiet_option
+@verbose_option
+def maelstrom_app() -> None:
+    """Test a program written for Maelstrom."""
+
+
+def register_command(
+    *examples: str, parent: click.Group | None = app, **settings: Any
+) -> Callable[[Callable[..., int]], click.Command]:
+    """Return a decorator that creates a command with -q, -v, and `examples` in its help.
+
+    The command is added to `parent`, unless that is None. `settings` are passed on to
+    `click.command`.
+    """
+    create = click.command if parent is None else parent.command
+    decorate = create(cls=CommandWithExamples, epilog="\n".join(examples), **settings)
+
+    def register(function: Callable[..., int]) -> click.Command:
+        command: click.Command = decorate(function)
+        for param in command.params:
+            if isinstance(param, click.Option):
+                param.show_default = param.default != ""
+        return verbose_option(quiet_option(command))
+
+    return register
+
+
+@register_command(
+    "weaklink run demo-craq",
+    "weaklink run plans/raft --driver sim --test-count 10 --junit-xml results.xml",
+)
+@plans_argument
+@driver_option
+@hosts_option
+@seed_option
+@time_limit_option
+@click.option(
+    "--test-count",
+    type=int,
+    metavar="INTEGER",
+    help="Number of runs of each plan, with consecutive seeds. Default: from the plan.",
+)
+@set_option
+@jobs_option
+@shard_option
+@dask_scheduler_option
+@results_dir_option
+@click.option(
+    "--plot",
+    is_flag=True,
+    help="Plot every run. Default: only runs with an anomaly, and single live runs.",
+)
+@json_option
+@junit_xml_option
+def run(
+    plans: tuple[str, ...],
+    driver: str | None,
+    hosts: str | None,
+    seed: int | None,
+    time_limit: str | None,
+    test_count: int | None,
+    set_: tuple[str, ...],
+    jobs: int | None,
+    shard: str,
+    dask_scheduler: str,
+    results_dir: Path,
+    plot: bool,
+    json: bool,
+    junit_xml: Path | None,
+) -> int:
+    """Run test plans and check the results.
+
+    Each run starts the system, applies the workload and the faults, and checks the recorded
+    history. A run passes if its verdicts match the plan's expectations.
+    """
+    from weaklink.harness.cli.commands import run as commands
+    from weaklink.harness.cli.execution import ExecutorConfig
+    from weaklink.harness.runner.plan_loader import PlanOverrides
+
+    overrides = PlanOverrides(
+        driver, seed, time_limit, test_count, set_, results_dir, hosts, plot=plot
+    )
+    return commands.run_plans(
+        plans,
+        overrides,
+        as_json=json,
+        junit_path=junit_xml,
+        executor=ExecutorConfig(jobs, shard, dask_scheduler),
+    )
+
+
+@register_command("weaklink chaos plans/raft --driver sim --max-time 30m")
+@plans_argument
+@max_time_option
+@time_limit_option
+@driver_option
+@hosts_option
+@random_seed_option
+@set_option
+@jobs_option
+@shard_option
+@dask_scheduler_option
+@results_dir_option
+@junit_xml_option
+def chaos(
+    plans: tuple[str, ...],
+    max_time: str,
+    time_limit: str | None,
+    driver: str | None,
+    hosts: str | None,
+    seed: int | None,
+    set_: tuple[str, ...],
+    jobs: int | None,
+    shard: str,
+    dask_scheduler: str,
+    results_dir: Path,
+    junit_xml: Path | None,
+) -> int:
+    """Run plans repeatedly with new seeds, for a given time.
+
+    The plans run unchanged, in rotation. New failures are shrunk and saved; passing runs are only
+    counted. To vary the plans as well, use `weaklink fuzz`.
+    """
+    from weaklink.harness.cli.commands import fuzz as commands
+    from weaklink.harness.cli.execution import ExecutorConfig
+    from weaklink.harness.runner.plan_loader import PlanOverrides
+
+    overrides = PlanOverrides(driver, seed, time_limit, None, set_, results_dir, hosts)
+    return commands.run_chaos(
+        plans,
+        overrides,
+        max_time=max_time,
+        junit_path=junit_xml,
+        executor=ExecutorConfig(jobs, shard, dask_scheduler),
+    )
+
+
+@register_command(
+    "weaklink fuzz craq --max-time 10m",
+    "weaklink fuzz plans/my-store.yaml --driver sim --junit-xml results.xml",
+)
+@argument(
+    "names",
+    nargs=-1,
+    required=True,
+    metavar="SYSTEM|PLAN...",
+    help="Base plans, or system names such as raft or etcd.",
+)
+@max_time_option
+@time_limit_option
+@driver_option
+@hosts_option
+@random_seed_option
+@set_option
+@jobs_option
+@shard_option
+@dask_scheduler_option
+@results_dir_option
+@junit_xml_option
+def fuzz(
+    names: tuple[str, ...],
+    max_time: str,
+    time_limit: str | None,
+    driver: str | None,
+    hosts: str | None,
+    seed: int | None,
+    set_: tuple[str, ...],
+    jobs: int | None,
+    shard: str,
+    dask_scheduler: str,
+    results_dir: Path,
+    junit_xml: Path | None,
+) -> int:
+    """Search for bugs with randomly generated test plans.
+
+    Each run takes the workload and checks from a base plan, and randomizes the faults, cluster
+    size, clocks and clients. New failures are shrunk and saved. Pass a system name to use all its
+    plans as base plans.
+    """
+    from weaklink.harness.cli.commands import fuzz as commands
+    from weaklink.harness.cli.execution import ExecutorConfig
+    from weaklink.harness.runner.plan_loader import PlanOverrides
+
+    overrides = PlanOverrides(driver, seed, time_limit, None, set_, results_dir, hosts)
+    return commands.run_fuzz(
+        names,
+        overrides,
+        max_time=max_time,
+        junit_path=junit_xml,
+        executor=ExecutorConfig(jobs, shard, dask_scheduler),
+    )
+
+
+@register_command("weaklink mutate raft-bank --runs-per-mutation 3")
+@plans_argument
+@click.option(
+    "--runs-per-mutation",
+    type=click.IntRange(min=1),
+    default=10,
+    metavar="INTEGER",
+    help="Number of runs for each kind of anomaly.",
+)
+@driver_option
+@hosts_option
+@seed_option
+@time_limit_option
+@set_option
+@jobs_option
+@results_dir_option
+def mutate(
+    plans: tuple[str, ...],
+    runs_per_mutation: int,
+    driver: str | None,
+    hosts: str | None,
+    seed: int | None,
+    time_limit: str | None,
+    set_: tuple[str, ...],
+    jobs: int | None,
+    results_dir: Path,
+) -> int:
+    """Inject anomalies to test whether a plan detects them.
+
+    This is mutation testing for plans. Each run injects one anomaly: a lost write, a stale read,
+    a duplicated request, a partially visible transaction, or a node that restarts without its
+    data. The report lists the anomalies that the plan's checks missed. The runs are not saved.
+    """
+    from weaklink.harness.cli.commands import mutate as commands
+    from weaklink.harness.cli.execution import ExecutorConfig
+    from weaklink.harness.runner.plan_loader import PlanOverrides
+
+    overrides = PlanOverrides(driver, seed, time_limit, None, set_, results_dir, hosts)
+    return commands.run_mutation_tests(
+        plans, overrides, runs_per_mutation=runs_per_mutation, executor=ExecutorConfig(jobs)
+    )
+
+
+@register_command(
+    "weaklink check history.jsonl --model cas-register --plot-dir plots",
+    "weaklink check history.edn --model list-append --consistency-models serializable",
+    "weaklink check results/latest --timeout 10m",
+)
+@argument(
+    "histories",
+    nargs=-1,
+    required=True,
+    metavar="HISTORY...",
+    help="History files (JSON Lines, EDN, jepsen.log, CSV or OpenTelemetry spans), run "
+    "directories, Jepsen store directories, or etcd robustness reports. Use - for "
+    "standard input.",
+)
+@click.option(
+    "--model",
+    metavar="MODEL",
+    help="The model to check against. A run directory defaults to its plan's checks. "
+    "Linearizable objects: register, cas-register, versioned-register, multi-register, kv, "
+    "kv-append, multi-kv, append-list, set, fifo-queue, stack, priority-queue, counter, "
+    "unique-ids, mutex, owner-mutex, reentrant-mutex, fenced-lock, leased-lock, "
+    "semaphore[:PERMITS], or your own module:Class. Transactions: list-append, "
+    "rw-register. Weaker guarantees: zookeeper, bounded-staleness. Jepsen workloads: adya, "
+    "bank[:TOTAL], causal, causal-reverse, comments, kafka, long-fork, sequential, "
+    "set-full, total-queue, unordered-queue, jepsen:counter, jepsen:set. Maelstrom "
+    "workloads: broadcast, echo, g-counter, g-set, pn-counter, lin-kv, txn-list-append, "
+    "txn-rw-register. Other checks: lock, lost-writes, revisions, availability, "
+    "convergence, stats, zookeeper-barrier:SIZE, zookeeper-config, zookeeper-counter, "
+    "zookeeper-leader, zookeeper-lock, zookeeper-queue.",
+)
+@click.option(
+    "--consistency-models",
+    default="",
+    metavar="MODEL,...",
+    help="Consistency models that transactions must satisfy, such as read-committed, "
+    "snapshot-isolation, serializable or linearizable-keys. An isolation level can have "
+    "the prefix strong-session- or strong-. Default: strict-serializable.",
+)
+@click.option(
+    "--allow-anomalies",
+    default="",
+    metavar="ANOMALY,...",
+    help="Transaction anomalies that the database permits, such as internal.",
+)
+@click.option(
+    "--initial-value", metavar="JSON", help="Initial value of the object, such as 9 or [1, 2]."
+)
+@click.option(
+    "--columns",
+    default="",
+    metavar="FIELD=COLUMN,...",
+    help="Map operation fields to CSV columns or span attributes, such as "
+    "f=verb,value=body. In any format, f.NEW=OLD renames an operation, as in "
+    "f.acquire=lock. Also accepts a file with one pair per line.",
+)
+@click.option(
+    "--partition-by",
+    default="",
+    metavar="key|none",
+    help="With `key`, values are [key value] pairs, and each key is checked separately. "
+    "With `none`, the whole history is checked as one object.",
+)
+@click.option(
+    "--max-staleness",
+    default="",
+    metavar="DURATION",
+    help="For bounded-staleness: the maximum time by which a read lags.",
+)
+@click.option(
+    "--max-staleness-versions",
+    type=int,
+    metavar="INTEGER",
+    help="For bounded-staleness: the maximum number of versions by which a read lags.",
+)
+@click.option(
+    "--require-unique-values", is_flag=True, help="Report any value that is written twice."
+)
+@click.option(
+    "--failed-cas-means-mismatch",
+    is_flag=True,
+    help="Assume that a compare-and-set that failed without a reason saw a different "
+    "value. By default, such a failure implies nothing about the value.",
+)
+@click.option(
+    "--show-linearization",
+    is_flag=True,
+    help="For a valid history, print an order of the operations that explains all results.",
+)
+@click.option(
+    "--timeout", default="60s", metavar="DURATION", help="CPU time limit for each history."
+)
+@click.option("--memory-limit", metavar="SIZE", help="Memory limit for each history. Default: 1GB.")
+@click.option(
+    "--jobs",
+    type=int,
+    metavar="INTEGER",
+    help="Number of processes that check keys in parallel. Default: the CPU count.",
+)
+@click.option(
+    "--plot-dir",
+    type=Path,
+    metavar="DIRECTORY",
+    help="Write an SVG plot and an interactive page for each invalid key.",
+)
+@json_option
+def check(
+    histories: tuple[str, ...],
+    model: str | None,
+    consistency_models: str,
+    allow_anomalies: str,
+    initial_value: str | None,
+    columns: str,
+    partition_by: str,
+    max_staleness: str,
+    max_staleness_versions: int | None,
+    require_unique_values: bool,
+    failed_cas_means_mismatch: bool,
+    show_linearization: bool,
+    timeout: str,
+    memory_limit: str | None,
+    jobs: int | None,
+    plot_dir: Path | None,
+    json: bool,
+) -> int:
+    """Check recorded histories from Weaklink or other tools.
+
+    For an invalid history, print a counterexample: a timeline of a few operations that contradict
+    each other.
+    """
+    from weaklink.harness.cli.commands import check as commands
+
+    if model is None:
+        commands.reject_without_model(
+            {
+                "--consistency-models": consistency_models,
+                "--allow-anomalies": allow_anomalies,
+                "--initial-value": initial_value,
+                "--columns": columns,
+                "--partition-by": partition_by,
+                "--max-staleness": max_staleness,
+                "--max-staleness-versions": max_staleness_versions,
+                "--jobs": jobs,
+                "--plot-dir": plot_dir,
+                "--require-unique-values": require_unique_values or None,
+                "--failed-cas-means-mismatch": failed_cas_means_mismatch or None,
+                "--show-linearization": show_linearization or None,
+            }
+        )
+        return commands.check_directories(histories, timeout, memory_limit, as_json=json)
+    options = commands.parse_check_options(
+        model,
+        timeout,
+        memory_limit,
+        partition_by,
+        max_staleness,
+        max_staleness_versions,
+        jobs,
+        require_unique_values,
+        failed_cas_means_mismatch,
+        consistency_models,
+        initial_value=initial_value,
+        allowed_anomalies=allow_anomalies,
+        columns=columns,
+        show_linearization=show_linearization,
+    )
+    return commands.check_files(histories, options, as_json=json, plot_dir=plot_dir)
+
+
+@register_command("weaklink report latest")
+@run_argument
+def report(run: str) -> int:
+    """Regenerate the HTML report and plots of a saved run."""
+    from weaklink.harness.cli.commands import report as commands
+
+    return commands.regenerate_report(run)
+
+
+@register_command("weaklink github --upload-images --issues")
+@results_dir_option
+@click.option(
+    "--upload-images",
+    is_flag=True,
+    help="Include plots. They are uploaded to the repository as a commit on no branch.",
+)
+@click.option("--issues", is_flag=True, help="File a GitHub issue for each distinct failure.")
+def github(results_dir: Path, upload_images: bool, issues: bool) -> int:
+    """Publish the latest results in a GitHub Actions job.
+
+    Write the job summary and annotations for the latest session of runs.
+    """
+    from weaklink.harness.cli.commands import github as commands
+
+    return commands.publish_to_github(results_dir, upload_images=upload_images, file_issues=issues)
+
+
+@register_command("weaklink validate plans/raft")
+@plans_argument
+@driver_option
+@set_option
+def validate(plans: tuple[str, ...], driver: str | None, set_: tuple[str, ...]) -> int:
+    """Check plans for errors without running them."""
+    from weaklink.harness.cli.commands import list_plans
+    from weaklink.harness.runner.plan_loader import PlanOverrides
+
+    list_plans.validate_plans(plans, PlanOverrides(driver, set_options=set_))
+    return 0
+
+
+@register_command("weaklink schema > plan.schema.json")
+def schema() -> int:
+    """Print the JSON Schema of plans.
+
+    Editors can use the schema for completion and validation.
+    """
+    from weaklink.harness.cli.terminal import echo
+    from weaklink.harness.runner.plan_schema import format_plan_schema
+
+    echo(format_plan_schema())
+    return 0
+
+
+@register_command("weaklink shrink latest --max-time 2m")
+@run_argument
+@max_time_option
+@results_dir_option
+def shrink(run: str, max_time: str, results_dir: Path) -> int:
+    """Find a smaller plan that reproduces a run's failure."""
+    from weaklink.harness.cli.commands import shrink as commands
+
+    return commands.run_shrink(run, max_time=max_time, results_dir=results_dir)
+
+
+@register_command("weaklink replay latest", "weaklink replay latest --debug n1 --at 9.1s")
+@run_argument
+@click.option(
+    "--results-dir",
+    type=Path,
+    metavar="DIRECTORY",
+    help="Directory for the new run. Default: the results directory that contains the "
+    "original run, or else `results`.",
+)
+@click.option(
+    "--debug", default="", metavar="NODE", help="Stop this node's program in the pdb debugger."
+)
+@click.option(
+    "--at", default="0s", metavar="TIME", help="Time at which --debug stops, such as 9.1s."
+)
+def replay(run: str, results_dir: Path | None, debug: str, at: str) -> int:
+    """Repeat a saved run with the same plan and seed.
+
+    A simulated run is deterministic, so its replay must produce the same history.
+    """
+    from weaklink.harness.cli.commands import run as commands
+
+    return commands.replay_run(run, results_dir, debug, at)
+
+
+@register_command(
+    "weaklink init ./kvd --port {client} --data {data} --peers {peers}",
+    context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False},
+)
+@argument(
+    "command",
+    nargs=-1,
+    required=True,
+    metavar="COMMAND [ARG]...",
+    help="The command that starts one node.",
+)
+@results_dir_option
+def init(command: tuple[str, ...], results_dir: Path) -> int:
+    """Generate a plan for your own program, and try it.
+
+    The command can contain these placeholders: {client} is the port for clients, {address} the
+    address to listen on, {data} a directory that survives restarts, {node} the node's name (n1),
+    {number} its number (1), and {peers} the other nodes. Any other placeholder, such as {raft},
+    allocates an additional port. Options for Weaklink must come before the command.
+    """
+    from weaklink.harness.drivers.live.hosts import unshare
+
+    unshare.enter_user_namespace()  # This must happen before any thread starts.
+    from weaklink.harness.cli.commands import init as commands
+
+    return commands.init_plan(command, results_dir)
+
+
+@register_command("weaklink demo", "weaklink demo redis-failover")
+@argument(
+    "name",
+    default="",
+    metavar="[NAME]",
+    help="The name of a demo or a database. Omit it to list all demos.",
+)
+@results_dir_option
+def demo(name: str, results_dir: Path) -> int:
+    """Reproduce a known anomaly in a real database.
+
+    Missing dependencies are listed and then installed.
+    """
+    from weaklink.harness.cli.commands import demo as commands
+    from weaklink.harness.runner.plan_loader import PlanOverrides
+
+    return commands.run_demo(name, PlanOverrides(results_dir=results_dir))
+
+
+@register_command("weaklink shell raft --nodes 5")
+@argument(
+    "system",
+    metavar="SYSTEM|PLAN",
+    help="A system from `weaklink list`, such as raft or etcd, or a plan that defines one.",
+)
+@click.option(
+    "--nodes", type=int, metavar="INTEGER", help="Number of nodes. Default: from the plan, or 3."
+)
+@click.option(
+    "--set",
+    "set_",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Override a system option, such as system.session_timeout=5s. Repeatable.",
+)
+@hosts_option
+def shell(system: str, nodes: int | None, set_: tuple[str, ...], hosts: str | None) -> int:
+    """Start a cluster and control it interactively.
+
+    Read and write data, kill nodes, and partition the network. Commands can also be piped to
+    standard input. The cluster and its data are removed when the shell exits.
+    """
+    from weaklink.harness.drivers.live.hosts import unshare
+
+    unshare.enter_user_namespace()  # This must happen before any thread starts.
+    from weaklink.harness.cli.commands import shell as commands
+
+    return commands.run_shell(system, node_count=nodes, set_options=set_, hosts=hosts)
+
+
+@register_command("weaklink doctor", "weaklink doctor ssh://admin@db1 ssh://admin@db2")
+@argument(
+    "hosts",
+    nargs=-1,
+    metavar="[HOST]...",
+    help="Hosts to examine, as ssh://user@host:port. Default: this machine.",
+)
+@click.option(
+    "--set",
+    "set_",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Set an SSH option, such as driver_options.identity=FILE. Repeatable.",
+)
+@json_option
+def doctor(hosts: tuple[str, ...], set_: tuple[str, ...], json: bool) -> int:
+    """Show which hosts, faults and databases a machine supports.
+
+    For each missing capability, explain how to install or enable it.
+    """
+    from weaklink.harness.cli.commands import doctor as commands
+
+    return commands.report_host_capabilities(hosts, set_options=set_, as_json=json)
+
+
+@register_command(
+    "weaklink maelstrom test -w broadcast --bin ./node --time-limit 20 --nemesis partition",
+    parent=maelstrom_app,
+    name="test",
+)
+@click.option("--bin", required=True, metavar="FILE", help="The program that implements a node.")
+@argument("args", nargs=-1, metavar="[-- ARG...]", help="Arguments for the program.")
+@click.option(
+    "-w",
+    "--workload",
+    default="lin-kv",
+    metavar="NAME",
+    help="The workload: broadcast, echo, g-counter, g-set, kafka, lin-kv, pn-counter, "
+    "txn-list-append, txn-rw-register or unique-ids.",
+)
+@click.option(
+    "--node-count",
+    type=click.IntRange(min=1, max=100),
+    default=5,
+    metavar="INTEGER",
+    help="Number of nodes.",
+)
+@click.option(
+    "--time-limit", default="60", metavar="SECONDS", help="Workload duration of each run."
+)
+@click.option(
+    "--rate",
+    type=click.FloatRange(min=0.01),
+    default=5.0,
+    metavar="NUMBER",
+    help="Operations per second, over all clients.",
+)
+@click.option(
+    "--concurrency",
+    default="1n",
+    metavar="NUMBER",
+    help="Number of clients. 2n means two per node.",
+)
+@click.option(
+    "--latency",
+    type=click.FloatRange(min=0),
+    default=0.0,
+    metavar="MS",
+    help="Mean latency between nodes, in milliseconds.",
+)
+@click.option(
+    "--latency-dist",
+    default="constant",
+    metavar="NAME",
+    help="Latency distribution: constant, uniform or exponential.",
+)
+@click.option(
+    "--nemesis",
+    default="",
+    metavar="FAULT,...",
+    help="Faults to inject: partition, one-way, ring, kill, pause, slow, lossy or double.",
+)
+@click.option(
+    "--nemesis-interval", default="10", metavar="SECONDS", help="Mean time between faults."
+)
+@click.option(
+    "--availability",
+    metavar="total|FRACTION",
+    help="Fraction of operations that must succeed, such as 0.9.",
+)
+@click.option(
+    "--consistency-models",
+    metavar="MODEL,...",
+    help="Consistency models that transactions must satisfy, such as read-committed.",
+)
+@click.option("--key-count", type=int, metavar="INTEGER", help="Number of keys in use at a time.")
+@click.option(
+    "--max-txn-length",
+    type=int,
+    metavar="INTEGER",
+    help="Maximum number of operations in a transaction.",
+)
+@click.option(
+    "--max-writes-per-key",
+    type=int,
+    metavar="INTEGER",
+    help="Number of writes after which a key is replaced.",
+)
+@click.option(
+    "--topology",
+    metavar="NAME",
+    help="Broadcast topology: grid, line, total, tree, tree3 or tree4.",
+)
+@click.option(
+    "--log-stderr", is_flag=True, help="Ignored. Standard error is saved in NODE/node.log."
+)
+@click.option(
+    "--log-net-send", is_flag=True, help="Ignored. Messages are saved in messages.jsonl.gz."
+)
+@click.option(
+    "--log-net-recv", is_flag=True, help="Ignored. Messages are saved in messages.jsonl.gz."
+)
+@click.option(
+    "--test-count",
+    type=click.IntRange(min=1),
+    default=1,
+    metavar="INTEGER",
+    help="Number of runs, with consecutive seeds.",
+)
+@click.option("--seed", default=0, metavar="INTEGER", help="First seed.")
+@results_dir_option
+@json_option
+def maelstrom_test(
+    bin: str,
+    args: tuple[str, ...],
+    workload: str,
+    node_count: int,
+    time_limit: str,
+    rate: float,
+    concurrency: str,
+    latency: float,
+    latency_dist: str,
+    nemesis: str,
+    nemesis_interval: str,
+    availability: str | None,
+    consistency_models: str | None,
+    key_count: int | None,
+    max_txn_length: int | None,
+    max_writes_per_key: int | None,
+    topology: str | None,
+    log_stderr: bool,
+    log_net_send: bool,
+    log_net_recv: bool,
+    test_count: int,
+    seed: int,
+    results_dir: Path,
+    json: bool,
+) -> int:
+    """Run a Maelstrom workload against a program, and check the history.
+
+    The options are compatible with those of Maelstrom's `test` command.
+    """
+    flags = {name: value for name, value in locals().items() if name != "json"}
+    from weaklink.harness.cli.commands import maelstrom as commands
+
+    return commands.run_maelstrom_test(commands.MaelstromFlags(**flags), as_json=json)
+
+
+@register_command("weaklink list", name="list")
+@click.option(
+    "--plans",
+    type=Path,
+    metavar="DIRECTORY",
+    help="List the plans in this directory. Default: ./plans and the bundled plans.",
+)
+def list_command(plans: Path | None) -> int:
+    """List the plans, systems, workloads, faults, checkers and models."""
+    from weaklink.harness.cli.commands import list_plans
+
+    list_plans.list_all(plans)
+    return 0
