@@ -4,7 +4,8 @@ An LD_PRELOAD shim (native/server_shim.c) redirects the server's clock, timers, 
 connections to the simulator. Each time the server is scheduled, this module:
 
 1. delivers its pending network input;
-2. lets it run in real time until all its threads are blocked;
+2. lets it run in real time until all its threads are blocked, which the shim signals through a
+   futex, and quiescence.py confirms;
 3. sends its output through the simulated network.
 
 To vary interleavings, a server process is sometimes suspended during a request while the others
@@ -13,21 +14,19 @@ continue. The module contains no server-specific code.
 
 from __future__ import annotations
 
-import mmap
 import os
 import selectors
 import signal
 import socket
-import struct
 import subprocess
 import time
-from collections.abc import Generator, Iterator, Mapping, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from random import Random
 from typing import Any
 
-from weaklink.harness.base.durations import MS, Nanos
+from weaklink.harness.base.durations import MS, US, Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.install_hints import NAMESPACES_HINT
@@ -46,13 +45,9 @@ from weaklink.harness.drivers.process_sim.host import (
 )
 from weaklink.harness.drivers.process_sim.network import STREAM
 from weaklink.harness.drivers.process_sim.quiescence import QuiescenceDetector
+from weaklink.harness.drivers.process_sim.server_page import IMMEDIATELY, ServerPage, Wakeup
 
-WAKE_SIGNAL = signal.SIGRTMIN + 7  # Wakes a process after a timeout, or for its turn.
 SERVER_SHIM = Path(__file__).with_name("native") / "server_shim.c"
-# The layout of `struct page` in server_shim.c.
-PAGE_HEADER, PAGE_SLOT, SLOT_COUNT = (struct.Struct("8q"), struct.Struct("4q"), 1000)
-# Byte offsets of fields in the page header.
-IS_FREE_OFFSET, TRACK_SYNCS_OFFSET, CLOCK_READS_OFFSET, STEPS_OFFSET = (16, 32, 40, 48)
 # Each server gets one of these bounds on the steps between suspensions. 0 means no suspensions.
 MAX_STEPS_CHOICES = (0, 20_000, 2_000, 2_000)
 SUSPEND_DURATIONS = (1 * MS, 3 * MS, 10 * MS, 30 * MS, 100 * MS)
@@ -60,10 +55,15 @@ SUSPEND_DURATIONS = (1 * MS, 3 * MS, 10 * MS, 30 * MS, 100 * MS)
 # time.
 SYNC_ALL_THRESHOLD = 20
 BUFFER_SIZE = 256 * 1024  # The server blocks when a client has this many unread bytes.
-READ_SIZE = 1 << 16  # A server that wrote fewer bytes was not blocked on a full buffer.
+READ_SIZE = 1 << 16
+# A server that wrote fewer bytes was not blocked on a full socket buffer. The kernel counts about
+# 1 KB for each write, however small, so a buffer can be full after 200 short messages.
+MIN_FULL_BUFFER_SIZE = 512
 BACKLOG = 128  # Connections are accepted immediately, so this is rarely reached.
-# The interval between quiescence checks grows by this step, up to the maximum.
-POLL_STEP_S, MAX_POLL_INTERVAL_S = (0.00002, 0.002)
+# The shim does not announce every sleep, and input may wake no thread. The real time to wait for
+# an announcement is therefore limited. After one, the limit starts low and grows, because the
+# thread may not have reached its sleep yet, and will not announce it again.
+MIN_CHECK_DELAY, MAX_CHECK_DELAY, CHECK_DELAY_FACTOR = 20 * US, 4 * MS, 8
 
 # A PID namespace makes the PIDs that clients see deterministic. The user is not root, because
 # PostgreSQL refuses to run as root.
@@ -134,6 +134,7 @@ class NativeServer(GuestProcess):
     """A native server with all its processes, presented to the simulator as one guest."""
 
     is_connected = True
+    _page: ServerPage  # Set by `launch`.
 
     def __init__(self, sim_pid: int, host: VirtualHost, parent_pid: int, name: str) -> None:
         """Create the simulator's handle for a real server, without starting the server.
@@ -153,7 +154,11 @@ class NativeServer(GuestProcess):
         # It is killed just before this response, counting from 1. 0 means never.
         self._responses_until_kill = 0
         self.popen: subprocess.Popen[bytes] | None = None
-        self._page: mmap.mmap | None = None
+        # How long to wait for the shim before checking for quiescence. None if nothing has been
+        # done to the server since it was last quiescent.
+        self._check_delay: Nanos | None = None
+        self._known_sleeps = self._known_binds = 0  # The last values read from the page.
+        self._wakeups: list[Wakeup] = []  # As of the last quiescence, earliest first.
         self._max_steps = 0  # One of MAX_STEPS_CHOICES.
         # The earliest time to plan another suspension. None while the shim counts down to one.
         self._next_suspend_at: Nanos | None = 0
@@ -181,9 +186,7 @@ class NativeServer(GuestProcess):
             ) from None
         self._shim_dir = self.view.to_real_path(f"{environment['TMPDIR']}/{self.sim_pid}")
         os.makedirs(f"{self._shim_dir}/from")
-        with open(f"{self._shim_dir}/page", "w+b") as file:
-            file.truncate(PAGE_HEADER.size + SLOT_COUNT * PAGE_SLOT.size)
-            self._page = mmap.mmap(file.fileno(), 0)
+        self._page = ServerPage(self._shim_dir)
         clock = Path(self.host.node_dir) / clocks_and_timers.CLOCK_CONTROL_FILE
         has_clock = self.host.node_dir and clock.exists()
         self._clock_control = map_slots(clock, faketime.SLOT_COUNT) if has_clock else None
@@ -248,9 +251,9 @@ class NativeServer(GuestProcess):
         request, whose response the simulator sends back into the generator. The last tuple has the
         kind "wait" if the server is idle until the time `until`, or "end" if the server has exited.
         """
-        assert self._page is not None
-        struct.pack_into("2q", self._page, 0, now, self.host.start_time + self._clock_offset(now))
-        struct.pack_into("q", self._page, TRACK_SYNCS_OFFSET, self.host.disk is not None)
+        header = self._page.header
+        header.now, header.wall_offset = now, self.host.start_time + self._clock_offset(now)
+        header.track_syncs = self.host.disk is not None
         self._plan_suspension(now)
         self._fire_timers(now)
         for event in events:
@@ -263,27 +266,33 @@ class NativeServer(GuestProcess):
             else:
                 self._handle_event(*event)
             self._exchange_data()
-        if self.popen is None or self.popen.poll() is not None:
+        if self.popen is None or self.popen.returncode is not None:
             yield "end", None, self._outbox
             return
-        steps, suspend_ns = struct.unpack_from("2q", self._page, STEPS_OFFSET)
         # Leave a gap, so that a long statement is not suspended repeatedly.
-        if self._next_suspend_at is None and not steps:
-            self._next_suspend_at = now + 2 * suspend_ns
+        if self._next_suspend_at is None and not header.steps:
+            self._next_suspend_at = now + 2 * header.suspend_ns
+        if header.binds != self._known_binds:
+            self._known_binds = header.binds
+            self._announce_listeners()
+        messages, self._outbox = self._outbox, []
+        yield "wait", self._wakeups[0].at if self._wakeups else None, messages
+
+    def _announce_listeners(self) -> None:
+        """Bind a simulated port for each new listening socket of the server."""
         for name in os.listdir(self._shim_dir):
             port = name.partition(":")[2]
             if port and int(port) not in self._socket_names:
                 self._socket_names[int(port)] = name
                 self._outbox.append(("bind", STREAM, int(port), True, False))
                 self._outbox.append(("listen", int(port), BACKLOG))
-        messages, self._outbox = self._outbox, []
-        yield "wait", min((when for when, *_ in self._pending_wakeups()), default=None), messages
 
     def _spawn(self, seed: str) -> None:
         """Start the server's real process in new namespaces, with its randomness from `seed`."""
         rng = Random(seed)
         environment = {**self._environment, "WEAKLINK_RANDOM": str(rng.getrandbits(63))}
         self._max_steps = rng.choice(MAX_STEPS_CHOICES)
+        self._mark_running()
         with (
             open(self._log_path or os.devnull, "ab") as output,
             self.reaper.watch_until_exec(self.view.make_preexec_fn(self._cwd)) as preexec_fn,
@@ -311,6 +320,7 @@ class NativeServer(GuestProcess):
         """Apply a simulator event, such as a signal or incoming data, to the server."""
         if kind == "signal" and self._guest_pidfd >= 0:
             pidfd_send_signal(self._guest_pidfd, args[0])
+            self._mark_running()
         elif kind == "doom sends":
             self._responses_until_kill = args[0]
         connection = self._connections.get(args[0]) if args else None
@@ -339,6 +349,7 @@ class NativeServer(GuestProcess):
         except ConnectionRefusedError:  # The server has stopped listening.
             self._outbox.append(("close", endpoint_id, True))
         else:
+            self._mark_running()
             self._selector.register(
                 self._connections[endpoint_id].socket, selectors.EVENT_READ, endpoint_id
             )
@@ -359,6 +370,7 @@ class NativeServer(GuestProcess):
         """Close a client's real connection to the server, and its simulated counterpart."""
         self._selector.unregister(self._connections[endpoint_id].socket)
         self._connections.pop(endpoint_id).socket.close()
+        self._mark_running(is_likely=False)
         self._outbox.append(("close", endpoint_id, False))
 
     def _exchange_data(self) -> None:
@@ -366,14 +378,17 @@ class NativeServer(GuestProcess):
         has_more = True
         while has_more:
             has_more = False
-            writable = [
-                item
-                for item in sorted(self._connections.items())
-                if item[1].send_buffer or item[1].eof_pending
-            ]
+            writable = sorted(
+                [
+                    item
+                    for item in self._connections.items()
+                    if item[1].send_buffer or item[1].eof_pending
+                ]
+            )
             for endpoint_id, connection in writable:
                 if sent := connection.flush():
                     self._outbox.append(("took", endpoint_id, sent))
+                self._mark_running(is_likely=bool(sent))
                 self._run_until_idle()
             if not writable:
                 self._run_until_idle()
@@ -384,32 +399,20 @@ class NativeServer(GuestProcess):
                     self._send_response(endpoint_id, data)
                 if is_closed:
                     self._close_connection(endpoint_id)
-                elif len(data) >= READ_SIZE:  # The server may have blocked on a full buffer.
+                    has_more = True
+                elif len(data) >= MIN_FULL_BUFFER_SIZE:
+                    self._mark_running(is_likely=False)
                     self._run_until_idle()
                     has_more = True
 
     # Timers and scheduling
 
-    def _pending_wakeups(self) -> Iterator[tuple[Nanos, int, int, int]]:
-        """Yield `(time, pid, signal, offset)` for each wakeup that the server requested.
+    def _mark_running(self, *, is_likely: bool = True) -> None:
+        """Record that the simulator has done something that may have woken a thread of the server.
 
-        The simulator must send `signal` to the process `pid` at `time`. A time of -1 means that the
-        process can run immediately. `pid` is in the server's PID namespace. `offset` locates the
-        request in the memory that is shared with the server.
+        If that `is_likely`, the next check for quiescence waits for the shim's announcement.
         """
-        assert self._page is not None
-        end_offset = PAGE_HEADER.size + PAGE_HEADER.unpack_from(self._page)[3] * PAGE_SLOT.size
-        for offset in range(PAGE_HEADER.size, end_offset, PAGE_SLOT.size):
-            pid, wake_at, alarm_at, wants_turn = PAGE_SLOT.unpack_from(self._page, offset)
-            if pid not in self._quiescence.pids:  # The process has exited.
-                PAGE_SLOT.pack_into(self._page, offset, 0, 0, 0, 0)
-                continue
-            if wants_turn:
-                yield -1, pid, WAKE_SIGNAL, offset + 24
-            if wake_at:
-                yield wake_at, pid, WAKE_SIGNAL, offset + 8
-            if alarm_at:
-                yield alarm_at, pid, signal.SIGALRM, offset + 16
+        self._check_delay = MAX_CHECK_DELAY if is_likely else self._check_delay or 0
 
     def _plan_suspension(self, now: Nanos) -> None:
         """Randomly schedule a brief suspension of a server process, to vary interleavings.
@@ -418,7 +421,6 @@ class NativeServer(GuestProcess):
         preloaded into the server counts the steps down, and then suspends the process for that
         duration.
         """
-        assert self._page is not None
         if self._next_suspend_at is None or now < self._next_suspend_at:
             return
         if steps := self.scheduler.choose(f"steps {self.name}", self._max_steps):
@@ -426,34 +428,35 @@ class NativeServer(GuestProcess):
                 self.scheduler.choose(f"pause {self.name}", len(SUSPEND_DURATIONS))
                 % len(SUSPEND_DURATIONS)
             ]
-            struct.pack_into("2q", self._page, STEPS_OFFSET, steps, suspend_ns)
+            self._page.header.steps, self._page.header.suspend_ns = steps, suspend_ns
             self._next_suspend_at = None
 
-    def _wake(self, pid: int, signum: int, offset: int) -> None:
-        """Signal a server process, and clear its wakeup request at `offset` in shared memory."""
-        assert self._page is not None
-        struct.pack_into("q", self._page, offset, 0)
-        os.kill(self._quiescence.pids[pid], signum)
+    def _wake(self, wakeup: Wakeup) -> None:
+        """Send the signal that a server process has requested."""
+        self._page.clear(wakeup)
+        os.kill(self._quiescence.pids[wakeup.pid], wakeup.signum)
+        self._mark_running()
 
     def _fire_timers(self, now: Nanos) -> None:
         """Wake the processes whose timers are due, one at a time because they share locks."""
-        while due := sorted(wakeup for wakeup in self._pending_wakeups() if wakeup[0] <= now):
-            self._wake(*due[0][1:])
+        while self._wakeups and self._wakeups[0].at <= now:
+            self._wake(self._wakeups[0])
             self._exchange_data()
 
     def _run_until_idle(self) -> None:
         """Run the server's ready processes one at a time, until all of them are blocked."""
-        assert self._page is not None
+        if self._check_delay is None:
+            return
         self._wait_for_quiescence()
-        while runnable := sorted(wakeup for wakeup in self._pending_wakeups() if wakeup[0] < 0):
+        while runnable := [wakeup for wakeup in self._wakeups if wakeup.at == IMMEDIATELY]:
             index = (
                 self.scheduler.choose_jitter(f"next {self.name}", len(runnable))
                 if runnable[1:]
                 else 0
             )
-            self._wake(*runnable[index % len(runnable)][1:])
+            self._wake(runnable[index % len(runnable)])
             self._wait_for_quiescence()
-        struct.pack_into("q", self._page, IS_FREE_OFFSET, 1)
+        self._page.header.is_free = 1
         if self.host.disk is not None:
             self._record_syncs(self.host.disk)
 
@@ -463,19 +466,28 @@ class NativeServer(GuestProcess):
         Raises:
             InfrastructureError: If that takes longer than `TURN_TIMEOUT_S`.
         """
-        assert self.popen is not None
-        deadline, polls = time.monotonic() + TURN_TIMEOUT_S, 0
-        while self.popen.poll() is None and not self._quiescence.is_quiescent(self.popen.pid):
-            polls += 1
-            time.sleep(min(polls * POLL_STEP_S, MAX_POLL_INTERVAL_S))
+        assert self.popen is not None and self._check_delay is not None
+        deadline, delay = time.monotonic() + TURN_TIMEOUT_S, self._check_delay
+        while True:
+            if delay:
+                self._page.wait_for_sleep(self._known_sleeps, delay)
+            sleeps = self._page.header.sleeps
+            if self.popen.returncode is not None or self._quiescence.is_quiescent(self.popen.pid):
+                break
             if time.monotonic() > deadline:
                 raise InfrastructureError(
                     f"{self.name} did not become idle within {TURN_TIMEOUT_S:g} s of real time",
                     code=ErrorCode.SIMULATION_STALLED,
                     node=self.name,
                 )
-        if self.popen.returncode is not None:  # No process is left to wake.
+            if sleeps != self._known_sleeps or not delay:
+                delay, self._known_sleeps = MIN_CHECK_DELAY, sleeps
+            else:
+                delay = min(CHECK_DELAY_FACTOR * delay, MAX_CHECK_DELAY)
+        self._check_delay, self._known_sleeps = None, self._page.header.sleeps
+        if self.popen.poll() is not None:  # No process is left to wake.
             self._quiescence.pids.clear()
+        self._wakeups = self._page.read_wakeups(self._quiescence.pids)
         if self._guest_pidfd < 0 and 1 in self._quiescence.pids:
             self._guest_pidfd = pidfd_open(self._quiescence.pids[1])
 
@@ -493,13 +505,10 @@ class NativeServer(GuestProcess):
         This also writes the offset and the number of clock reads to the control file, as evidence
         of the fault (see live/faketime.py).
         """
-        assert self._page is not None
         if (control := self._clock_control) is None:
             return 0
         offset, delta, period = control[:3]
         total_offset = offset + (delta if period > 0 and now // period % 2 else 0)
-        (control[faketime.READ_COUNT_SLOT],) = struct.unpack_from(
-            "q", self._page, CLOCK_READS_OFFSET
-        )
+        control[faketime.READ_COUNT_SLOT] = self._page.header.clock_reads
         control[faketime.LAST_OFFSET_SLOT] = total_offset
         return total_offset

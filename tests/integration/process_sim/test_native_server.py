@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Sequence
+from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -110,6 +111,56 @@ def test_valkey_can_be_killed_between_executing_and_replying(tmp_path: Path) -> 
     output, _ = query_valkey(tmp_path / "one", ["INCR a", "INCR a"], ["GET a"], kill_at_send=2)
     assert "INCR a -> [':1'" in output and "':2'" not in output
     assert "GET a -> ['$1', '2'" in output
+
+
+# The main thread announces its sleep while a thread or a process still computes the response.
+DELEGATING_SERVER = """
+import os, select, socket, sys, threading
+client = socket.create_server(("0.0.0.0", 7000)).accept()[0]
+jobs, submit = os.pipe()
+def respond():
+    sum(range(300_000))
+    for _ in range(1000):  # More writes than the socket's buffer holds.
+        client.send(b"ok ")
+def serve():
+    while os.read(jobs, 1):
+        if sys.argv[1] == "thread":
+            respond()
+        elif not os.fork():
+            if not os.fork():  # An orphan.
+                respond()
+            os._exit(0)
+        else:
+            os.wait()
+threading.Thread(target=serve).start()
+while select.select([client], [], []):
+    os.write(submit, client.recv(1))
+"""
+COUNTING_CLIENT = """
+import socket, time
+time.sleep(1)
+server = socket.create_connection(("db", 7000))
+for _ in range(3):
+    server.send(b"?")
+    time.sleep(1)
+    print(len(server.recv(9999, socket.MSG_DONTWAIT)))
+"""
+
+
+@pytest.mark.needs("system: valkey")  # For its requirement of namespaces and the shim.
+@pytest.mark.parametrize("worker", ["thread", "process"])
+def test_turn_lasts_until_the_work_that_a_server_delegated_is_done(
+    worker: str, tmp_path: Path
+) -> None:
+    log = tmp_path / "client.log"
+    with closing(ProcessSimulator(1, ["db", "client"])) as simulator:
+        server = [sys.executable, "-S", "-c", DELEGATING_SERVER, worker]
+        simulator.start("db", server, ENVIRONMENT, log_path=str(log), process_class=NativeServer)
+        client = [sys.executable, "-c", COUNTING_CLIENT]
+        simulator.start("client", client, ENVIRONMENT, log_path=str(log))
+        simulator.on_process_exit = lambda _: setattr(simulator, "should_stop", True)
+        simulator.run()
+    assert log.read_text().split() == ["3000"] * 3
 
 
 def make_plan(**fields: Any) -> Plan:

@@ -4,6 +4,7 @@
  * The file `page` in the directory $WEAKLINK_SERVER_SHIM is shared with the simulator. It holds
  * the time, and the deadlines of each process. A timed wait blocks indefinitely, until the
  * simulator reaches the deadline and sends WAKE_SIGNAL, or SIGALRM for an interval timer.
+ * While the server runs, the simulator waits on a futex in the page. server_page.py has its side.
  *
  * A listening TCP socket is replaced by a Unix socket in that directory, named ADDRESS:PORT.
  * Each client binds its end to a name of the same form. */
@@ -13,6 +14,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <linux/futex.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <poll.h>
@@ -50,6 +52,8 @@ static struct page {
     volatile int64_t clock_reads;     /* Reads of the wall clock. */
     volatile int64_t steps;     /* Steps until a process is suspended. 0: never. */
     volatile int64_t suspend_ns;      /* The length of that suspension. */
+    volatile int64_t binds;     /* The number of TCP sockets that have been bound. */
+    volatile int32_t sleeps;    /* A futex: how often a thread has been about to sleep. */
     struct { volatile int64_t pid, wake_at, alarm_at, wants_turn; } slots[SLOT_COUNT];
 } *page;
 static char shim_dir[PATH_MAX];
@@ -126,6 +130,12 @@ time_t time(time_t *out) {
 
 /* Blocking calls */
 
+/* Tell the simulator that this thread is about to sleep, so the server may have become idle. */
+static void announce_sleep(void) {
+    __sync_fetch_and_add(&page->sleeps, 1);
+    syscall(SYS_futex, &page->sleeps, FUTEX_WAKE, 1, NULL, NULL, 0);
+}
+
 /* Wait for this process's turn. Only one process runs at a time, or their interactions would
  * vary between runs. After a blocking call, a process requests its turn, and the simulator
  * grants it when all others are asleep. The first process to wake after an action of the
@@ -138,7 +148,10 @@ static void wait_for_turn(void) {
     pthread_sigmask(SIG_BLOCK, NULL, &mask);
     sigdelset(&mask, WAKE_SIGNAL);
     page->slots[own_slot].wants_turn = 1;
-    while (page->slots[own_slot].wants_turn) syscall(SYS_ppoll, NULL, 0, NULL, &mask, 8);
+    while (page->slots[own_slot].wants_turn) {
+        announce_sleep();
+        syscall(SYS_ppoll, NULL, 0, NULL, &mask, 8);
+    }
     errno = saved_errno;
 }
 
@@ -147,6 +160,7 @@ static void wait_for_turn(void) {
     int own_slot = get_slot(), was_in_request = in_request; \
     in_request = 0; \
     if (wait_ns >= 0) page->slots[own_slot].wake_at = deadline; \
+    announce_sleep(); \
     long result = (call); \
     if (wait_ns >= 0 && result < 0 && errno == EINTR && page->now >= deadline) result = 0; \
     page->slots[own_slot].wake_at = 0; \
@@ -468,6 +482,7 @@ int bind(int fd, const struct sockaddr *address, socklen_t size) {
     close(local);
     fcntl(fd, F_SETFL, flags);
     fcntl(fd, F_SETFD, fd_flags);
+    __sync_fetch_and_add(&page->binds, 1);
     return syscall(SYS_bind, fd, &name, sizeof name);
 }
 
