@@ -56,6 +56,8 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 CONNECT_TIMEOUT_S = 5.0
+# Dask itself waits forever for a process that accepts a connection and then does not respond.
+RESPONSE_TIMEOUT_S = 120.0
 WORKER_POLL_INTERVAL_S = 5.0  # How often the client looks for new workers.
 CANCEL_POLL_INTERVAL_S = 1.0  # How often a worker checks whether its task was cancelled.
 # Dask's state for a task that is still running but whose result is no longer wanted.
@@ -82,7 +84,8 @@ def imap_unordered(
     files that `fn` writes are copied back.
 
     Raises:
-        InfrastructureError: If the scheduler is unreachable or a worker is incompatible.
+        InfrastructureError: If the scheduler is unreachable, a worker is incompatible, or either
+            stops responding.
     """
     try:
         client = Client(address, timeout=CONNECT_TIMEOUT_S)
@@ -95,17 +98,36 @@ def imap_unordered(
         try:
             _check_worker_versions(client)
             plugin_name = f"weaklink-{uuid4().hex}"
-            client.register_plugin(
-                _SubprocessPoolPlugin(ssh_upload.build_full_archive()), plugin_name
-            )
+            plugin = _SubprocessPoolPlugin(ssh_upload.build_full_archive())
             try:
+                _call_with_timeout(client, client.register_plugin, plugin, plugin_name)
                 yield from _distribute_tasks(client, plugin_name, fn, items, jobs, timeout_s)
             finally:
-                client.unregister_worker_plugin(plugin_name)
+                # A lost worker must not discard the results, or hide an earlier error. ValueError
+                # means that the plugin never reached the scheduler.
+                with suppress(OSError, ValueError):
+                    _call_with_timeout(client, client.unregister_worker_plugin, plugin_name)
         except (OSError, CancelledError) as error:  # the scheduler was lost, or a disk is full
             raise InfrastructureError(
                 f"--dask-scheduler {address}: {error}", code=ErrorCode.DASK_UNAVAILABLE
             ) from error
+
+
+def _call_with_timeout(
+    client: Client, method: Callable[..., Any], *args: Any, **kwargs: Any
+) -> Any:
+    """Call a blocking method of `client`, and raise TimeoutError after RESPONSE_TIMEOUT_S."""
+
+    async def call() -> Any:
+        return await method(*args, **kwargs)  # On the client's event loop, it is awaitable.
+
+    try:
+        return client.sync(call, callback_timeout=RESPONSE_TIMEOUT_S)
+    except TimeoutError:
+        raise TimeoutError(
+            f"the scheduler or a worker did not respond within {RESPONSE_TIMEOUT_S:g} s: "
+            "check the scheduler's log, and restart the process that is stuck"
+        ) from None
 
 
 def _distribute_tasks(
@@ -127,7 +149,7 @@ def _distribute_tasks(
     pending, known_workers = enumerate(items), set[str]()
     try:
         while True:
-            threads = client.nthreads()
+            threads = _call_with_timeout(client, client.nthreads)
             if not threads.keys() <= known_workers:
                 _check_worker_versions(client)
             known_workers = {*threads}
@@ -147,7 +169,7 @@ def _distribute_tasks(
             for future in [future for future in running if future.done()]:
                 yield *running.pop(future), _collect_result(future)
     finally:
-        client.cancel([*running])
+        _call_with_timeout(client, client.cancel, [*running])
 
 
 def _check_worker_versions(client: Client) -> None:
@@ -157,7 +179,7 @@ def _check_worker_versions(client: Client) -> None:
     """
     requirements = [line for line in requires("weaklink") or () if "extra ==" not in line]
     libraries = [re.split(r"[^\w.-]", line)[0] for line in requirements]
-    versions = client.get_versions(packages=libraries)
+    versions = _call_with_timeout(client, client.get_versions, packages=libraries)
     local_versions = {name: versions["client"]["packages"][name] for name in ("python", *libraries)}
     if not versions["workers"]:
         echo("the cluster has no workers yet: waiting for one", err=True)
@@ -286,16 +308,22 @@ class _SubprocessPoolPlugin(WorkerPlugin):  # type: ignore[misc]
         """Create a Dask worker plugin that carries `archive`, this machine's Weaklink code."""
         self._archive_name, self._archive_data = archive.name, archive.to_zip_bytes()
 
-    def setup(self, worker: Any) -> None:
-        """Unpack the submitting machine's Weaklink code into this Dask worker's cache."""
-        self._code_dir, token = os.path.join(cache_directory(), self._archive_name), uuid4().hex
-        with open(f"{self._code_dir}.{token}.zip", "wb") as file:
-            file.write(self._archive_data)
-        unpack_archive(self._code_dir, token)
+    async def setup(self, worker: Any) -> None:
+        """Prepare this Dask worker to run the submitting machine's Weaklink code."""
+        self._code_dir = os.path.join(cache_directory(), self._archive_name)
         self._temp_dir = mkdtemp(prefix="weaklink-", dir=worker.local_directory)
         self._processes: list[Any] = []
         self._idle: list[Any] = []
         self._is_active = True
+        await asyncio.to_thread(self._unpack_code)  # The worker must keep responding meanwhile.
+
+    def _unpack_code(self) -> None:
+        """Unpack the archive into the worker's cache, or mark the cached copy as used."""
+        token = uuid4().hex
+        if not os.path.isdir(self._code_dir):
+            with open(f"{self._code_dir}.{token}.zip", "wb") as file:
+                file.write(self._archive_data)
+        unpack_archive(self._code_dir, token)
 
     async def teardown(self, worker: Any) -> None:
         """Stop all subprocesses, and let them clean up their runs."""

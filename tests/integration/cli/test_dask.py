@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import signal
 import subprocess
@@ -17,12 +16,13 @@ from typing import Any, NamedTuple
 import pytest
 
 from tests.support.paths import ROOT
-from weaklink.harness.base.errors import PlanError
+from weaklink.harness.base.errors import InfrastructureError, PlanError
 from weaklink.harness.cli.commands.fuzz import ShrinkTask
 from weaklink.harness.cli.main import main
 
 pytest.importorskip("distributed", reason="pip install distributed")
 import psutil
+from distributed import Client
 
 from weaklink.harness.cli.executors import dask as cluster
 from weaklink.harness.runner import process_pool
@@ -100,7 +100,10 @@ def dask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalDaskCluster]
         processes += [
             start_dask_process(directory, "worker", *args, *worker_args) for _ in range(3)
         ]
-        yield LocalDaskCluster(json.loads(scheduler_file.read_text())["address"], directory)
+        with Client(scheduler_file=str(scheduler_file)) as client:
+            client.wait_for_workers(len(processes) - 1)
+            address = client.scheduler.address
+        yield LocalDaskCluster(address, directory)
     finally:
         for process in processes:
             process.kill()
@@ -116,6 +119,8 @@ def start_dask_process(directory: Path, *args: str) -> subprocess.Popen[bytes]:
 @pytest.fixture(autouse=True)
 def user_module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     """Change to a temporary project, and import a module that exists only there."""
+    for name in ("tests", "bench", "docs"):  # Imported modules are uploaded, and these are large.
+        monkeypatch.delitem(sys.modules, name, raising=False)
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(str(tmp_path))
     Path("cluster_own.py").write_text(USER_MODULE_SOURCE)
@@ -158,6 +163,27 @@ def test_task_of_killed_worker_is_retried_on_another(
     tasks = [str(started_dir), *"abcdef"]
     completed = list(cluster.imap_unordered(dask.address, user_module.handle, tasks, 0))
     assert sorted(completed) == [(index, task, task.upper()) for index, task in enumerate(tasks)]
+
+
+def test_frozen_worker_is_reported_instead_of_hanging_the_run(
+    dask: LocalDaskCluster, user_module: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with Client(dask.address) as client:
+        worker_pid, *_ = client.run(os.getpid).values()
+    plugin_class = cluster._SubprocessPoolPlugin
+
+    def freeze_worker_before_upload(archive: Any) -> Any:
+        os.kill(worker_pid, signal.SIGSTOP)
+        monkeypatch.setattr(cluster, "RESPONSE_TIMEOUT_S", 0.5)
+        return plugin_class(archive)
+
+    monkeypatch.setattr(cluster, "_SubprocessPoolPlugin", freeze_worker_before_upload)
+    try:
+        with pytest.raises(InfrastructureError, match="did not respond") as raised:
+            list(cluster.imap_unordered(dask.address, user_module.handle, ["a"], 0))
+    finally:
+        os.kill(worker_pid, signal.SIGCONT)
+    assert raised.value.code == "dask-unavailable"
 
 
 def test_closing_the_iterator_stops_tasks_and_cleans_up(

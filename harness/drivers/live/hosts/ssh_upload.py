@@ -142,21 +142,25 @@ def _user_module_files(*modules: str) -> list[tuple[str, Path]]:
         visited.add(name)
         files = _module_files(name)
         sources += files
-        for _, path in files:
-            if path.suffix == ".py":
-                pending += [other for other in _imported_modules(path) if _is_user_module(other)]
+        imported = {
+            module
+            for _, path in files
+            if path.suffix == ".py"
+            for module in _imported_modules(ast.parse(path.read_bytes()))
+        }
+        pending += filter(_is_user_module, imported - visited)
     return sources
 
 
-def _imported_modules(path: Path) -> Sequence[str]:
-    """Return the names of the top-level modules that a source file imports."""
-    modules: dict[str, None] = {}
-    for node in ast.walk(ast.parse(path.read_bytes())):
-        if isinstance(node, ast.Import):
-            modules.update((alias.name.partition(".")[0], None) for alias in node.names)
-        elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
-            modules[node.module.partition(".")[0]] = None
-    return list(modules)
+def _imported_modules(node: ast.AST) -> Iterator[str]:
+    """Yield the names of the top-level modules that a syntax tree imports."""
+    if isinstance(node, ast.Import):
+        yield from (alias.name.partition(".")[0] for alias in node.names)
+    elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
+        yield node.module.partition(".")[0]
+    for child in ast.iter_child_nodes(node):
+        if not isinstance(child, ast.expr):  # Most nodes are in expressions, and no import is.
+            yield from _imported_modules(child)
 
 
 def _is_user_module(name: str) -> bool:
