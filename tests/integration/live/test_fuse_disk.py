@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 import socket
@@ -9,19 +10,25 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
+from weaklink.harness.contracts.nemesis import PowerFailure
+from weaklink.harness.drivers.live.cluster_member import ClusterMember
 from weaklink.harness.drivers.live.disks import fuse
+from weaklink.harness.drivers.live.disks.backends import ExternalDisks
 from weaklink.harness.drivers.live.disks.wal import (
     DELAYED_SYNCS_SLOT,
     DISK_CONTROL_FILE,
     set_disk_full,
     set_sync_delay,
 )
+from weaklink.harness.drivers.live.hosts.local import LocalHost, RunReaper
+from weaklink.harness.drivers.live.hosts.process_tree import kill_trees
 from weaklink.harness.drivers.live.shared_int_array import read_slots
 
 pytestmark = pytest.mark.needs("disk faults (databases)")
@@ -43,11 +50,15 @@ class FuseDiskMount:
             assert self.process.poll() is None and time.monotonic() < deadline
             time.sleep(0.01)
 
-    def unmount(self, signum: int = signal.SIGTERM) -> None:
-        if self.process is not None:
-            os.killpg(self.process.pid, signum)  # The same way that a run stops it.
-            self.process.wait(10)
-            self.process = None
+    def unmount(self) -> None:
+        """Stop the file system in the same way as a run."""
+        try:
+            if self.process is not None:
+                os.killpg(self.process.pid, signal.SIGTERM)
+                self.process.wait(10)
+                self.process = None
+        finally:
+            subprocess.run(fuse.unmount_command(str(self.node_dir)), check=False)
 
     def power_fail(self, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
         self.unmount()
@@ -230,12 +241,36 @@ def test_full_disk_rejects_writes_and_keeps_existing_data(disk: FuseDiskMount) -
     assert (disk.data_dir / "log").read_bytes() == b"wordmore"
 
 
-def test_mount_is_removed_when_fuse_process_is_killed(disk: FuseDiskMount) -> None:
-    disk.unmount(signal.SIGKILL)
-    deadline = time.monotonic() + 10
-    while str(disk.data_dir) in Path("/proc/self/mounts").read_text():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
+def count_mounts(directory: Path) -> int:
+    return Path("/proc/self/mounts").read_text().count(f" {directory}/")
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_mount_is_removed_when_fuse_process_and_its_helper_are_killed(
+    restarts: bool, tmp_path: Path
+) -> None:
+    log = tmp_path / "n1" / fuse.DATA_DIR / "log"
+
+    async def run_node(host: LocalHost) -> None:
+        disks = ExternalDisks(SimpleNamespace(required_actions={PowerFailure}), "fuse")
+        member = ClusterMember("n1", host)
+        try:
+            await disks.select_backend([host])
+            await disks.mount(member)
+            write(log, b"word", sync=True)
+            kill_trees([disks._fuse_processes["n1"].root])
+            assert count_mounts(tmp_path) == 1
+            if restarts:
+                await disks.discard_unsynced(member, torn=False, fraction=0.0)
+                await disks.mount(member)
+                assert log.read_bytes() == b"word"
+                assert count_mounts(tmp_path) == 1
+        finally:
+            await host.close()
+
+    with closing(RunReaper()) as reaper:
+        asyncio.run(run_node(LocalHost(tmp_path, reaper)))
+    assert count_mounts(tmp_path) == 0
 
 
 def read_data_files(disk: FuseDiskMount) -> dict[str, bytes]:

@@ -104,7 +104,7 @@ class ExternalDisks:
             temporary_paths = [f"{directory}/{name}" for name in module.TEMPORARY_DIRECTORIES]
             member.host.register_cleanup(["rm", "-r", "-f", *temporary_paths])
             if self.backend not in IN_PLACE_BACKENDS:
-                member.host.register_cleanup(["fusermount3", "-u", "-z", "-q", f"{directory}/data"])
+                member.host.register_cleanup(fuse.unmount_command(directory))
         if self.backend in IN_PLACE_BACKENDS:
             return tuple(command)
         fuse_process = await member.host.start(
@@ -163,7 +163,4 @@ class ExternalDisks:
         async with asyncio.timeout(SIGNAL_TIMEOUT_S):
             await fuse_process.exited.wait()
         await fuse_process.reap()
-        for _ in range(MAX_MOUNT_POLLS):
-            if not await member.host.call(fuse.is_mounted, member.directory):
-                break
-            await asyncio.sleep(MOUNT_POLL_INTERVAL_S)
+        await member.host.run(fuse.unmount_command(member.directory), timeout_s=SIGNAL_TIMEOUT_S)

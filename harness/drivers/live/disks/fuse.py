@@ -59,6 +59,15 @@ def prepare_disk(node_dir: str) -> list[str]:
     ]
 
 
+def unmount_command(node_dir: str) -> list[str]:
+    """Return the command that removes the node's mount, if any, after its process has ended.
+
+    The mount option `auto_unmount` is not enough. It relies on a helper process, which can be
+    killed together with the file system, and which gives up on any unexpected error.
+    """
+    return ["fusermount3", "-u", "-z", "-q", f"{node_dir}/{DATA_DIR}"]
+
+
 def require_fuse() -> None:
     """Raise InfrastructureError unless this user can mount a FUSE file system."""
     if not os.access("/dev/fuse", os.R_OK | os.W_OK):
@@ -75,11 +84,8 @@ def require_fuse() -> None:
 
 
 def is_mounted(node_dir: str) -> bool:
-    """Return whether the file system is mounted on the node's data directory."""
-    try:
-        return os.path.ismount(Path(node_dir) / DATA_DIR)
-    except OSError:  # The FUSE process has died.
-        return False
+    """Return whether a running file system is mounted on the node's data directory."""
+    return os.path.ismount(Path(node_dir) / DATA_DIR)
 
 
 def discard_unsynced(node_dir: str, torn: bool = False, fraction: float = 0.0) -> dict[str, int]:
