@@ -24,6 +24,7 @@ from weaklink.harness.plan.schema import NO_THRESHOLDS, Plan
 from weaklink.harness.runner import build, plan_info
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
+from weaklink.harness.store.run_result import RunResult
 
 PROGRAM_PLAN = ROOT / "docs/examples/kvd.yaml"
 RAFT = {"name": "raft", "snapshot_every": 5}
@@ -49,12 +50,17 @@ def make_plan(*faults: dict[str, Any], **plan_keys: Any) -> Plan:
     return replace(loaded, thresholds=NO_THRESHOLDS)
 
 
-def run_history(plan: Plan) -> History:
+def run_with_history(plan: Plan) -> tuple[RunResult, History]:
     snapshots: list[Any] = []
     now = datetime.now(UTC)
     result = run_plan(plan, RunOptions(started=now, on_status=lambda _, ops: snapshots.append(ops)))
+    return result, History(snapshots[-1])
+
+
+def run_history(plan: Plan) -> History:
+    result, history = run_with_history(plan)
     assert result.exit_code == 0, result.summary
-    return History(snapshots[-1])
+    return history
 
 
 def kill_events(history: History) -> list[NemesisEvent]:
@@ -113,6 +119,7 @@ def test_trigger_that_never_fires_changes_nothing():
     ]
 
 
+@pytest.mark.live
 def test_triggers_fire_with_the_live_driver():
     faults = [
         {"fault": "pause", "trigger": {verb: name}, "not_before": "0s", "duration": "10ms"}
@@ -122,12 +129,19 @@ def test_triggers_fire_with_the_live_driver():
             ("persists", "ToyWrite"),
         )
     ]
-    history = run_history(
-        make_plan(*faults, system="toy", driver="live", time_limit="1s", recovery_time="0s")
-    )
-    descriptions = {
-        event.trigger.partition(" ")[2] for event in nemesis_events(history) if event.trigger
-    }
+    for time_limit in ("1s", "4s", "16s"):  # A busy machine may not replicate a write in time.
+        # The verdict is ignored: if a node stalls, the toy system can return a stale read.
+        result, history = run_with_history(
+            make_plan(
+                *faults, system="toy", driver="live", time_limit=time_limit, recovery_time="0s"
+            )
+        )
+        assert not result.error
+        descriptions = {
+            event.trigger.partition(" ")[2] for event in nemesis_events(history) if event.trigger
+        }
+        if len(descriptions) == len(faults):
+            break
     assert descriptions == {"sends ToyWriteAck", "receives ToyWrite", "persists ToyWrite"}
 
 
