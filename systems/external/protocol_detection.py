@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 import re
 from base64 import b64encode
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import product
-from typing import Any
+from typing import Any, NamedTuple
 
 import httpx
 import yaml
@@ -170,46 +171,113 @@ MAX_ROUNDS = 4  # Some programs elect a leader first, or acknowledge writes befo
 RETRY_DELAY_S = 1.0  # The delay between rounds.
 # A restarted node may need time to replay its log.
 MAX_POLLS_AFTER_RESTART = 20
-PROBE_TIMEOUT_S = 3.0  # The time limit for each candidate protocol.
+# Wrong guesses often get no response, so the first attempts have short time limits.
+PROBE_TIMEOUT_S = 3.0  # For each known protocol.
+REQUEST_TIMEOUT_S = 1.0  # For each request that guesses at an HTTP API.
+PATIENT_TIMEOUT_S = 10.0  # Replaces both where a timeout would change the result.
+TRANSIENT_STATUSES = (429, 502, 503, 504)  # These never mean that a key is absent.
+
+# Tries one candidate on a node, and returns its protocol if it works. The second argument overrides
+# the time limit.
+Probe = Callable[[NodeAddress, float | None], Awaitable[DetectedProtocol | None]]
 
 
 async def detect_protocol(node: NodeAddress) -> DetectedProtocol | None:
     """Probe a running node, and return the first protocol that works, or None."""
-    try:
-        async with NodeHttpConnection(node, timeout_s=1.0) as http:
-            await http.request("GET", "/")
-    except httpx.HTTPError as error:  # No response, or one that is not HTTP.
-        tcp_protocol = await _find_working_protocol(TCP_PROTOCOLS_YAML, node)
-        # Each HTTP probe would time out.
-        if tcp_protocol or isinstance(error, httpx.TimeoutException):
-            return tcp_protocol
-    async with NodeHttpConnection(node, timeout_s=1.0) as http:
-        for _ in range(MAX_ROUNDS):
-            for number, (read_paths, write) in enumerate(_common_http_candidates()):
-                if requests := await _probe_http_candidate(
-                    http, read_paths, write, make_probe_pairs(number)
-                ):
-                    generic_http = DetectedProtocol("HTTP", {"client": {"http": requests}})
-                    if await _can_write_and_read(generic_http, node, make_probe_pairs(number)):
-                        return generic_http
-            if known_api := await _find_working_protocol(HTTP_APIS_YAML, node):
-                return known_api
-            await asyncio.sleep(RETRY_DELAY_S)
+    greeting_error = await _greet_with_http(node, REQUEST_TIMEOUT_S)
+    if greeting_error is None:
+        return await _detect_http_api(node)
+    tcp_probes = _known_protocol_probes(TCP_PROTOCOLS_YAML)
+    if found := await _find_first_working(tcp_probes, node):
+        return found.protocol
+    if isinstance(greeting_error, httpx.TimeoutException):
+        greeting_error = await _greet_with_http(node, PATIENT_TIMEOUT_S)
+    is_silent = isinstance(greeting_error, httpx.TimeoutException)  # Each guess would time out.
+    if not is_silent and (http_api := await _detect_http_api(node)):
+        return http_api
+    # The first attempt may have spent its time on importing a client library.
+    found = await _find_first_working(tcp_probes, node)
+    return found.protocol if found else None
+
+
+async def _detect_http_api(node: NodeAddress) -> DetectedProtocol | None:
+    """Return the first HTTP API that works on a node, or None."""
+    probes = [*_common_http_probes(), *_known_protocol_probes(HTTP_APIS_YAML)]
+    for _ in range(MAX_ROUNDS):
+        if found := await _find_first_working(probes, node):
+            # A server may accept several candidates. The earlier ones may have failed only because
+            # it was slow or had no leader yet, so try them again now that it is serving.
+            earlier = await _find_first_working(probes[: found.rank], node, PATIENT_TIMEOUT_S)
+            return (earlier or found).protocol
+        await asyncio.sleep(RETRY_DELAY_S)
     return None
 
 
-async def _find_working_protocol(
-    candidates_yaml: str, node: NodeAddress
-) -> DetectedProtocol | None:
-    """Try each client configuration in a YAML list, and return the first that works on `node`."""
+async def _greet_with_http(node: NodeAddress, timeout_s: float) -> httpx.HTTPError | None:
+    """Send `GET /`, and return the error if there is no response, or one that is not HTTP."""
+    try:
+        async with NodeHttpConnection(node, timeout_s=timeout_s) as http:
+            await http.request("GET", "/")
+    except httpx.HTTPError as error:
+        return error
+    return None
+
+
+class _WorkingProbe(NamedTuple):
+    rank: int  # Its position in the list of probes.
+    protocol: DetectedProtocol
+
+
+async def _find_first_working(
+    probes: Sequence[Probe], node: NodeAddress, timeout_s: float | None = None
+) -> _WorkingProbe | None:
+    """Run the probes in order until one succeeds. `timeout_s` overrides their time limits."""
+    for rank, probe in enumerate(probes):
+        with suppress(TimeoutError, InfrastructureError):
+            if protocol := await probe(node, timeout_s):
+                return _WorkingProbe(rank, protocol)
+    return None
+
+
+def _known_protocol_probes(candidates_yaml: str) -> list[Probe]:
+    """Return a probe for each client configuration in a YAML list."""
+
+    async def probe(
+        protocol: DetectedProtocol, pairs: KeyValuePairs, node: NodeAddress, timeout_s: float | None
+    ) -> DetectedProtocol | None:
+        async with asyncio.timeout(timeout_s or PROBE_TIMEOUT_S):
+            return protocol if await _can_write_and_read(protocol, node, pairs) else None
+
+    probes: list[Probe] = []
     for number, spec in enumerate(yaml.safe_load(candidates_yaml), start=1_000):
         description, workload = spec.pop("speaks"), spec.pop("workload", "register")
         protocol = DetectedProtocol(description, spec, workload)
-        with suppress(TimeoutError, InfrastructureError):
-            async with asyncio.timeout(PROBE_TIMEOUT_S):
-                if await _can_write_and_read(protocol, node, make_probe_pairs(number)):
-                    return protocol
-    return None
+        probes.append(partial(probe, protocol, make_probe_pairs(number)))
+    return probes
+
+
+def _common_http_probes() -> list[Probe]:
+    """Return a probe for each common HTTP key-value convention."""
+
+    async def probe(
+        read_paths: Sequence[str],
+        write: Mapping[str, Any],
+        pairs: KeyValuePairs,
+        node: NodeAddress,
+        timeout_s: float | None,
+    ) -> DetectedProtocol | None:
+        async with NodeHttpConnection(node, timeout_s or REQUEST_TIMEOUT_S) as http:
+            requests = await _probe_http_candidate(http, read_paths, write, pairs)
+        if requests is None:
+            return None
+        protocol = DetectedProtocol("HTTP", {"client": {"http": requests}})
+        async with asyncio.timeout(PATIENT_TIMEOUT_S):
+            return protocol if await _can_write_and_read(protocol, node, pairs) else None
+
+    return [
+        partial(probe, read_paths, write, make_probe_pairs(number))
+        for number, (read_paths, write) in enumerate(_common_http_candidates())
+    ]
 
 
 def make_probe_pairs(number: int) -> KeyValuePairs:
@@ -276,6 +344,8 @@ async def _probe_http_candidate(
                 absent_response = await http.request(
                     "GET", render_value(path, {"key": ABSENT_KEY}, in_url=True)
                 )
+                if absent_response.status_code in TRANSIENT_STATUSES:
+                    return None
                 path_option = {"value_path": value_path} if value_path else {}
                 read_spec = {
                     "get": path,
@@ -314,7 +384,7 @@ async def _can_write_and_read(
         await SqlClientFactory(spec.sql).run_setup(node)
     if "post_start" in protocol.options:
         post_start = convert_options(HttpRequest, protocol.options["post_start"])
-        async with NodeHttpConnection(node, timeout_s=1.0, headers=spec.headers) as http:
+        async with NodeHttpConnection(node, headers=spec.headers) as http:
             with suppress(httpx.HTTPError):  # If this fails, the write below fails too.
                 await http.request(**render_request(post_start, {}))
     return (

@@ -289,7 +289,12 @@ def test_program_name_ignores_shell_wrapper() -> None:
 
 
 def detect_rest_client(
-    path: str, method: str, wrap: Callable[[Any], str], *, by_query: bool = False
+    path: str,
+    method: str,
+    wrap: Callable[[Any], str],
+    *,
+    by_query: bool = False,
+    stumble: Callable[[str, str], str | None] = lambda verb, url: None,
 ) -> Any:
     """Return the client options that `weaklink init` detects for a fake REST store.
 
@@ -298,6 +303,8 @@ def detect_rest_client(
         method: The HTTP method of writes.
         wrap: Formats a value as the body of a read's response.
         by_query: Whether writes pass the value in the query string instead of the body.
+        stumble: Given a request's method and URL, returns "hang" to leave it unanswered, "busy" to
+            respond with status 503, or None to serve it.
     """
     store: dict[str, int] = {}
     handlers: list[Any] = []
@@ -313,6 +320,9 @@ def detect_rest_client(
                 if line.lower().startswith(b"content-length:"):
                     size = int(line.split(b":")[1])
             body = (await reader.readexactly(size)).decode()
+            if mishap := stumble(verb, url):
+                writer.write(http_response(503) if mishap == "busy" else b"")
+                continue
             if url == "/":  # Simulate a handler that crashes.
                 break
             target, _, query = url.partition("?")
@@ -350,8 +360,9 @@ def test_no_protocol_is_detected_if_the_port_refuses_connections(
 
 def test_common_rest_protocols_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(protocol_detection, "MAX_ROUNDS", 1)
-    # Each wrong guess waits this long.
-    monkeypatch.setattr(protocol_detection, "PROBE_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(protocol_detection, "TCP_PROTOCOLS_YAML", "[]")  # They would time out.
+    monkeypatch.setattr(protocol_detection, "REQUEST_TIMEOUT_S", 60.0)
+    monkeypatch.setattr(protocol_detection, "RETRY_DELAY_S", 0.0)
     nested = lambda value: json.dumps({"node": {"value": str(value)}})  # noqa: E731
     assert detect_rest_client("/kv/", "PUT", str) == {
         "http": {
@@ -371,6 +382,30 @@ def test_common_rest_protocols_are_detected(monkeypatch: pytest.MonkeyPatch) -> 
         == "0.Value:base64"
     )
     assert detect_rest_client("/strange/", "POST", str) is None
+
+
+@pytest.mark.parametrize(
+    ("request_line", "mishap"),
+    [
+        ("GET /", "hang"),
+        ("PUT /kv/1", "hang"),
+        ("PUT /kv/1", "busy"),
+        (f"GET /kv/{protocol_detection.ABSENT_KEY}", "busy"),
+    ],
+)
+def test_transient_failure_does_not_change_the_detected_protocol(
+    request_line: str, mishap: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(protocol_detection, "TCP_PROTOCOLS_YAML", "[]")
+    mishaps = {request_line: mishap}
+    client = detect_rest_client(
+        "/kv/", "PUT", str, stumble=lambda verb, url: mishaps.pop(f"{verb} {url}", None)
+    )
+    assert not mishaps
+    assert client["http"] == {
+        "read": {"get": "/kv/{key}", "not_found_on": 404},
+        "write": {"put": "/kv/{key}", "json": {"value": "{value}"}},
+    }
 
 
 def test_subprocess_client_is_restarted_after_exit() -> None:
