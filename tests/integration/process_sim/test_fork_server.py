@@ -89,6 +89,21 @@ def test_process_dependent_library_is_imported_by_each_process(tmp_path: Path) -
     assert set(output_a.splitlines()) & set(output_b.splitlines()) == {"imported"}
 
 
+def test_context_keys_of_opentelemetry_do_not_prevent_preloading(tmp_path: Path) -> None:
+    library = "from opentelemetry.context import create_key\nkeys = create_key(), create_key()\n"
+    site = install_modules(
+        tmp_path, library=library + IMPORT_COUNTER_TEMPLATE.format(str(tmp_path / "count"))
+    )
+    Path(site, "opentelemetry").mkdir()
+    Path(site, "opentelemetry/context.py").write_text(
+        "from uuid import uuid4\ndef create_key(): return uuid4()"
+    )
+    compileall.compile_dir(site, quiet=1)
+    program = "import library\nprint(len({*library.keys, library.create_key()}))"
+    assert run_python(tmp_path, "-c", program, hosts="ab", PYTHONPATH=site) == ["3\n"] * 2
+    assert (tmp_path / "count").read_text() == "x"
+
+
 def test_code_before_an_import_runs_before_it(tmp_path: Path) -> None:
     site = install_modules(tmp_path, library="import string; print(string.digits)", hidden="")
     program = "import string; string.digits = 'changed'; import library"

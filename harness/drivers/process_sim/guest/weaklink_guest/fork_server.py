@@ -42,6 +42,9 @@ APPEND_FLAGS = os.O_WRONLY | os.O_APPEND | os.O_CREAT
 MAX_IMPORT_ROUNDS = 3  # Attempts to exclude process-specific modules, before preloading nothing.
 # These call os.uname, but not for the host name.
 UNAME_SAFE_MODULES = ("platform", "sysconfig", "ctypes", "ctypes.util")
+# Functions that call uuid4 for a value that must be unique only within a process, as `(module,
+# function)`. FastAPI and other instrumented libraries call this one when they are imported.
+LOCAL_UUID_CALLERS = (("opentelemetry.context", "create_key"),)
 
 
 def _reset_original_dir(process: "ModuleType") -> None:
@@ -145,6 +148,7 @@ class ImportMonitor:
             self._count_calls(_PlaceholderArgv, name)
         self._count_calls(_PlaceholderSettings, "__missing__")
         self._count_calls(machinery.SourceFileLoader, "set_data", self._on_compile)
+        self._patch(os, "urandom", BuiltinFunction(_wrap_urandom(os.urandom)))
         self._patch(channel, "send", _abort_preload)
         self._patch(builtins, "__import__", self._wrap_import(builtins.__import__))
         load = _bootstrap._load_unlocked  # type: ignore[attr-defined]
@@ -273,6 +277,18 @@ class _PlaceholderSettings(dict[str, object]):
     def __missing__(self, name: str) -> str:
         """Return "" for any setting that is not available while modules are preloaded."""
         return ""
+
+
+def _wrap_urandom(urandom: "Callable[[int], bytes]") -> "Callable[[int], bytes]":
+    """Wrap `os.urandom` so that LOCAL_UUID_CALLERS do not use up the process's randomness."""
+    shared_rng = random.Random(0)
+
+    def wrapper(size: int) -> bytes:
+        frame = sys._getframe(1).f_back  # The caller of uuid4.
+        caller = frame and (frame.f_globals.get("__name__"), frame.f_code.co_name)
+        return shared_rng.randbytes(size) if caller in LOCAL_UUID_CALLERS else urandom(size)
+
+    return wrapper
 
 
 def _abort_preload(*_: object) -> "NoReturn":
