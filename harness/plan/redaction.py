@@ -49,13 +49,18 @@ class SecretRedactor:
 
     def __init__(self, plan: Plan) -> None:
         """Collect the secret values of the environment variables that `plan` uses."""
-        saved = dump_plan(plan) if plan.variables else ""
-        self._placeholders = {
-            variant: f"${{{name}}}"
+        candidates = [
+            (name, part)
             for (_, text), written in plan.variables.items()
             for name, value in extract_variable_values(text, written)
             for part in (*_split_secret(value), *_split_secret(restore_braces(value)))
-            if len(part) >= MIN_SECRET_LENGTH and not part.isdigit() and part not in saved
+            if len(part) >= MIN_SECRET_LENGTH and not part.isdigit()
+        ]
+        saved = dump_plan(plan) if candidates else ""
+        self._placeholders = {
+            variant: f"${{{name}}}"
+            for name, part in candidates
+            if part not in saved
             for variant in _encode_variants(part)
         }
         longest_first = sorted(self._placeholders, key=len, reverse=True)

@@ -156,41 +156,45 @@ def assemble_test(runnable: Plan | BuiltPlan) -> RunnableTest:
 
     built = runnable if isinstance(runnable, BuiltPlan) else build_plan(runnable)
     plan, system, workload = built.plan, built.system, built.workload
-    spec = system_spec(plan, workload)
     faults = compose_packages(built.faults)
     online = build_online_checker(built)
     return RunnableTest(
         driver=build_driver(plan, system),
-        driver_config=DriverConfig(
-            spec=spec,
-            system=system,
-            nemesis=faults.nemesis,
-            seed=plan.seed,
-            concurrency=plan.concurrency,
-            options=plan.driver_options,
-            pipeline=workload.pipeline,
-            service_times=plan.service_times,
-            hosts=plan.hosts,
-            properties=[prop for prop in built.properties if isinstance(prop, QueryProperty)],
-            reconfigure=partial(build_upgraded_system, spec),
-            upgrades=[
-                (node, fault.options["to"])
-                for fault in plan.nemesis
-                if fault.name == "upgrade" and (node := find_first_node(fault.options, system))
-            ],
-            fault_programs=[
-                str(fault.options["command"][0]) for fault in plan.nemesis if fault.name == "exec"
-            ],
-            triggers=[
-                trigger for fault in plan.nemesis for trigger in parse_triggers(fault.options)
-            ],
-            wrap_client=workload.for_system(system.supports).wrap_client,
-        ),
+        driver_config=build_driver_config(built),
         generator=build_generator(built, faults, online),
         checkers=build_checkers(built, reports_state=system.reports_state),
         online_checker=online,
         log_rules=_log_rules_by_node(plan, system),
         exports=workload.exports,
+    )
+
+
+def build_driver_config(built: BuiltPlan) -> DriverConfig:
+    """Collect what a driver needs to run a plan."""
+    plan, system, workload = built.plan, built.system, built.workload
+    spec = system_spec(plan, workload)
+    return DriverConfig(
+        spec=spec,
+        system=system,
+        nemesis=compose_packages(built.faults).nemesis,
+        seed=plan.seed,
+        concurrency=plan.concurrency,
+        options=plan.driver_options,
+        pipeline=workload.pipeline,
+        service_times=plan.service_times,
+        hosts=plan.hosts,
+        properties=[prop for prop in built.properties if isinstance(prop, QueryProperty)],
+        reconfigure=partial(build_upgraded_system, spec),
+        upgrades=[
+            (node, fault.options["to"])
+            for fault in plan.nemesis
+            if fault.name == "upgrade" and (node := find_first_node(fault.options, system))
+        ],
+        fault_programs=[
+            str(fault.options["command"][0]) for fault in plan.nemesis if fault.name == "exec"
+        ],
+        triggers=[trigger for fault in plan.nemesis for trigger in parse_triggers(fault.options)],
+        wrap_client=workload.for_system(system.supports).wrap_client,
     )
 
 

@@ -88,7 +88,7 @@ class PortReservation:
 def find_free_ports(address: str, count: int) -> list[int]:
     """Return `count` random ports that are currently free, or raise InfrastructureError."""
     ports: list[int] = []
-    for port in random.SystemRandom().sample(PORT_RANGE, len(PORT_RANGE)):
+    for port in _shuffle_lazily(PORT_RANGE):
         if len(ports) == count:
             return ports
         with socket.socket() as sock, suppress(OSError):
@@ -98,6 +98,13 @@ def find_free_ports(address: str, count: int) -> list[int]:
         f"cannot find {count} free ports between {PORT_RANGE[0]} and {PORT_RANGE[-1]}",
         code=ErrorCode.NO_FREE_PORTS,
     )
+
+
+def _shuffle_lazily(values: Sequence[int]) -> Iterator[int]:
+    """Yield `values` in a random order, and draw only as many random numbers as are consumed."""
+    rng, remaining = random.SystemRandom(), list(values)
+    while remaining:
+        yield remaining.pop(rng.randrange(len(remaining)))
 
 
 def describe_port_conflict(address: str, ports: Sequence[int]) -> str:

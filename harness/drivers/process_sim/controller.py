@@ -82,9 +82,10 @@ def main() -> None:
         redactor = SecretRedactor(setup).redact
         # The properties keep the settling period of a simulation.
         properties = parse_properties(setup.properties, None, is_simulated=True)
-        test = build.assemble_test(replace(setup, driver=DriverMode.LIVE, hosts="local"))
+        built = build.build_plan(replace(setup, driver=DriverMode.LIVE, hosts="local"))
+        config = build.build_driver_config(built)
         queries = [prop for prop in properties if isinstance(prop, QueryProperty)]
-        setup = replace(test.driver_config.with_hook(hook), properties=queries)
+        setup = replace(config.with_hook(hook), properties=queries)
     setup = replace(setup, hosts="simulated", directory=folder)
 
     def on_status(status: DriverStatus) -> None:
