@@ -641,6 +641,10 @@ class SupportsQueries(Protocol):
         """
         ...
 
+    def close_query_connections(self) -> None:
+        """Close any connections that `run_query` has left open. This is called after the run."""
+        ...
+
 
 @runtime_checkable
 class SupportsCustomOperations(Protocol):

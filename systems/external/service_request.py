@@ -54,7 +54,11 @@ from weaklink.systems.external.clients.response import (
     classify_response,
     complete_with_captures,
 )
-from weaklink.systems.external.clients.sql import SqlRequestExecutor, check_statements
+from weaklink.systems.external.clients.sql import (
+    IdleSqlSessions,
+    SqlRequestExecutor,
+    check_statements,
+)
 from weaklink.systems.external.sql import SqlClient
 
 
@@ -107,9 +111,14 @@ def check_request(request: ServiceRequest, known_names: Collection[str]) -> Iter
 
 
 async def send_query(
-    query: ServiceRequest, target: RequestTarget, placeholders: Mapping[str, Any]
+    query: ServiceRequest,
+    target: RequestTarget,
+    placeholders: Mapping[str, Any],
+    idle_sessions: IdleSqlSessions,
 ) -> QueryResult:
     """Send a query that checks one of the plan's properties, and return its result.
+
+    An SQL query may leave its connection in `idle_sessions`, which the caller must close.
 
     Returns:
         The rows of an SQL statement, the reply to a Redis command, the body of an HTTP response, or
@@ -124,7 +133,7 @@ async def send_query(
     try:
         if query.kind is RequestKind.HTTP:
             return await _send_http_query(query, target, placeholders, path)
-        return await _send_other_query(query, target, placeholders, path)
+        return await _send_other_query(query, target, placeholders, path, idle_sessions)
     except (DefiniteFailureError, IndeterminateError) as error:
         message = (
             error.args[-1] if error.args[1:] else "the response matches `fail_on` or `fail_if`"
@@ -157,7 +166,11 @@ async def _send_http_query(
 
 
 async def _send_other_query(
-    query: ServiceRequest, target: RequestTarget, placeholders: Mapping[str, Any], path: str
+    query: ServiceRequest,
+    target: RequestTarget,
+    placeholders: Mapping[str, Any],
+    path: str,
+    idle_sessions: IdleSqlSessions,
 ) -> QueryResult:
     """Execute a non-HTTP query on `target`: SQL, a Redis command or a local command.
 
@@ -176,7 +189,7 @@ async def _send_other_query(
         whole = response.body
     elif query.kind is RequestKind.SQL:
         executor = SqlRequestExecutor(query, target.url, target.node, placeholders)
-        whole, response = await executor.fetch_rows()
+        whole, response = await executor.fetch_rows(idle_sessions)
         outcome = classify_response(query, response, is_success=True)
     else:
         whole, body = await _send_redis_query(render_value(query.redis, placeholders), target)

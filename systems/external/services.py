@@ -59,6 +59,7 @@ from weaklink.systems import EXTERNAL_SYSTEMS
 from weaklink.systems.external.clients.outcome import ClassifyingClient
 from weaklink.systems.external.clients.request_rendering import READ_OPERATIONS, pair_with_paths
 from weaklink.systems.external.clients.response import NOT_FOUND_CODE
+from weaklink.systems.external.clients.sql import IdleSqlSessions
 from weaklink.systems.external.database import BuiltInDatabase
 from weaklink.systems.external.program import ProgramSystem
 from weaklink.systems.external.service_options import (
@@ -149,6 +150,7 @@ class ServicesSystem(ExternalSystem):
             s for adapter in adapters for s in adapter.node_settings.host_services
         )
         self.node_settings = NodeSettings(share_localhost=True, host_services=host_services)
+        self._idle_sessions: IdleSqlSessions = {}
         # The working directory and environment of each launched node.
         self._launch_contexts: dict[NodeId, tuple[str, Mapping[str, str]]] = {}
         self._requests: dict[str, OperationOptions] = {}
@@ -431,7 +433,13 @@ class ServicesSystem(ExternalSystem):
     ) -> QueryResult:
         """Send a query that checks one of the plan's properties, and return its result."""
         target = self.resolve_target(replace(query, service=self._route_request(query)), addresses)
-        return await send_query(query, target, {**self.url_placeholders(addresses), **placeholders})
+        placeholders = {**self.url_placeholders(addresses), **placeholders}
+        return await send_query(query, target, placeholders, self._idle_sessions)
+
+    def close_query_connections(self) -> None:
+        """Close the connections that `run_query` has left open."""
+        while self._idle_sessions:
+            self._idle_sessions.popitem()[1].close()
 
     def resolve_target(
         self, request: ServiceRequest, addresses: NodeAddresses, node_index: int = 0

@@ -128,6 +128,8 @@ class LiveEnvironment:
     async def close(self) -> None:
         """Close the clients and stop all processes. Cancellation does not interrupt this."""
         self.clients.close()
+        if self.property_poller:
+            self.property_poller.close()
         await await_shielded(self.clients.wait_closed())
         await await_shielded(self.cluster.close())
 

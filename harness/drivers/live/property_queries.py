@@ -116,6 +116,10 @@ class PropertyPoller:
             for task in tasks:
                 task.cancel()
 
+    def close(self) -> None:
+        """Close the connections of the queries."""
+        self._system.close_query_connections()
+
     async def _keep_clock_running(self) -> None:
         """Read the controller's clock at regular intervals until this task is cancelled.
 

@@ -12,7 +12,7 @@ import math
 import re
 from array import array
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing, suppress
 from datetime import date, time
 from decimal import Decimal
 from typing import Any
@@ -280,6 +280,11 @@ def _changed_no_row(statement: SqlStatement, session: sql.SqlSession, rows: Sequ
     return not rows and bool(_RETURNING.search(statement.text))
 
 
+IdleSqlSessions = dict[tuple[str, str, str], sql.SqlSession]  # By URL, node and statement.
+# Functions such as pg_advisory_lock and GET_LOCK, whose lock is held until the session ends.
+_SESSION_LOCK_CALL = re.compile(r"_lock\w*\s*\(", re.IGNORECASE)
+
+
 class SqlRequestExecutor:
     """Runs the statements of a custom operation or a query.
 
@@ -306,8 +311,14 @@ class SqlRequestExecutor:
         _, connect = DRIVERS_BY_SCHEME[self._url.partition("://")[0]]
         return await connect(self._url, self._node)
 
-    async def fetch_rows(self) -> tuple[list[list[Any]], ServiceResponse]:
-        """Run the statements as a query on a new connection.
+    async def fetch_rows(
+        self, idle_sessions: IdleSqlSessions
+    ) -> tuple[list[list[Any]], ServiceResponse]:
+        """Run the statements as a query.
+
+        Connecting costs a server far more than a typical query. The session of a single statement
+        is therefore left in `idle_sessions` for its next execution. If it fails then, for example
+        because the server has restarted, the statement is repeated on a new connection.
 
         Returns:
             The last rows that a statement returned, as lists and as a response.
@@ -315,13 +326,28 @@ class SqlRequestExecutor:
         Raises:
             SqlStatementError: If the connection or a statement fails.
         """
-        with closing(await self.connect()) as session:
-            if len(self._statements) == 1:
-                return await self._execute(session, self._placeholders, "ok")
-            await session.execute("begin")
-            result = await self._execute(session, self._placeholders, "ok")
-            await session.execute("commit")
-            return result
+        if len(self._statements) > 1:
+            with closing(await self.connect()) as session:
+                await session.execute("begin")
+                result = await self._execute(session, self._placeholders, "ok")
+                await session.execute("commit")
+                return result
+        text = self._statements[0].text
+        key = self._url, self._node.name, text
+
+        async def fetch(session: sql.SqlSession) -> tuple[list[list[Any]], ServiceResponse]:
+            with ExitStack() as cleanup:
+                cleanup.callback(session.close)
+                result = await self._execute(session, self._placeholders, "ok")
+                if key not in idle_sessions and not _SESSION_LOCK_CALL.search(text):
+                    idle_sessions[key] = session
+                    cleanup.pop_all()
+                return result
+
+        if key in idle_sessions:
+            with suppress(sql.SqlStatementError):
+                return await fetch(idle_sessions.pop(key))
+        return await fetch(await self.connect())
 
     async def _execute(
         self, session: sql.SqlSession, placeholders: Mapping[str, Any], on_no_rows: str | None

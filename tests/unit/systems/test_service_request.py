@@ -22,7 +22,7 @@ from weaklink.harness.contracts.op_templates import OperationSampler, parse_cust
 from weaklink.harness.contracts.requests import QueryResult, ServiceRequest
 from weaklink.harness.history.op import Op, invoke
 from weaklink.systems.external.clients.outcome import ClassifyingClient
-from weaklink.systems.external.clients.sql import DRIVERS_BY_SCHEME
+from weaklink.systems.external.clients.sql import DRIVERS_BY_SCHEME, IdleSqlSessions
 from weaklink.systems.external.service_request import (
     RequestTarget,
     ServiceClient,
@@ -82,7 +82,7 @@ def run_op(operation: Mapping[str, Any], responses: Responses = b"", name: str =
 
 def run_query(query: Mapping[str, Any], responses: Responses = b"", **fields: Any) -> Any:
     request = convert_options(ServiceRequest, query)
-    return with_server(responses, lambda target: send_query(request, target, fields))
+    return with_server(responses, lambda target: send_query(request, target, fields, {}))
 
 
 LOGIN = {"path": "headers.location", "contains": "/login"}
@@ -180,6 +180,7 @@ class FakeDatabase:
     def __init__(self) -> None:
         self.results: dict[str, Any] = {}
         self.sent: list[str] = []
+        self.open_count = 0
         self.rows_affected: int | None = None
         self.columns: Sequence[SqlColumn] = ()
 
@@ -194,7 +195,7 @@ class FakeDatabase:
         return result if isinstance(result, list) else []
 
     def close(self) -> None:
-        pass
+        self.open_count -= 1
 
 
 @pytest.fixture
@@ -202,6 +203,7 @@ def database(monkeypatch: pytest.MonkeyPatch) -> FakeDatabase:
     session = FakeDatabase()
 
     async def connect(url: str, node: NodeAddress) -> FakeDatabase:
+        session.open_count += 1
         return session
 
     monkeypatch.setitem(DRIVERS_BY_SCHEME, "postgresql", (None, connect))
@@ -266,6 +268,40 @@ def test_times_have_the_format_of_postgresql_json(
     database.results = {"select": [(cell, None)]}
     assert run_query({"sql": "select"}) == QueryResult([[text, None]])
     assert run_op({"sql": "select", "capture": {"at": "id"}}).value == {"at": text}
+
+
+@pytest.mark.parametrize(
+    ("statements", "kept"),
+    [("select 1", 1), (["set x", "select 1"], 0), ("select pg_try_advisory_lock(1)", 0)],
+)
+def test_sql_query_keeps_its_connection_unless_the_session_may_have_state(
+    database: FakeDatabase, statements: Any, kept: int
+) -> None:
+    query, idle = convert_options(ServiceRequest, {"sql": statements}), IdleSqlSessions()
+    for _ in range(3):
+        with_server(b"", lambda target: send_query(query, target, {}, idle))
+        assert database.open_count == len(idle) == kept
+
+
+def test_sql_query_is_repeated_on_a_new_connection_if_the_idle_one_fails(
+    database: FakeDatabase,
+) -> None:
+    query, idle = convert_options(ServiceRequest, {"sql": "select"}), IdleSqlSessions()
+    database.results = {"select": [(1, None)]}
+    with_server(b"", lambda target: send_query(query, target, {}, idle))
+    broken = FakeDatabase()
+    broken.results, broken.open_count = {"select": LOST}, 1
+    idle.update(dict.fromkeys(idle, broken))
+    result = with_server(b"", lambda target: send_query(query, target, {}, idle))
+    assert (result, broken.open_count, [*idle.values()]) == (
+        QueryResult([[1, None]]),
+        0,
+        [database],
+    )
+    database.results = {"select": LOST}
+    with pytest.raises(SqlStatementError):
+        with_server(b"", lambda target: send_query(query, target, {}, idle))
+    assert not idle
 
 
 def test_sql_query_returns_rows_or_the_selected_part(database: FakeDatabase) -> None:
