@@ -28,7 +28,8 @@ create table orders (id int primary key, item int, invoice int);
 create table charges (order_id int);
 create table mails (order_id int primary key);
 create sequence invoices;
-insert into items select i, 20 from generate_series(1, 5) i;
+-- Item 5 sells out early. The others last, so that orders succeed during every fault.
+insert into items values (1, 250000), (2, 250000), (3, 250000), (4, 250000), (5, 10);
 insert into accounts values ('customers', 100000), ('shop', 0);
 """
 PAY = "update accounts set balance = balance + $1 where name = $2"
@@ -144,7 +145,7 @@ async def main(command: str, argument: str = "") -> None:
     if command == "tables":
         await database.execute(TABLES)
     elif command == "audit":
-        sold = await database.fetchval("select 100 - sum(stock) from items")
+        sold = await database.fetchval("select 1000010 - sum(stock) from items")
         ordered = await database.fetchval("select count(*) from orders")
         sys.exit(f"{sold} items were sold, and {ordered} ordered" if sold != ordered else 0)
     elif command == "serve":
