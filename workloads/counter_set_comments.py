@@ -6,7 +6,7 @@ the system only needs to support list-append transactions.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from itertools import count
 from random import Random
 from typing import Any
@@ -124,17 +124,15 @@ def _make_ledger_factory(
     return build_workload
 
 
-LEDGER_WORKLOADS: Mapping[str, Callable[..., Workload]] = {
-    "jepsen:counter": _make_ledger_factory(
-        "jepsen:counter", CounterBoundsChecker(), LedgerSettings("add", 1, sum)
-    ),
-    "set-full": _make_ledger_factory(
-        "set-full", SetFullChecker(linearizable=True), LedgerSettings("add", 1, list)
-    ),
-    "comments": _make_ledger_factory(
-        "comments", CommentsChecker(), LedgerSettings("write", 10, list)
-    ),
-    "causal-reverse": _make_ledger_factory(
-        "causal-reverse", CausalReverseChecker(), LedgerSettings("write", 2, list)
-    ),
-}
+build_jepsen_counter_workload = _make_ledger_factory(
+    "jepsen:counter", CounterBoundsChecker(), LedgerSettings("add", 1, sum)
+)
+build_set_full_workload = _make_ledger_factory(
+    "set-full", SetFullChecker(linearizable=True), LedgerSettings("add", 1, list)
+)
+build_comments_workload = _make_ledger_factory(
+    "comments", CommentsChecker(), LedgerSettings("write", 10, list)
+)
+build_causal_reverse_workload = _make_ledger_factory(
+    "causal-reverse", CausalReverseChecker(), LedgerSettings("write", 2, list)
+)

@@ -6,7 +6,7 @@ that defines `txn` can instead emulate it on lists, as the bundled systems do.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from random import Random
 from typing import Any, Literal
 
@@ -25,8 +25,8 @@ from weaklink.harness.contracts.workload import Workload, WorkloadOptions, numbe
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import FAIL, OK, Op, invoke, ok
 from weaklink.workloads import register, snapshot_isolation
-from weaklink.workloads.counter_set_comments import LEDGER_WORKLOADS, LedgerOptions
-from weaklink.workloads.queue import QUEUE_WORKLOADS, QueueOptions
+from weaklink.workloads.counter_set_comments import LedgerOptions, build_jepsen_counter_workload
+from weaklink.workloads.queue import QueueOptions, build_total_queue_workload
 from weaklink.workloads.register import (
     FINAL_READ_ATTEMPTS,
     FINAL_READ_RETRY_DELAY,
@@ -105,7 +105,7 @@ def build_queue_workload(
     options: ProgramQueueOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
     """Build a workload that enqueues and dequeues values, and finally drains the queues."""
-    base = QUEUE_WORKLOADS["total-queue"](options, nodes=nodes, rng=rng)
+    base = build_total_queue_workload(options, nodes=nodes, rng=rng)
     return replace(
         base,
         name="queue",
@@ -127,7 +127,7 @@ def build_counter_workload(
     options: ProgramCounterOptions, *, nodes: Sequence[NodeId], rng: Random
 ) -> Workload:
     """Build a counter workload that always adds 1."""
-    base = LEDGER_WORKLOADS["jepsen:counter"](options, nodes=nodes, rng=rng)
+    base = build_jepsen_counter_workload(options, nodes=nodes, rng=rng)
     return replace(
         base,
         name="counter",
@@ -237,12 +237,3 @@ def build_lock_workload(
         workload_operations=frozenset({"acquire", "release"}),
         keys=len(keys),
     )
-
-
-PROGRAM_WORKLOADS: Mapping[str, Callable[..., Workload]] = {
-    "cas-register": build_cas_register_workload,
-    "queue": build_queue_workload,
-    "counter": build_counter_workload,
-    "bank": build_bank_workload,
-    "lock": build_lock_workload,
-}

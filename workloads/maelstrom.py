@@ -559,15 +559,5 @@ def build_kafka_workload(
     )
 
 
-MAELSTROM_WORKLOADS: Mapping[str, Callable[..., Workload]] = {
-    "broadcast": build_broadcast_workload,
-    "echo": build_echo_workload,
-    "g-counter": build_g_counter_workload,
-    "g-set": build_g_set_workload,
-    "kafka": build_kafka_workload,
-    "lin-kv": build_lin_kv_workload,
-    "pn-counter": build_pn_counter_workload,
-    "txn-list-append": _make_txn_factory("txn-list-append", "append"),
-    "txn-rw-register": _make_txn_factory("txn-rw-register", "w"),
-    "unique-ids": build_unique_ids_workload,
-}
+build_txn_list_append_workload = _make_txn_factory("txn-list-append", "append")
+build_txn_rw_register_workload = _make_txn_factory("txn-rw-register", "w")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import count
 from random import Random
 from typing import Any
@@ -140,9 +140,9 @@ def _make_queue_factory(
     return build_workload
 
 
-QUEUE_WORKLOADS: Mapping[str, Callable[..., Workload]] = {
-    "total-queue": _make_queue_factory("total-queue", TotalQueueChecker(), drain_at_end=True),
-    "unordered-queue": _make_queue_factory(
-        "unordered-queue", UnorderedQueueChecker(), drain_at_end=False
-    ),
-}
+build_total_queue_workload = _make_queue_factory(
+    "total-queue", TotalQueueChecker(), drain_at_end=True
+)
+build_unordered_queue_workload = _make_queue_factory(
+    "unordered-queue", UnorderedQueueChecker(), drain_at_end=False
+)

@@ -16,6 +16,7 @@ from bench.bugs import search
 from bench.bugs.search import TrialLog, TrialSummary
 from weaklink.harness.base.errors import InfrastructureError, UserError, suggest_spelling
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK
+from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.workload import CORRECT, LIVENESS, SAFETY, SeededVariant
 from weaklink.harness.fuzz import select_base_plans
@@ -24,7 +25,6 @@ from weaklink.harness.runner import build, plan_loader, seeded_bugs
 from weaklink.harness.runner.plan_loader import PlanOverrides
 from weaklink.harness.runner.process_pool import imap_unordered
 from weaklink.harness.runner.repro_command import executable_name
-from weaklink.harness.store.run_directory import ensure_inside
 from weaklink.systems import SEEDED_BUG_MODULES as SYSTEM_BUGS
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -16,10 +16,11 @@ from bench.papers.experiment import ClaimRow, ExperimentRunner, PaperClaim, make
 from bench.papers.registry import CLAIMS, select_claims, sort_for_execution
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK
+from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli.progress import show_count_progress
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.runner.process_pool import imap_unordered
-from weaklink.harness.store.run_directory import ensure_inside, write_atomic
+from weaklink.harness.store.run_directory import write_atomic
 
 CLAIM_TIMEOUT_S = 900.0
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from datetime import UTC, date, datetime
 
+from weaklink.harness.base.errors import UserError
+
 Nanos = int
 
 US: Nanos = 1_000
@@ -120,3 +122,11 @@ def format_duration(nanos: Nanos) -> str:
             value = nanos / size
             return f"{value:.0f} {unit}" if value >= 100 else f"{value:.4g} {unit}"
     return f"{nanos} ns"
+
+
+def parse_duration_option(flag: str, text: str) -> Nanos:
+    """Parse the duration given to a flag, or raise a UserError that names the flag."""
+    try:
+        return parse_duration_flag(text)
+    except ValueError as error:
+        raise UserError(f"{flag}: {error}") from None

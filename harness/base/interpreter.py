@@ -5,6 +5,7 @@ from __future__ import annotations
 import atexit
 import gc
 import os
+import sys
 
 
 def tune_interpreter() -> None:
@@ -18,3 +19,12 @@ def tune_interpreter() -> None:
     gc.set_threshold(20_000, 20, 20)
     # Otherwise the interpreter traverses all objects several times while it exits.
     atexit.register(gc.freeze)
+    skip_httpx_command_line()
+
+
+def skip_httpx_command_line() -> None:
+    """Keep httpx from importing its optional command line, which loads Rich and Pygments.
+
+    httpx treats the resulting ImportError as a missing extra.
+    """
+    sys.modules.setdefault("httpx._main", None)  # type: ignore[arg-type]

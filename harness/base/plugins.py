@@ -1,12 +1,13 @@
-"""Import modules by name: the user's plugins, and the seeded bugs of a checkout."""
+"""Import modules by name: the user's plugins, registered components, and seeded bugs."""
 
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator, Mapping
 from importlib import import_module
 from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError
@@ -16,6 +17,8 @@ LEGACY_PACKAGE_NAMES = {"harness", "checker", "systems", "workloads", "nemesis"}
 SEEDED_BUGS_PACKAGE = "bench.bugs"
 # Wheels omit this directory. Code archives for remote hosts have it at the same relative path.
 SEEDED_BUGS_DIR = Path(__file__).resolve().parents[2] / "bench" / "bugs"
+
+T = TypeVar("T")
 
 
 def import_object(import_path: str) -> Any:
@@ -59,3 +62,28 @@ def import_seeded_bugs(module_name: str) -> Any:
         sys.modules[SEEDED_BUGS_PACKAGE] = package = module_from_spec(spec)
         spec.loader.exec_module(package)
     return import_module(module_name)
+
+
+class LazyRegistry(Mapping[str, T]):
+    """A mapping that imports each of its values when it is first looked up.
+
+    Attributes:
+        import_paths: The "module:name" reference of each value.
+    """
+
+    def __init__(self, import_paths: Mapping[str, str]) -> None:
+        self.import_paths = import_paths
+
+    def __getitem__(self, name: str) -> T:
+        module, _, attribute = self.import_paths[name].partition(":")
+        value: T = getattr(import_module(module), attribute)
+        return value
+
+    def __contains__(self, name: object) -> bool:
+        return name in self.import_paths
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.import_paths)
+
+    def __len__(self) -> int:
+        return len(self.import_paths)

@@ -13,6 +13,7 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.harness.base.cpu_count import available_cpus
 from weaklink.harness.base.errors import (
     ErrorInfo,
     HistoryError,
@@ -29,7 +30,7 @@ from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
 from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind, system_name
-from weaklink.harness.runner.process_pool import available_cpus, imap_unordered
+from weaklink.harness.runner.process_pool import imap_unordered
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.error_findings import error_to_finding

@@ -13,8 +13,9 @@ from msgspec import Struct
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import PlanError, UserError
 from weaklink.harness.base.exit_codes import EXIT_UNKNOWN
+from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli.commands.shrink import ShrinkResult
-from weaklink.harness.cli.summary import format_block, format_fields
+from weaklink.harness.cli.layout import format_block, format_fields
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.fuzz.cluster_config import FUZZABLE_WORKLOAD_OPTIONS, can_resize_cluster
 from weaklink.harness.plan.schema import Plan
@@ -26,7 +27,6 @@ from weaklink.harness.store.run_directory import (
     PLAN_FILE,
     SHRUNK_PLAN_FILE,
     delete_run_directory,
-    ensure_inside,
     exclusive_lock,
     safe_read_json,
     write_json,

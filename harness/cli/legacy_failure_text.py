@@ -13,12 +13,13 @@ from typing import cast
 from weaklink.harness.base.crash_log_parser import find_fatal_error
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorFields, ErrorInfo, UserError, truncate_middle
+from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.contracts.checker import Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.system import is_import_path, short_name
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.store.error_findings import error_to_finding
-from weaklink.harness.store.run_directory import ensure_inside, safe_read_bytes
+from weaklink.harness.store.run_directory import safe_read_bytes
 from weaklink.harness.store.run_result import CheckOutcome, make_custom_finding
 from weaklink.harness.store.signature import normalize_message, normalize_summary
 

@@ -13,10 +13,10 @@ from weaklink.harness.base.log import is_quiet
 from weaklink.harness.contracts.nemesis import find_fault_kind
 from weaklink.harness.history.formatting import sanitize_line
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, OK, Op
-from weaklink.harness.plan.schema import Plan
 
 if TYPE_CHECKING:
     from weaklink.harness.contracts.driver import DriverStatus
+    from weaklink.harness.plan.schema import Plan
 
 LINE_INTERVAL_S = 5.0  # Between progress lines in a pipe.
 BAR_DELAY_S = 0.3  # Work that finishes sooner gets no count bar.

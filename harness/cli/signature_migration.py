@@ -31,6 +31,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.errors import UserError, WeaklinkError
 from weaklink.harness.base.run_notes import RunNote
+from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli.execution import as_run_result, error_signature, run_catching_errors
 from weaklink.harness.cli.legacy_failure_text import (
     can_recheck,
@@ -64,7 +65,6 @@ from weaklink.harness.store.run_directory import (
     RESULTS_FILE,
     SIGNATURE_VERSION,
     SIGNATURE_VERSION_KEY,
-    ensure_inside,
     exclusive_lock,
     load_results,
     safe_read_bytes,

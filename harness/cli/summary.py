@@ -9,14 +9,18 @@ from pathlib import Path
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.exit_codes import (
-    EXIT_DESCRIPTIONS,
-    EXIT_ERROR,
-    EXIT_FAILED,
     EXIT_OK,
-    EXIT_UNKNOWN,
     combine_run_exit_codes,
 )
 from weaklink.harness.base.log import is_quiet
+from weaklink.harness.cli.layout import (
+    STATUS_COLORS,
+    format_block,
+    format_exit_counts,
+    format_fields,
+    format_rows,
+    format_status_line,
+)
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.checker import Verdict, format_log_excerpts
 from weaklink.harness.contracts.findings import FindingCode
@@ -52,14 +56,6 @@ CONSISTENCY_CHECKS = frozenset({"linearizable", "zookeeper", "transactions", "bo
 # The statement of the ZooKeeper checker already names these models, in other words.
 _MODELS_IN_STATEMENT = frozenset({"linearizable", "zookeeper", "sequential", "unknown", "none"})
 MAX_ASSERTIONS_SHOWN = 10
-STATUS_LABELS = {EXIT_OK: "PASS", EXIT_FAILED: "FAIL", EXIT_UNKNOWN: "UNKNOWN", EXIT_ERROR: "ERROR"}
-STATUS_COLORS = {
-    EXIT_OK: "green",
-    EXIT_FAILED: "red",
-    EXIT_UNKNOWN: "yellow",
-    EXIT_ERROR: "magenta",
-}
-_LABEL_WIDTH = len("Reproduce:")
 
 
 def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str, str] = {}) -> str:
@@ -108,38 +104,6 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
         "Reproduce": repro_command,
     }
     return format_block(heading, [*body, "", *format_fields(fields)])
-
-
-def format_status_line(exit_code: int, subject: str, details: Sequence[str] = ()) -> str:
-    """Format a summary's first line: a status such as PASS, `subject`, and `details`.
-
-    `subject` names what was tested, such as a plan or a history file.
-
-    >>> format_status_line(EXIT_FAILED, "craq-kill-tail", ["sim", "seed 0"])
-    'FAIL  craq-kill-tail  (sim, seed 0)'
-    """
-    suffix = f"  ({', '.join(details)})" if details else ""
-    return f"{STATUS_LABELS[exit_code]}  {subject}{suffix}"
-
-
-def format_block(heading: str, lines: Sequence[str]) -> str:
-    """Join a heading and the lines that are indented below it."""
-    return "\n".join([heading, *(f"  {line}" if line else "" for line in lines)])
-
-
-def format_fields(fields: Mapping[str, str]) -> list[str]:
-    """Format aligned `Label: text` lines, and omit those without text."""
-    return [f"{label + ':':<{_LABEL_WIDTH}} {text}" for label, text in fields.items() if text]
-
-
-def format_rows(rows: Mapping[str, Sequence[str]]) -> list[str]:
-    """Format a two-column table, with each key on the left and its lines on the right."""
-    width = max(map(len, rows), default=0)
-    return [
-        f"{'' if index else name:<{width}}  {line}"
-        for name, lines in rows.items()
-        for index, line in enumerate(lines)
-    ]
 
 
 def _format_error(error: ErrorInfo, *, has_verdicts: bool) -> list[str]:
@@ -345,17 +309,3 @@ def print_totals(outcomes: Sequence[RunResult], paragraphs: Sequence[str]) -> No
     counts = format_exit_counts([outcome.exit_code for outcome in outcomes])
     color = STATUS_COLORS[combine_run_exit_codes([outcome.exit_code for outcome in outcomes])]
     echo(f"{pluralize(len(outcomes), 'run')}: {counts}", color=color)
-
-
-def format_exit_counts(exit_codes: Sequence[int]) -> str:
-    """Format the number of runs with each status that occurred.
-
-    >>> format_exit_counts([EXIT_OK, EXIT_ERROR, EXIT_OK, EXIT_ERROR])
-    '2 passed, 2 errors'
-    """
-    parts = [
-        pluralize(n, label) if exit_code == EXIT_ERROR else f"{n} {label}"
-        for exit_code, label in EXIT_DESCRIPTIONS.items()
-        if (n := exit_codes.count(exit_code))
-    ]
-    return ", ".join(parts) or "none"

@@ -24,8 +24,8 @@ from weaklink.harness.base.errors import (
 )
 from weaklink.harness.base.file_names import RUN_LOG_FILE
 from weaklink.harness.base.log import is_quiet
+from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.history.formatting import strip_control_chars
-from weaklink.harness.store.run_directory import ensure_inside
 
 HISTORY_LENGTH = 1000
 

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 
 from weaklink.harness.base.errors import ErrorInfo
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.store.run_directory import find_first_plot
 
 if TYPE_CHECKING:
     from weaklink.harness.analysis.fault_intervals import FaultInterval
@@ -70,6 +69,7 @@ def write_report(
     from weaklink.harness.report.html import anomaly_index, run_page
     from weaklink.harness.report.plots import panels
     from weaklink.harness.report.warnings import RenderErrorLog
+    from weaklink.harness.store.run_directory import find_first_plot
     from weaklink.harness.store.run_result import primary_failures
 
     results = {

@@ -28,7 +28,7 @@ from weaklink.harness.base.options import (
     options_type,
     raise_errors,
 )
-from weaklink.harness.base.plugins import import_object
+from weaklink.harness.base.plugins import LazyRegistry, import_object
 from weaklink.harness.base.rng import random_stream
 from weaklink.harness.contracts.checker import Checker
 from weaklink.harness.contracts.driver import Driver, SystemSpec, select_driver
@@ -284,7 +284,7 @@ def _merge_options(options: Mapping[str, Any], changes: Mapping[str, Any]) -> di
     return merged
 
 
-def workload_factories(system_name: str) -> Mapping[str, Callable[..., Workload]]:
+def workload_factories(system_name: str) -> LazyRegistry[Callable[..., Workload]]:
     """Return the bundled workloads that are available for a system."""
     from weaklink import workloads
 
@@ -372,7 +372,10 @@ def build_driver(plan: Plan, system: System | None) -> Driver:
     if kind is DriverKind.PROCESS_SIM:
         from weaklink.harness.drivers.process_sim.driver import ProcessSimDriver
 
-        return ProcessSimDriver(plan)
+        factory = workload_factories(effective_system(plan).name).import_paths.get(
+            plan.workload.name
+        )
+        return ProcessSimDriver(plan, [factory.partition(":")[0]] if factory else [])
     if kind is DriverKind.SIM:
         from weaklink.harness.drivers.sim.driver import SimDriver
 

@@ -9,7 +9,6 @@ from typing import Any, TypeVar
 
 from msgspec import Struct
 
-from weaklink.harness.base.durations import Nanos, parse_duration_flag
 from weaklink.harness.base.errors import (
     PlanError,
     SourceLocation,
@@ -104,14 +103,6 @@ def options_from_flags(
             parsed.require_valid(OptionErrors(errors).with_path_prefix(section).errors)
         options |= changed
     return options
-
-
-def parse_duration_option(flag: str, text: str) -> Nanos:
-    """Parse the duration given to a flag, or raise a UserError that names the flag."""
-    try:
-        return parse_duration_flag(text)
-    except ValueError as error:
-        raise UserError(f"{flag}: {error}") from None
 
 
 def load_plans(names: Sequence[str], overrides: PlanOverrides) -> list[Plan]:

@@ -29,13 +29,6 @@ NO_TIMEOUT_S = 1e6  # Effectively unlimited.
 SHUTDOWN_TIMEOUT_S = 10.0  # The time for a worker to heal faults and stop its nodes.
 
 
-def available_cpus() -> int:
-    """Return the number of CPUs that this process may use."""
-    if hasattr(os, "sched_getaffinity"):
-        return len(os.sched_getaffinity(0))
-    return os.cpu_count() or 1
-
-
 def imap_unordered(
     fn: Callable[[T], R],
     items: Iterable[T],

@@ -19,13 +19,9 @@ from msgspec import Struct
 
 from weaklink.harness.base.durations import SECOND, Nanos
 from weaklink.harness.base.errors import UserError
+from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.history.node_state import NodeId
-from weaklink.harness.store.run_directory import (
-    ensure_inside,
-    safe_read_bytes,
-    safe_read_json,
-    write_atomic,
-)
+from weaklink.harness.store.run_directory import safe_read_bytes, safe_read_json, write_atomic
 
 NODE_LOG_FILE = "node.log"  # In each node's directory.
 LOG_TIMES_FILE = "log-times.json"  # In the same directory.

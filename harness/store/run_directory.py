@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import fcntl
 import os
-import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
@@ -20,6 +19,7 @@ from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, HistoryError, SourceLocation, UserError
 from weaklink.harness.base.file_names import DISK_DIRECTORIES, RUN_LOG_FILE
 from weaklink.harness.base.run_notes import RunNote
+from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.history.history import (
     History,
     dump_jsonl,
@@ -436,29 +436,6 @@ def _is_run_link(link: Path) -> bool:
     return True
 
 
-def ensure_inside(directory: Path, *paths: Path) -> None:
-    """Check that writing to each of `paths` stays within `directory` and cannot block.
-
-    An untrusted directory must not be able to redirect writes to the user's other files.
-
-    Raises:
-        UserError: If a path resolves to a location outside `directory`, or is a pipe or device.
-    """
-    root = os.path.realpath(directory)
-    for path in paths:
-        real = os.path.realpath(path)
-        if os.path.commonpath([root, real]) != root:
-            message = (
-                f"a symbolic link points outside {directory}, to {real}; refusing to write there"
-            )
-            raise UserError(f"{path}: {message}", code=ErrorCode.RESULTS_UNREADABLE)
-        if os.path.exists(real) and not (os.path.isfile(real) or os.path.isdir(real)):
-            raise UserError(
-                f"{path}: neither a file nor a directory; refusing to write there",
-                code=ErrorCode.RESULTS_UNWRITABLE,
-            )
-
-
 @contextmanager
 def exclusive_lock(directory: Path) -> Iterator[None]:
     """Hold an advisory lock on a directory, waiting for other processes to release it."""
@@ -522,8 +499,3 @@ def write_atomic(path: Path, content: bytes | str) -> None:
         os.replace(temp_path, path)
     finally:
         temp_path.unlink(missing_ok=True)
-
-
-def sanitize_file_name(text: str) -> str:
-    """Reduce text to at most 60 letters, digits, dots, dashes and underscores (possibly none)."""
-    return re.sub(r"[^A-Za-z0-9._-]+", "_", text).strip("._-")[:60]

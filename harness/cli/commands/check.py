@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.cpu_count import available_cpus
+from weaklink.harness.base.durations import SECOND, parse_duration_option
 from weaklink.harness.base.errors import ErrorInfo, HistoryError, UserError, stable_exception_name
 from weaklink.harness.base.exit_codes import (
     EXIT_FAILED,
@@ -24,7 +25,14 @@ from weaklink.harness.base.exit_codes import (
 )
 from weaklink.harness.base.log import is_quiet
 from weaklink.harness.base.plugins import import_object
-from weaklink.harness.cli import summary
+from weaklink.harness.base.safe_paths import ensure_inside, sanitize_file_name
+from weaklink.harness.cli.layout import (
+    STATUS_COLORS,
+    format_block,
+    format_exit_counts,
+    format_rows,
+    format_status_line,
+)
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.checker import (
     Checker,
@@ -44,11 +52,6 @@ from weaklink.harness.history.formatting import (
 )
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import OK
-from weaklink.harness.report.ascii_timeline import anomaly_to_dict, format_timeline
-from weaklink.harness.runner.plan_loader import find_run_directory, parse_duration_option
-from weaklink.harness.runner.process_pool import available_cpus
-from weaklink.harness.store.file_ownership import replacing_files
-from weaklink.harness.store.run_directory import ensure_inside, sanitize_file_name
 
 if TYPE_CHECKING:
     from weaklink.checker.linearizability.checker import KeyProgressCallback
@@ -475,7 +478,7 @@ def _check_etcd_report(name: str, time_limit: int, memory_limit: int, *, as_json
     if result.verdict == Verdict.VALID and is_quiet():
         return EXIT_OK
     reason = f": {result.summary or result.message}" if result.message else ""
-    lines = [] if violations else summary.format_rows({ETCD_MODEL: [f"{result.verdict}{reason}"]})
+    lines = [] if violations else format_rows({ETCD_MODEL: [f"{result.verdict}{reason}"]})
     for violation in violations:
         suffix = f" (the first of {violation['count']:,})" if violation["count"] > 1 else ""
         lines.append(f"{violation['message']}{suffix}")
@@ -597,6 +600,8 @@ def _resolve_history_path(file: str) -> Path:
         )
     if path.exists():
         return path
+    from weaklink.harness.runner.plan_loader import find_run_directory
+
     try:
         return find_run_directory(file)
     except UserError:
@@ -748,7 +753,7 @@ def _print_summary(report: HistoryReport, lines: Sequence[str], counts: Sequence
     `counts` are extra details for the heading, such as "12 revisions".
     """
     exit_code = _EXIT_CODES[report.verdict]
-    heading = summary.format_status_line(
+    heading = format_status_line(
         exit_code,
         "standard input" if report.file == "-" else report.file,
         [
@@ -758,7 +763,7 @@ def _print_summary(report: HistoryReport, lines: Sequence[str], counts: Sequence
             f"{report.check_ms:.0f} ms",
         ],
     )
-    echo(summary.format_block(heading, lines), color=summary.STATUS_COLORS[exit_code])
+    echo(format_block(heading, lines), color=STATUS_COLORS[exit_code])
 
 
 def _format_report(report: HistoryReport, checker_name: str) -> list[str]:
@@ -775,7 +780,7 @@ def _format_report(report: HistoryReport, checker_name: str) -> list[str]:
         *_format_unchecked_rules(report.data),
     ]
     return [
-        *summary.format_rows({checker_name or _format_model(report.model): row}),
+        *format_rows({checker_name or _format_model(report.model): row}),
         *(f"Note: {note}" for note in report.notes),
     ]
 
@@ -827,12 +832,13 @@ def _format_unchecked_rules(data: Mapping[str, Any]) -> list[str]:
 def _format_verdict_counts(exit_codes: Sequence[int]) -> str:
     """Summarize how many histories passed, failed, had no verdict or were unreadable."""
     unreadable = exit_codes.count(EXIT_USAGE)
-    counts = [summary.format_exit_counts(exit_codes)] if unreadable < len(exit_codes) else []
+    counts = [format_exit_counts(exit_codes)] if unreadable < len(exit_codes) else []
     return ", ".join([*counts, f"{unreadable} unreadable"] if unreadable else counts)
 
 
 def format_anomalies(history: History, result: CheckResult) -> list[str]:
     """Format the first few anomalies as text timelines of their conflicting operations."""
+    from weaklink.harness.report.ascii_timeline import format_timeline
     from weaklink.harness.report.plots.swimlanes import index_calls
 
     anomalies = result.anomalies[:MAX_ANOMALIES_SHOWN]
@@ -849,6 +855,7 @@ def format_anomalies(history: History, result: CheckResult) -> list[str]:
 
 def serialize_anomalies(history: History, result: CheckResult) -> tuple[dict[str, object], ...]:
     """Convert all anomalies to JSON-compatible dictionaries."""
+    from weaklink.harness.report.ascii_timeline import anomaly_to_dict
     from weaklink.harness.report.plots.swimlanes import index_calls
 
     calls = index_calls(
@@ -867,6 +874,7 @@ def plot_anomalies(
     from weaklink.harness.analysis.fault_intervals import find_fault_and_epoch_intervals
     from weaklink.harness.report.html import anomaly_index
     from weaklink.harness.report.warnings import RenderErrorLog
+    from weaklink.harness.store.file_ownership import replacing_files
 
     directory = plot_dir / name
     ensure_inside(plot_dir, directory, directory / anomaly_index.ANOMALIES_DIR)

@@ -15,16 +15,18 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.analysis.state_coverage import NO_ROLES, CoveragePoint
-from weaklink.harness.base.durations import SECOND, Nanos, format_duration
+from weaklink.harness.base.durations import SECOND, Nanos, format_duration, parse_duration_option
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import UserError, WeaklinkError
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_UNKNOWN, combine_run_exit_codes
 from weaklink.harness.base.run_notes import NoteCode, RunNote
-from weaklink.harness.cli import failure_db, summary as paragraph
+from weaklink.harness.base.safe_paths import ensure_inside
+from weaklink.harness.cli import failure_db, summary
 from weaklink.harness.cli.commands.run import write_reports
 from weaklink.harness.cli.commands.shrink import ShrinkResult, shrink_saved_run
 from weaklink.harness.cli.execution import ExecutorConfig, as_run_result, run_catching_errors
 from weaklink.harness.cli.failure_db import FailedRuns, SavedExample
+from weaklink.harness.cli.layout import format_exit_counts
 from weaklink.harness.cli.progress import LINE_INTERVAL_S
 from weaklink.harness.cli.signature_migration import convert_signatures
 from weaklink.harness.cli.terminal import echo, echo_progress
@@ -51,7 +53,6 @@ from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.store import campaign_stats
 from weaklink.harness.store.error_findings import error_to_finding
 from weaklink.harness.store.run_directory import (
-    ensure_inside,
     format_directory_name,
     recover_run_result,
     write_json,
@@ -217,7 +218,7 @@ class _Campaign:
         `retention` selects which runs keep their files. `max_time` is the unparsed value of
         `--max-time`, which counts from now. `description` tells the user what is being tested.
         """
-        max_time_ns = plan_loader.parse_duration_option("--max-time", max_time)
+        max_time_ns = parse_duration_option("--max-time", max_time)
         seeds = (
             f"seeds from {first_seed}, for {format_duration(max_time_ns)}"
             if max_time_ns
@@ -343,8 +344,8 @@ class _Campaign:
             )
             paragraphs += self._format_unknown_reasons()
             paragraphs += _format_state_coverage(self._coverage, len(self._outcomes))
-            paragraphs += paragraph.format_uncovered_assertions(self._stats.assertion_coverage)
-            paragraph.print_totals(self._outcomes, paragraphs)
+            paragraphs += summary.format_uncovered_assertions(self._stats.assertion_coverage)
+            summary.print_totals(self._outcomes, paragraphs)
 
     def _tolerated_exit_codes(self) -> tuple[int, ...]:
         """Return the nonzero exit codes that single runs may have without failing the command.
@@ -485,13 +486,13 @@ class _Campaign:
                 if settings
                 else []
             )
-            paragraph.print_run_summary(
+            summary.print_run_summary(
                 replace(outcome, notes=(*outcome.notes, *notes)), task.plan, more_follows=True
             )
         if time.monotonic() - self._last_progress > LINE_INTERVAL_S:
             self._last_progress = time.monotonic()
             self._save_stats()
-            counts = paragraph.format_exit_counts([run.exit_code for run in self._outcomes])
+            counts = format_exit_counts([run.exit_code for run in self._outcomes])
             if self._last_progress < self._deadline:  # Otherwise the totals follow.
                 echo_progress(f"runs so far: {counts}", err=True)
 

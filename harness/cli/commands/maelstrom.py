@@ -29,7 +29,7 @@ from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.harness.runner import build, plan_loader
 from weaklink.harness.runner.repro_command import executable_name
-from weaklink.workloads.maelstrom import MAELSTROM_WORKLOADS
+from weaklink.workloads import WORKLOADS_BY_SYSTEM
 
 FAULT_BY_NEMESIS: Mapping[str, Mapping[str, Any]] = {  # The values of --nemesis.
     "partition": {"fault": "partition", "targets": ["one", "majority", "majorities-ring"]},
@@ -117,8 +117,8 @@ def plan_from_flags(flags: MaelstromFlags) -> Plan:
             return default
 
     options_class = (
-        options_type(MAELSTROM_WORKLOADS[flags.workload])
-        if flags.workload in MAELSTROM_WORKLOADS
+        options_type(WORKLOADS_BY_SYSTEM["maelstrom"][flags.workload])
+        if flags.workload in WORKLOADS_BY_SYSTEM["maelstrom"]
         else None
     )
     known_options = options_class.__struct_fields__ if options_class else ()

@@ -10,8 +10,15 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, combine_check_exit_codes
 from weaklink.harness.base.log import is_quiet
+from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.commands.run import serialize_run, write_index
+from weaklink.harness.cli.layout import (
+    STATUS_COLORS,
+    format_block,
+    format_fields,
+    format_status_line,
+)
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.server_settings import DatabaseSettings
@@ -23,7 +30,7 @@ from weaklink.harness.runner.recheck import recheck_run, saved_error_and_notes
 from weaklink.harness.runner.repro_command import format_replay_command
 from weaklink.harness.store.file_ownership import check_report_files
 from weaklink.harness.store.replay_result import ReplayResult
-from weaklink.harness.store.run_directory import StoredRun, ensure_inside
+from weaklink.harness.store.run_directory import StoredRun
 
 
 def regenerate_report(name: str) -> int:
@@ -120,11 +127,11 @@ def check_saved_run(name: str, time_limit: Nanos, *, as_json: bool) -> int:
     if exit_code == EXIT_OK and is_quiet():
         return exit_code
     plan = rechecked.run.plan
-    heading = summary.format_status_line(exit_code, str(run_dir), [system_name(plan)])
+    heading = format_status_line(exit_code, str(run_dir), [system_name(plan)])
     lines = summary.format_checks(rechecked.outcomes, evidence)
     lines += [f"Note: {note}" for note in rechecked.notes]
-    lines += ["", *summary.format_fields({"Reproduce": format_replay_command(run_dir, plan)})]
-    echo(summary.format_block(heading, lines), color=summary.STATUS_COLORS[exit_code])
+    lines += ["", *format_fields({"Reproduce": format_replay_command(run_dir, plan)})]
+    echo(format_block(heading, lines), color=STATUS_COLORS[exit_code])
     return exit_code
 
 

@@ -28,6 +28,7 @@ from weaklink.harness.cli.execution import (
     as_run_result,
     run_catching_errors,
 )
+from weaklink.harness.cli.layout import STATUS_LABELS
 from weaklink.harness.cli.progress import show_count_progress, show_run_progress
 from weaklink.harness.cli.signature_migration import convert_signatures, has_same_components
 from weaklink.harness.cli.terminal import echo, echo_json
@@ -340,9 +341,7 @@ def _compare_histories(run_dir: Path, outcome: RunResult) -> tuple[int, str]:
 def _format_failed_runs(outcomes: Sequence[RunResult]) -> list[str]:
     """Return one line for each run that did not pass, with the command that reproduces it."""
     failed = [outcome for outcome in outcomes if outcome.exit_code]
-    return [
-        f"{summary.STATUS_LABELS[run.exit_code]}  {run.plan}: {run.reproduce}" for run in failed
-    ]
+    return [f"{STATUS_LABELS[run.exit_code]}  {run.plan}: {run.reproduce}" for run in failed]
 
 
 def serialize_run(

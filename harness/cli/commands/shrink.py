@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.json import decode
 from msgspec.structs import replace
 
-from weaklink.harness.base.durations import SECOND, Nanos, format_duration
+from weaklink.harness.base.durations import SECOND, Nanos, format_duration, parse_duration_option
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK
 from weaklink.harness.base.log import is_quiet
@@ -129,7 +129,7 @@ def run_shrink(name: str, *, max_time: str, results_dir: Path) -> int:
     Raises:
         UserError: If no check of the run is invalid.
     """
-    time_limit = plan_loader.parse_duration_option("--max-time", max_time)
+    time_limit = parse_duration_option("--max-time", max_time)
     run_dir = plan_loader.find_run_directory(name, results_dir)
     echo_progress(f"{run_dir}: shrinking the plan for up to {format_duration(time_limit)}")
     result = shrink_saved_run(run_dir, time_limit, results_dir)

@@ -35,6 +35,7 @@ from msgspec.structs import replace
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.hash_seed import FIXED_HASH_SEED_ENV
+from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli.executors.remote_task import (
     FileContents,
     RemoteTask,
@@ -49,7 +50,7 @@ from weaklink.harness.runner import plan_loader
 from weaklink.harness.runner.process_pool import NO_TIMEOUT_S, SHUTDOWN_TIMEOUT_S, worker_lost_error
 from weaklink.harness.runner.repro_command import executable_name
 from weaklink.harness.runner.system_config import effective_traits
-from weaklink.harness.store.run_directory import create_unique_directory, ensure_inside
+from weaklink.harness.store.run_directory import create_unique_directory
 from weaklink.harness.store.run_result import RunResult
 
 T = TypeVar("T")

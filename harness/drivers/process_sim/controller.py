@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import WeaklinkError
+from weaklink.harness.base.interpreter import skip_httpx_command_line
 from weaklink.harness.base.log import COMMAND_LOGGER, redacting
 from weaklink.harness.contracts.driver import DriverCommand, DriverStatus
 from weaklink.harness.contracts.driver_kind import DriverMode
@@ -32,6 +33,8 @@ from weaklink.harness.history.op import Op
 from weaklink.harness.plan.redaction import SecretRedactor
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import build
+
+skip_httpx_command_line()  # The fork server imports httpx after this module, and before `main`.
 
 
 class RemoteInterpreter:

@@ -70,7 +70,7 @@ MAX_LISTED_FILES = 5  # In the note about files written outside {data}.
 HARNESS_FILES = {"data", "data.old", "backup", "node.log", "clock", "disk"}
 CONTROLLER_MODULE = "weaklink.harness.drivers.process_sim.controller"
 # The controller imports these up front instead of lazily, so that its fork server preloads them.
-PRELOADED_PACKAGES = "weaklink.workloads", "weaklink.nemesis", "weaklink.systems.external.services"
+PRELOADED_PACKAGES = "weaklink.nemesis", "weaklink.systems.external.services"
 
 
 class ProcessSimDriver:
@@ -83,9 +83,9 @@ class ProcessSimDriver:
     kind = DriverKind.PROCESS_SIM
     supported_actions = ALL_ACTIONS
 
-    def __init__(self, plan: Plan | None = None) -> None:
-        """Create a driver that runs real programs in the simulator."""
-        self._plan = plan
+    def __init__(self, plan: Plan | None = None, plan_modules: Sequence[str] = ()) -> None:
+        """Create a driver. The controller preloads `plan_modules`, which `plan` needs."""
+        self._plan, self._plan_modules = plan, plan_modules
 
     def drive(
         self,
@@ -100,7 +100,7 @@ class ProcessSimDriver:
             session = _ControllerSession(
                 simulator, interpreter, on_status, run_spec, config.triggers
             )
-            result = session.drive(_client_modules(config.system))
+            result = session.drive([*self._plan_modules, *_client_modules(config.system)])
             simulator.kill_all()
             with suppress(OSError):  # A full disk must not prevent a verdict.
                 (run_dir / CHOICES_FILE).write_bytes(
@@ -242,10 +242,10 @@ class _ControllerSession:
             "log": _log_for_controller,
         }
 
-    def drive(self, client_modules: Sequence[str]) -> DriverResult:
+    def drive(self, preloaded_modules: Sequence[str]) -> DriverResult:
         """Start the simulated process that drives the test, and return the test's result.
 
-        `client_modules` names the client libraries that the process imports in advance.
+        `preloaded_modules` names further modules that the process imports in advance.
 
         Raises:
             WeaklinkError: If the controller reports an error or crashes.
@@ -257,7 +257,7 @@ class _ControllerSession:
             USER_PYTHONPATH_VAR: user_path,
         }
         log = str(self._simulator.view.run_dir / "controller.log")
-        modules = CONTROLLER_MODULE, *PRELOADED_PACKAGES, *client_modules
+        modules = CONTROLLER_MODULE, *PRELOADED_PACKAGES, *preloaded_modules
         command = [
             sys.executable,
             "-P",

@@ -8,6 +8,7 @@ from itertools import zip_longest
 from pathlib import Path
 
 from weaklink.harness.analysis.fault_intervals import FaultInterval
+from weaklink.harness.base.safe_paths import sanitize_file_name
 from weaklink.harness.contracts.checker import Anomaly, CheckResult, Verdict
 from weaklink.harness.history.formatting import (
     format_call_interval,
@@ -28,7 +29,6 @@ from weaklink.harness.report.plots.swimlanes import (
 from weaklink.harness.report.warnings import INVARIANTS_CHECK, RenderErrorLog
 from weaklink.harness.store.causal_trace import load_causal_trace
 from weaklink.harness.store.message_log import MESSAGES_FILE as MESSAGES
-from weaklink.harness.store.run_directory import sanitize_file_name
 from weaklink.harness.store.run_result import capitalize_sentence
 
 ANOMALIES_DIR = "anomalies"

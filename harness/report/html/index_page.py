@@ -15,11 +15,12 @@ from urllib.parse import quote
 from msgspec import Struct
 
 from weaklink.harness.base.exit_codes import EXIT_DESCRIPTIONS, EXIT_ERROR, EXIT_FAILED, EXIT_OK
+from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.history.formatting import pluralize, sanitize_line
 from weaklink.harness.report.html.run_page import create_jinja_env, read_stylesheet
 from weaklink.harness.store.campaign_stats import SavedRunSummary
 from weaklink.harness.store.file_ownership import INDEX_PAGE, check_replaceable
-from weaklink.harness.store.run_directory import ensure_inside, write_atomic
+from weaklink.harness.store.run_directory import write_atomic
 from weaklink.harness.store.triage import (
     NEW,
     NOT_RUN,

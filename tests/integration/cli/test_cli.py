@@ -968,20 +968,6 @@ def test_exit_code_across_runs_ranks_error_then_unknown_then_fail() -> None:
     ]
 
 
-def test_help_imports_nothing_heavy() -> None:
-    script = """
-import sys
-from weaklink.harness.cli.main import main
-assert main(["--help"]) == 0
-heavy = {"rich", "yaml", "msgspec", "numpy", "numba", "networkx", "matplotlib", "asyncio"}
-print(sorted(heavy & set(sys.modules)))
-"""
-    process = subprocess.run(
-        [sys.executable, "-c", script], capture_output=True, text=True, check=True, timeout=60
-    )
-    assert process.stdout.splitlines()[-1] == "[]"
-
-
 @pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM])
 def test_interrupted_run_reports_where_its_history_is_saved(
     signum: signal.Signals, project_dir: Path

@@ -20,7 +20,7 @@ from weaklink.harness.contracts.state_machine import CompleteOp, Effect, SetTime
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op, fail, info, invoke, ok
 from weaklink.harness.report.warnings import warn_duplicate_deliveries
-from weaklink.workloads.external_program import PROGRAM_WORKLOADS
+from weaklink.workloads import WORKLOADS_BY_SYSTEM
 
 
 class FakeServiceStore:
@@ -87,7 +87,9 @@ class FakeServiceStore:
 
 
 def run_and_check(name: str, seed: int, bug_probability: float = 0, **options: Any) -> CheckResult:
-    workload = build_workload(PROGRAM_WORKLOADS[name], nodes=("n1",), rng=Random(seed), **options)
+    workload = build_workload(
+        WORKLOADS_BY_SYSTEM["program"][name], nodes=("n1",), rng=Random(seed), **options
+    )
     workload = workload.for_system(frozenset(dir(FakeServiceStore)))
     store, clients = FakeServiceStore(bug_probability, Random(seed)), {}
     store.is_bank = name == "bank"
@@ -143,7 +145,7 @@ def test_duplicate_delivery_is_noted_or_forbidden() -> None:
 
     def check_queue(**options: Any) -> CheckResult:
         workload = build_workload(
-            PROGRAM_WORKLOADS["queue"], nodes=("n1",), rng=Random(0), **options
+            WORKLOADS_BY_SYSTEM["program"]["queue"], nodes=("n1",), rng=Random(0), **options
         )
         return workload.checkers["queue"].check(History(ops), UnlimitedBudget())
 

@@ -30,8 +30,7 @@ from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
-from weaklink.workloads import REGISTRY
-from weaklink.workloads.external_program import PROGRAM_WORKLOADS
+from weaklink.workloads import REGISTRY, WORKLOADS_BY_SYSTEM
 
 MUTATION_DOCS = ROOT / "docs/reference/mutation-testing.md"
 TABLE_ROW = re.compile(
@@ -131,7 +130,11 @@ def failed_checks_in_memory(
 ) -> Iterator[str]:
     """Run a workload with a mutation on InMemoryStore, and yield the failed checks' names."""
     is_program = name.startswith("program ")
-    factory = PROGRAM_WORKLOADS[name.removeprefix("program ")] if is_program else REGISTRY[name]
+    factory = (
+        WORKLOADS_BY_SYSTEM["program"][name.removeprefix("program ")]
+        if is_program
+        else REGISTRY[name]
+    )
     workload = build_workload(factory, nodes=("n1",), rng=Random(seed), **options)
     if is_program:
         workload = workload.for_system(frozenset(dir(InMemoryStore)))
@@ -227,7 +230,9 @@ def documented_cases() -> Iterator[tuple[str, dict[str, Any], str, str]]:
 def test_mutation_outcome_matches_the_documentation(
     name: str, options: dict[str, Any], mutation: str, expected: str
 ) -> None:
-    factory = PROGRAM_WORKLOADS[name[8:]] if name.startswith("program") else REGISTRY[name]
+    factory = (
+        WORKLOADS_BY_SYSTEM["program"][name[8:]] if name.startswith("program") else REGISTRY[name]
+    )
     workload_options = {
         key: value for key, value in options.items() if not key.startswith("system.")
     }
@@ -252,7 +257,9 @@ def test_mutation_outcome_matches_the_documentation(
 def test_documentation_lists_every_workload_and_every_reason() -> None:
     documented = {name for name, *_ in documented_cases()}
     documented.add("etcd-robustness")  # Not in the table: no simulated system supports it.
-    assert documented >= {*REGISTRY, *(f"program {name}" for name in PROGRAM_WORKLOADS)}
+    program = WORKLOADS_BY_SYSTEM["program"]
+    own = [name for name in program if program[name] is not REGISTRY.get(name)]
+    assert documented >= {*REGISTRY, *(f"program {name}" for name in own)}
     _, _, section = MUTATION_DOCS.read_text().partition("## Permitted mutations")
     reasons = re.findall(r"^\| `([\w-]+)` \| (\w+) \| (.*?) \|$", section, re.MULTILINE)
     assert reasons == [(rule.check, rule.mutation, rule.reason) for rule in PERMITTED_MUTATIONS]

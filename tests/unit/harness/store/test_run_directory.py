@@ -13,6 +13,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from weaklink.harness.base.errors import HistoryError, UserError
+from weaklink.harness.base.safe_paths import sanitize_file_name
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.state_machine import make_node_state
 from weaklink.harness.history import op
@@ -25,7 +26,6 @@ from weaklink.harness.store.run_directory import (
     discard_run,
     format_directory_name,
     load_run,
-    sanitize_file_name,
 )
 from weaklink.harness.store.run_result import CheckOutcome, RunResult
 

@@ -1,0 +1,38 @@
+"""Keep untrusted names and symbolic links from redirecting the files that Weaklink writes."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+
+from weaklink.harness.base.error_codes import ErrorCode
+from weaklink.harness.base.errors import UserError
+
+
+def ensure_inside(directory: Path, *paths: Path) -> None:
+    """Check that writing to each of `paths` stays within `directory` and cannot block.
+
+    An untrusted directory must not be able to redirect writes to the user's other files.
+
+    Raises:
+        UserError: If a path resolves to a location outside `directory`, or is a pipe or device.
+    """
+    root = os.path.realpath(directory)
+    for path in paths:
+        real = os.path.realpath(path)
+        if os.path.commonpath([root, real]) != root:
+            message = (
+                f"a symbolic link points outside {directory}, to {real}; refusing to write there"
+            )
+            raise UserError(f"{path}: {message}", code=ErrorCode.RESULTS_UNREADABLE)
+        if os.path.exists(real) and not (os.path.isfile(real) or os.path.isdir(real)):
+            raise UserError(
+                f"{path}: neither a file nor a directory; refusing to write there",
+                code=ErrorCode.RESULTS_UNWRITABLE,
+            )
+
+
+def sanitize_file_name(text: str) -> str:
+    """Reduce text to at most 60 letters, digits, dots, dashes and underscores (possibly none)."""
+    return re.sub(r"[^A-Za-z0-9._-]+", "_", text).strip("._-")[:60]

@@ -1,0 +1,69 @@
+"""The layout that the summaries of all commands share: a status line above indented rows."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from weaklink.harness.base.exit_codes import (
+    EXIT_DESCRIPTIONS,
+    EXIT_ERROR,
+    EXIT_FAILED,
+    EXIT_OK,
+    EXIT_UNKNOWN,
+)
+from weaklink.harness.history.formatting import pluralize
+
+STATUS_LABELS = {EXIT_OK: "PASS", EXIT_FAILED: "FAIL", EXIT_UNKNOWN: "UNKNOWN", EXIT_ERROR: "ERROR"}
+STATUS_COLORS = {
+    EXIT_OK: "green",
+    EXIT_FAILED: "red",
+    EXIT_UNKNOWN: "yellow",
+    EXIT_ERROR: "magenta",
+}
+_LABEL_WIDTH = len("Reproduce:")
+
+
+def format_status_line(exit_code: int, subject: str, details: Sequence[str] = ()) -> str:
+    """Format a summary's first line: a status such as PASS, `subject`, and `details`.
+
+    `subject` names what was tested, such as a plan or a history file.
+
+    >>> format_status_line(EXIT_FAILED, "craq-kill-tail", ["sim", "seed 0"])
+    'FAIL  craq-kill-tail  (sim, seed 0)'
+    """
+    suffix = f"  ({', '.join(details)})" if details else ""
+    return f"{STATUS_LABELS[exit_code]}  {subject}{suffix}"
+
+
+def format_block(heading: str, lines: Sequence[str]) -> str:
+    """Join a heading and the lines that are indented below it."""
+    return "\n".join([heading, *(f"  {line}" if line else "" for line in lines)])
+
+
+def format_fields(fields: Mapping[str, str]) -> list[str]:
+    """Format aligned `Label: text` lines, and omit those without text."""
+    return [f"{label + ':':<{_LABEL_WIDTH}} {text}" for label, text in fields.items() if text]
+
+
+def format_rows(rows: Mapping[str, Sequence[str]]) -> list[str]:
+    """Format a two-column table, with each key on the left and its lines on the right."""
+    width = max(map(len, rows), default=0)
+    return [
+        f"{'' if index else name:<{width}}  {line}"
+        for name, lines in rows.items()
+        for index, line in enumerate(lines)
+    ]
+
+
+def format_exit_counts(exit_codes: Sequence[int]) -> str:
+    """Format the number of runs with each status that occurred.
+
+    >>> format_exit_counts([EXIT_OK, EXIT_ERROR, EXIT_OK, EXIT_ERROR])
+    '2 passed, 2 errors'
+    """
+    parts = [
+        pluralize(n, label) if exit_code == EXIT_ERROR else f"{n} {label}"
+        for exit_code, label in EXIT_DESCRIPTIONS.items()
+        if (n := exit_codes.count(exit_code))
+    ]
+    return ", ".join(parts) or "none"
