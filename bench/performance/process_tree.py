@@ -3,6 +3,10 @@
 Each measurement runs this file as a small supervisor process. The supervisor is a child
 subreaper, so it also accounts for descendants that outlive their parents. It is a separate process
 because the kernel includes the memory of a parent in the peak that it reports for the child.
+
+`getrusage` omits processes that are never waited for, such as those that the kernel kills when
+their PID namespace ends. Simulated databases end that way, so a performance counter is also read
+where the kernel allows it.
 """
 
 from __future__ import annotations
@@ -11,9 +15,11 @@ import contextlib
 import ctypes
 import json
 import os
+import platform
 import resource
 import signal
 import statistics
+import struct
 import subprocess
 import sys
 import tempfile
@@ -25,6 +31,7 @@ from typing import NamedTuple
 import psutil
 
 PR_SET_CHILD_SUBREAPER = 36
+PERF_EVENT_OPEN_BY_MACHINE = {"x86_64": 298, "aarch64": 241}  # System call numbers.
 SAMPLE_INTERVAL_S = 0.2
 UNIT_LOOP = "s = 0\nfor i in range(10_000_000):\n    s += i * i"
 
@@ -48,6 +55,35 @@ class ProcessTreeUsage(NamedTuple):
     exit_code: int
     exceeded: str | None
     output: str
+
+
+class DescendantCpuCounter:
+    """Counts the CPU time of the process trees that this thread starts from now on.
+
+    The creator must call `close`.
+
+    Raises:
+        OSError: If perf_event_open(2) is not allowed. It needs `kernel.perf_event_paranoid` <= 2.
+    """
+
+    def __init__(self) -> None:
+        software, task_clock, size, close_on_exec = 1, 1, 64, 8
+        # A task clock includes system time even with `exclude_kernel`, which needs no privileges.
+        disabled, inherit, exclude_kernel, enable_on_exec = 1, 1 << 1, 1 << 5, 1 << 12
+        flags = disabled | inherit | exclude_kernel | enable_on_exec
+        attributes = struct.pack("IIQ24xQ16x", software, size, task_clock, flags)
+        number = PERF_EVENT_OPEN_BY_MACHINE.get(platform.machine(), -1)
+        libc = ctypes.CDLL(None, use_errno=True)
+        self._fd: int = libc.syscall(number, attributes, 0, -1, -1, close_on_exec)
+        if self._fd < 0:
+            raise OSError(ctypes.get_errno(), "cannot open a performance counter")
+
+    def read_seconds(self) -> float:
+        """Return the user and system time so far, of both running and exited processes."""
+        return int.from_bytes(os.read(self._fd, 8), sys.byteorder) / 1e9
+
+    def close(self) -> None:
+        os.close(self._fd)
 
 
 def measure_command(
@@ -100,6 +136,9 @@ def _kill_descendants() -> None:
 def _supervise(command: Sequence[str], timeout_s: float, limit_mb: float) -> ProcessTreeUsage:
     if ctypes.CDLL(None, use_errno=True).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0):
         raise OSError(ctypes.get_errno(), "cannot become a child subreaper")
+    counter = None
+    with contextlib.suppress(OSError):
+        counter = DescendantCpuCounter()
     start, peak_mb, exceeded = time.monotonic(), 0.0, None
     with tempfile.TemporaryFile() as output:
         child = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
@@ -118,7 +157,7 @@ def _supervise(command: Sequence[str], timeout_s: float, limit_mb: float) -> Pro
         text = output.read().decode(errors="replace")
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
     peak_mb = max(peak_mb, usage.ru_maxrss * 1024 / 1e6)
-    cpu_s = usage.ru_utime + usage.ru_stime
+    cpu_s = max(usage.ru_utime + usage.ru_stime, counter.read_seconds() if counter else 0)
     return ProcessTreeUsage(cpu_s, wall_s, peak_mb, child.returncode, exceeded, text)
 
 
