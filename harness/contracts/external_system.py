@@ -112,11 +112,16 @@ class LaunchSpec(Struct, frozen=True):
         argv: The command, which runs in the node's directory.
         files: The text of files to write first, by path relative to the node's directory.
         environment: Environment variables for the command.
+        init_argv: An optional command that fills an empty `data` with plain files and directories.
+            The process simulator runs it before a native server first starts, and caches its
+            output. It gets neither `files` nor `environment`, must not sleep, and must not
+            contain a secret. `argv` must also work if this command has not run.
     """
 
     argv: tuple[str, ...]
     files: Mapping[str, str] = {}
     environment: Mapping[str, str] = {}
+    init_argv: tuple[str, ...] = ()
 
 
 @cache

@@ -10,7 +10,10 @@ started the server. It is new for each run, and stored in files that only the ow
 
 from __future__ import annotations
 
+import hashlib
+import hmac
 import re
+from base64 import b64encode
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from datetime import date, datetime, time
@@ -87,13 +90,29 @@ host replication all 0.0.0.0/0 password
 """
 # Take all PostgreSQL programs from the directory that has `postgres`.
 SET_PATH_SCRIPT = 'PATH=$(dirname "$(readlink -f "$(command -v postgres)")"):$PATH; '
+# The simulator caches the result of this script, so it sets no password. initdb lowers three
+# settings if the machine is short of resources at that moment, and such a result must not be kept.
+INIT_SCRIPT = f"""{SET_PATH_SCRIPT}
+initdb -D data/pg -U postgres -A reject "$@" || exit
+for line in 'max_connections = 100' 'shared_buffers = 128MB' \\
+  'dynamic_shared_memory_type = posix'; do
+  grep -qw "^$line" data/pg/postgresql.conf || exit
+done
+: >data/needs-password
+"""
 START_SCRIPT = f"""{SET_PATH_SCRIPT}
+if test -f data/needs-password; then
+  echo "alter role postgres password '$(cat password.scram)'" |
+    postgres --single -D data/pg -c exit_on_error=on -c shared_buffers=1MB \\
+      -c log_checkpoints=off postgres >/dev/null || exit
+  rm data/needs-password
+fi
 if ! test -d data/pg; then
   if test "$PGHOST"; then
     until pg_basebackup -D data/new -X stream -c fast -R; do rm -rf data/new; sleep 0.2; done
   else
     rm -rf data/new
-    initdb -D data/new -U postgres --pwfile=password -A password "$@" || exit
+    initdb -D data/new -U postgres --pwfile=password.scram -A password "$@" || exit
   fi
   mv data/new data/pg
 fi
@@ -157,8 +176,13 @@ class PostgresSystem(sql.SqlDatabase[PostgresOptions]):
             environment |= {"PGHOST": primary.address, "PGPORT": str(primary.ports["client"])}
         return LaunchSpec(
             ("sh", "-c", START_SCRIPT, "sh", *initdb),
-            {"pg.conf": "\n".join([*lines, ""]), "hba.conf": HBA_CONF, "password": self._password},
+            {
+                "pg.conf": "\n".join([*lines, ""]),
+                "hba.conf": HBA_CONF,
+                "password.scram": _scram_secret(self._password),
+            },
             environment,
+            init_argv=("sh", "-c", INIT_SCRIPT, "sh", *initdb),
         )
 
     def adapter_settings(
@@ -291,6 +315,19 @@ class PostgresSession:
     def close(self) -> None:
         """Close the connection immediately."""
         self._connection.terminate()
+
+
+def _scram_secret(password: str) -> str:
+    """Return the form in which PostgreSQL stores a password (RFC 5803), with one iteration.
+
+    The server repeats the iterations for each connection, and its default of 4,096 takes several
+    milliseconds. They protect only passwords that can be guessed, and this one is random.
+    """
+    salt = b"weaklink"
+    salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, 1)
+    stored_key = hashlib.sha256(hmac.digest(salted, b"Client Key", "sha256")).digest()
+    parts = salt, stored_key, hmac.digest(salted, b"Server Key", "sha256")
+    return "SCRAM-SHA-256$1:{}${}:{}".format(*(b64encode(part).decode() for part in parts))
 
 
 def _number_parameters(statement: str) -> str:

@@ -142,6 +142,7 @@ class ExternalLauncher:
             argv=argv,
             cwd=directory,
             is_native_server=is_native_server,
+            init_argv=spec.init_argv,
             as_nobody=as_nobody,
         )
 

@@ -397,6 +397,8 @@ class _ControllerSession:
         try:
             if task.is_native_server:
                 check_namespaces(task.name)
+                if task.init_argv:
+                    self._simulator.initialize_data(task.name, task.init_argv, environment)
             elif task.as_nobody:
                 check_can_drop_root(task.name)
             process = self._simulator.start(

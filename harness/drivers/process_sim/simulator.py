@@ -34,6 +34,7 @@ from weaklink.harness.drivers.process_sim.guest_requests import (
     GuestRequests,
 )
 from weaklink.harness.drivers.process_sim.host import GuestMessage, GuestProcess, VirtualHost
+from weaklink.harness.drivers.process_sim.initial_data import populate_data_directory
 from weaklink.harness.drivers.process_sim.network import SocketNetwork
 from weaklink.harness.drivers.process_sim.options import DEFAULT_START_TIME
 from weaklink.harness.drivers.process_sim.scheduler import SeededScheduler
@@ -248,6 +249,37 @@ class ProcessSimulator:
         self._acceptor.pending.append(process)
         self._acceptor.accept_all()
         return process
+
+    def initialize_data(
+        self, node: str, command: Sequence[str], environment: Mapping[str, str]
+    ) -> None:
+        """Give a node the durable files that `command` creates, if its data directory is empty.
+
+        Raises:
+            InfrastructureError: If the server shim cannot be built, or the files cannot be written.
+        """
+        host = self.hosts[node]
+        data_dir = Path(host.node_dir, "data")
+        if any(data_dir.iterdir()):
+            return
+        try:
+            populate_data_directory(
+                data_dir,
+                command,
+                environment,
+                start_time=host.start_time,
+                workspace=self.directory,
+                reaper_mark=self._reaper.mark,
+            )
+        except OSError as error:
+            raise InfrastructureError(
+                f"{node}: cannot create its initial data: {error}",
+                code=ErrorCode.SPAWN_FAILED,
+                node=node,
+                errno=error.errno,
+            ) from None
+        if host.disk:
+            host.disk.sync()
 
     def fork(self, parent: GuestProcess) -> GuestProcess:
         """Create the simulator's record of a child that `parent` is about to start.

@@ -21,6 +21,7 @@ from tests.support.paths import ROOT
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.hosts.capability_probe import search_path
+from weaklink.harness.drivers.process_sim import initial_data
 from weaklink.harness.drivers.process_sim.host import GuestProcess
 from weaklink.harness.drivers.process_sim.native_server import NativeServer
 from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
@@ -147,7 +148,7 @@ for _ in range(3):
 """
 
 
-@pytest.mark.needs("system: valkey")  # For its requirement of namespaces and the shim.
+@pytest.mark.needs("simulated C code and databases")
 @pytest.mark.parametrize("worker", ["thread", "process"])
 def test_turn_lasts_until_the_work_that_a_server_delegated_is_done(
     worker: str, tmp_path: Path
@@ -201,6 +202,54 @@ def test_postgresql_recovers_from_graceful_restart(tmp_path: Path) -> None:
         build.load_plan(file), RunOptions(results_dir=tmp_path, retention=Retention.FAILURES)
     )
     assert result.exit_code == 0, result.notes
+
+
+IDENTITY_PLAN = """
+system:
+  services:
+    db: {postgres: {setup: create table rows as select 0 as n}}
+workload:
+  operations:
+    add: {sql: update rows set n = n + 1}
+    identify:
+      sql: >-
+        select concat(pg_control_system(), pg_current_wal_lsn(), pg_backend_pid(), random(),
+        gen_random_uuid(), now()) as identity
+      capture: {identity: identity}
+properties:
+  - name: no row is lost
+    eventually: {sql: select count(*) from rows, expect: 1}
+nemesis: {fault: lose-unsynced, targets: db1, at: 300ms, duration: 100ms}
+driver: sim
+rate: 20
+time_limit: 2s
+"""
+
+
+@pytest.mark.real
+@pytest.mark.needs("system: postgres")
+def test_postgresql_has_the_same_history_with_a_cold_and_a_warm_cache(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cache_dir = tmp_path / "cache"
+    cache_dir.mkdir()
+    monkeypatch.setattr(initial_data, "cache_directory", lambda name: str(cache_dir))
+    monkeypatch.delenv(initial_data.DISABLE_VARIABLE, raising=False)
+    (tmp_path / "identity.yaml").write_text(IDENTITY_PLAN)
+
+    def run(results: str) -> bytes:
+        plan = build.load_plan(tmp_path / "identity.yaml")
+        result = run_plan(plan, RunOptions(results_dir=tmp_path / results))
+        assert result.exit_code == 0, result
+        return (tmp_path / results / "identity/latest/history.jsonl").read_bytes()
+
+    cold = run("cold")
+    assert b'"identity":"(' in cold
+    (entry,) = cache_dir.iterdir()
+    secret = (tmp_path / "cold/identity/latest/db1/password.scram").read_bytes()
+    assert secret not in entry.read_bytes()
+    monkeypatch.setattr(initial_data, "run_traced", lambda *_, **__: pytest.fail("initdb ran"))
+    assert run("warm") == cold
 
 
 SHOP_FAULTS = [

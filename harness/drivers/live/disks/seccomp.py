@@ -26,6 +26,7 @@ import signal
 import socket
 import struct
 import sys
+from collections.abc import Iterable
 from fcntl import ioctl
 from pathlib import Path
 
@@ -63,6 +64,8 @@ FLAG_NEW_LISTENER, FLAG_WAIT_KILLABLE_RECV = (1 << 3, 1 << 5)
 NOTIF_RECV, NOTIF_SEND, NOTIF_ADDFD = 0xC0502100, 0xC0182101, 0x40182103
 AT_FDCWD = 0xFFFFFF9C  # -100 as an unsigned 32-bit integer.
 COPY_CHUNK_BYTES = 1 << 20
+
+BpfInstruction = tuple[int, int, int, int]  # Opcode, jump if true, jump if false, operand.
 
 
 def unavailable_reason() -> str:
@@ -270,17 +273,23 @@ def _call_seccomp(*args: object) -> int:
     return libc.call_libc("syscall", SYSCALLS_BY_ARCH[platform.machine()][1], *args)
 
 
-def _install_filter() -> int:
-    """Install the seccomp filter, which survives exec, and return its notification fd."""
-    audit_arch, _, file_syncs, global_syncs, opens, blocked = SYSCALLS_BY_ARCH[platform.machine()]
+def notify_on(syscalls: Iterable[int]) -> list[BpfInstruction]:
+    """Return the start of a filter that reports these system calls, for `install_filter`."""
     program = [
         (BPF_LOAD, 0, 0, 4),
-        (BPF_JEQ, 1, 0, audit_arch),
+        (BPF_JEQ, 1, 0, SYSCALLS_BY_ARCH[platform.machine()][0]),
         (BPF_RET, 0, 0, SECCOMP_RET_ALLOW),
         (BPF_LOAD, 0, 0, 0),
     ]
-    for syscall in (*file_syncs, *global_syncs):
+    for syscall in syscalls:
         program += [(BPF_JEQ, 0, 1, syscall), (BPF_RET, 0, 0, SECCOMP_RET_USER_NOTIF)]
+    return program
+
+
+def _sync_filter() -> list[BpfInstruction]:
+    """Return the filter that reports syncs, and the opening of files with O_DSYNC."""
+    _, _, file_syncs, global_syncs, opens, blocked = SYSCALLS_BY_ARCH[platform.machine()]
+    program = notify_on((*file_syncs, *global_syncs))
     for syscall in blocked:
         program += [(BPF_JEQ, 0, 1, syscall), (BPF_RET, 0, 0, SECCOMP_RET_ENOSYS)]
     for syscall in opens:
@@ -291,7 +300,15 @@ def _install_filter() -> int:
             (BPF_JSET, 0, 1, os.O_DSYNC),
         ]
         program += [(BPF_RET, 0, 0, SECCOMP_RET_USER_NOTIF), (BPF_RET, 0, 0, SECCOMP_RET_ALLOW)]
-    program.append((BPF_RET, 0, 0, SECCOMP_RET_ALLOW))
+    return program
+
+
+def install_filter(program: list[BpfInstruction]) -> int:
+    """Install a seccomp filter, which survives exec, and return its notification fd.
+
+    System calls that reach the end of `program` are allowed.
+    """
+    program = [*program, (BPF_RET, 0, 0, SECCOMP_RET_ALLOW)]
     code = b"".join(struct.pack("=HBBI", *instruction) for instruction in program)
     buffer = ctypes.create_string_buffer(code)
     sock_fprog = struct.pack("@HP", len(program), ctypes.addressof(buffer))
@@ -322,7 +339,7 @@ def main(node_dir: str, *command: str) -> None:
                 os.kill(program_pid, signal.SIGKILL)
         return
     tracker_socket.close()
-    notify_fd = _install_filter()
+    notify_fd = install_filter(_sync_filter())
     socket.send_fds(program_socket, [b"."], [notify_fd])
     os.close(notify_fd)
     program_socket.recv(1)

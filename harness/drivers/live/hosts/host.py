@@ -42,6 +42,7 @@ class ProcessSpec(Struct, frozen=True, kw_only=True):
             input, and output to the log.
         mounts_filesystem: Whether the process inherits the controller's capability to mount.
         is_native_server: Whether the process is a native server attached to a simulation.
+        init_argv: For a native server, `LaunchSpec.init_argv`.
         as_nobody: Whether the process drops root, which requires a user namespace.
     """
 
@@ -55,6 +56,7 @@ class ProcessSpec(Struct, frozen=True, kw_only=True):
     stdio: tuple[int, int] | None = None
     mounts_filesystem: bool = False
     is_native_server: bool = False
+    init_argv: tuple[str, ...] = ()
     as_nobody: bool = False
 
 

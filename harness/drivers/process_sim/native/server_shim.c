@@ -53,6 +53,7 @@ static struct page {
     volatile int64_t steps;     /* Steps until a process is suspended. 0: never. */
     volatile int64_t suspend_ns;      /* The length of that suspension. */
     volatile int64_t binds;     /* The number of TCP sockets that have been bound. */
+    volatile int64_t skips_turns;     /* No simulator grants turns (initial_data.py). */
     volatile int32_t sleeps;    /* A futex: how often a thread has been about to sleep. */
     struct { volatile int64_t pid, wake_at, alarm_at, wants_turn; } slots[SLOT_COUNT];
 } *page;
@@ -142,8 +143,8 @@ static void announce_sleep(void) {
  * simulator continues without a request. */
 static void wait_for_turn(void) {
     int own_slot = get_slot(), saved_errno = errno;
-    if (syscall(SYS_gettid) != slot_pid || __sync_bool_compare_and_swap(&page->is_free, 1, 0))
-        return;
+    if (page->skips_turns || syscall(SYS_gettid) != slot_pid) return;
+    if (__sync_bool_compare_and_swap(&page->is_free, 1, 0)) return;
     sigset_t mask;
     pthread_sigmask(SIG_BLOCK, NULL, &mask);
     sigdelset(&mask, WAKE_SIGNAL);
