@@ -69,7 +69,9 @@ int clock_gettime(clockid_t id, struct timespec *result) {
     return is_wall ? skewed_clock_gettime(id, result) : real_clock_gettime(id, result);
 }
 
-int gettimeofday(struct timeval *restrict result, void *restrict zone) {
+/* The C name differs, because the prototype of gettimeofday changed in glibc 2.31. */
+int shim_gettimeofday(struct timeval *restrict, void *restrict) __asm__("gettimeofday");
+int shim_gettimeofday(struct timeval *restrict result, void *restrict zone) {
     struct timespec now;
     (void)zone;
     if (!result || skewed_clock_gettime(CLOCK_REALTIME, &now)) return result ? -1 : 0;

@@ -113,7 +113,9 @@ int clock_gettime(clockid_t id, struct timespec *out) {
     return 0;
 }
 
-int gettimeofday(struct timeval *restrict out, void *restrict zone) {
+/* The C name differs, because the prototype of gettimeofday changed in glibc 2.31. */
+int shim_gettimeofday(struct timeval *restrict, void *restrict) __asm__("gettimeofday");
+int shim_gettimeofday(struct timeval *restrict out, void *restrict zone) {
     struct timespec now;
     (void)zone;
     clock_gettime(CLOCK_REALTIME, &now);
