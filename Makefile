@@ -1,7 +1,8 @@
 # `make demo` and `make test` do all the set-up: they create .venv and install from PyPI.
 PYTHON ?= python3
 BIN := .venv/bin
-TESTS := $(BIN)/pytest -q -n auto --maxprocesses 8 --dist loadgroup
+PYTEST_ARGS := -q -n auto --maxprocesses 8 --dist loadgroup $(PYTEST_FLAGS)
+TESTS := $(BIN)/pytest $(PYTEST_ARGS)
 BUDGET ?= 30m
 ONLY ?= real
 # This takes hours, so `make bench` leaves it out.
@@ -11,7 +12,7 @@ NATIVE_SOURCES := hatch_build.py harness/drivers/live/c_sources.py $(wildcard ha
 # Allow bytecode caching. Without it, each of hundreds of processes recompiles all its imports.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: demo test real check docs bench night claims format constraints clean
+.PHONY: demo test real check coverage docs bench night claims format constraints clean
 
 demo: .venv/ready
 	@$(BIN)/weaklink run plans/demo/demo-zookeeper.yaml plans/demo/demo-craq.yaml --driver live
@@ -28,6 +29,11 @@ check: .venv/ready-dev
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/mypy
 	$(TESTS) -m "not live"
+
+coverage: .venv/ready-dev
+	@rm -rf build/coverage
+	@$(BIN)/coverage run -m pytest $(PYTEST_ARGS); status=$$?; \
+		$(BIN)/coverage combine -q && $(BIN)/coverage report && $(BIN)/coverage html && exit $$status
 
 docs: .venv/ready-docs
 	@rm -rf build/site

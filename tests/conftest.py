@@ -30,7 +30,12 @@ if Path(weaklink.__file__).resolve().parents[2] != ROOT:
         f"{ROOT}"
     )
 
-pytest_plugins = ["tests.support.browser", "tests.support.seeds", "tests.support.reporting_plugin"]
+pytest_plugins = [
+    "tests.support.browser",
+    "tests.support.seeds",
+    "tests.support.reporting_plugin",
+    "tests.support.skips_plugin",
+]
 
 SLOW_MARKS = [pytest.mark.real, pytest.mark.ci]  # Run by CI, `make real` and nightly runs.
 

@@ -24,13 +24,21 @@ jobs:
       image: python:${{ matrix.python }}-bookworm
       # The tests use namespaces, mounts and FUSE. The init process reaps killed daemons.
       options: --privileged --init
+    env:
+      PYTEST_FLAGS: --allowed-skips=.ci/allowed-skips
+      WEAKLINK_NATIVE: must
     steps:
       - uses: actions/checkout@v4
+      # For the examples in JavaScript and Go, and for json-server. The image has neither.
+      - uses: actions/setup-node@v4
+        with: {node-version: "22"}
+      - uses: actions/setup-go@v5
+        with: {go-version: stable, cache: false}
       - name: Trust the checkout, which belongs to the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Allow unprivileged user namespaces
         run: sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
-      # If the installation fails, .ci/run only skips tests. This step fails the job instead.
+      # If the installation fails, .ci/run goes on without it. This step fails the job at once.
       - name: Install the databases
         run: .ci/install
       - run: bash .ci/run
