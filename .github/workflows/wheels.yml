@@ -1,0 +1,57 @@
+# Builds and tests the sdist and the wheels. They are kept as artifacts, and are not published.
+name: wheels
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+    paths: [pyproject.toml, hatch_build.py, "**.c", "**.pxd", .github/workflows/wheels.yml]
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  sdist:
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v4
+      - run: pipx run build --sdist
+      - run: pipx run twine check --strict dist/*
+      - uses: actions/upload-artifact@v4
+        with: {name: sdist, path: dist/}
+  wheels:
+    needs: sdist
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {architecture: x86_64, runner: ubuntu-latest}
+          - {architecture: aarch64, runner: ubuntu-24.04-arm}
+    steps:
+      # Building from the sdist shows that it is complete. The settings are in pyproject.toml.
+      - uses: actions/download-artifact@v4
+        with: {name: sdist, path: dist/}
+      - run: pipx run --spec 'cibuildwheel>=3.1,<4' cibuildwheel --output-dir wheelhouse dist/*.tar.gz
+      - uses: actions/upload-artifact@v4
+        with: {name: "wheels-${{ matrix.architecture }}", path: wheelhouse/}
+  # cibuildwheel's container forbids the namespaces that a simulated database needs.
+  install:
+    needs: wheels
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with: {python-version: "3.11"}
+      - uses: actions/download-artifact@v4
+        with: {name: wheels-x86_64, path: build/wheels/}
+      - name: Allow unprivileged user namespaces
+        run: sudo sysctl --ignore --write kernel.apparmor_restrict_unprivileged_userns=0
+      - run: make .venv/ready-dev
+      - name: Test the wheel without a compiler, and the sdist as pure Python
+        run: |
+          WEAKLINK_TEST_WHEEL=$(ls build/wheels/*-cp311-*.whl)
+          export WEAKLINK_TEST_WHEEL
+          .venv/bin/pytest --real --allowed-skips=.ci/allowed-skips tests/integration/release

@@ -1,0 +1,142 @@
+"""The sdist and the wheels work in a clean environment that has no C compiler.
+
+These tests download packages. Set WEAKLINK_TEST_WHEEL to test that wheel instead of a new one.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import venv
+from pathlib import Path
+
+import pytest
+
+from tests.support.paths import ROOT
+
+pytestmark = [pytest.mark.real, pytest.mark.live, pytest.mark.timeout(1800)]
+
+COMPILER_NAME = re.compile(r"(.*-)?(cc|gcc|clang|c89|c99|[cg]\+\+)(-.*)?")
+NATIVE_FEATURES = ("simulated C code and databases", "clock faults (databases)", "compiled kernels")
+# The command of `make demo`.
+DEMO = ("run", "demo-zookeeper", "demo-craq", "--driver", "live")
+POSTGRES_PLAN = """
+system:
+  services:
+    db: {postgres: {setup: create table orders (id int primary key)}}
+workload:
+  operations:
+    order: {sql: "insert into orders values ({unique})"}
+properties:
+  - name: no order is lost
+    eventually: {sql: select id from orders, expect: {contains_each: "{order.unique}"}}
+time_limit: 2s
+rate: 20
+driver: sim
+"""
+
+
+class CleanEnvironment:
+    """A new virtual environment, with an empty cache and no compiler on the PATH."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        venv.create(directory / "venv", with_pip=True)
+        tools = directory / "tools"
+        tools.mkdir()
+        for path in Path("/usr/bin").iterdir():
+            if not COMPILER_NAME.fullmatch(path.name):
+                (tools / path.name).symlink_to(path)
+        self.variables = {
+            name: value
+            for name, value in os.environ.items()
+            if not name.startswith(("PYTHON", "WEAKLINK_"))
+        }
+        self.variables["PATH"] = f"{directory}/venv/bin:{tools}"
+        assert not shutil.which("cc", path=self.variables["PATH"])
+
+    def run(self, *command: str | Path, **variables: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            command,
+            cwd=self.directory,
+            env=self.variables | variables,
+            capture_output=True,
+            text=True,
+        )
+
+    def install(self, requirement: str | Path, **variables: str) -> None:
+        process = self.run("pip", "install", "--no-compile", requirement, **variables)
+        assert process.returncode == 0, process.stdout + process.stderr
+
+    def weaklink(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        process = self.run("weaklink", *arguments, XDG_CACHE_HOME=str(self.directory / "cache"))
+        assert process.returncode == 0, process.stdout + process.stderr
+        return process
+
+    def find_native_features(self) -> set[str]:
+        """Return those of the NATIVE_FEATURES that `weaklink doctor` reports as available."""
+        features = json.loads(self.weaklink("doctor", "--json").stdout)["able"]
+        available = {feature["name"]: feature["available"] for feature in features}
+        return {name for name in NATIVE_FEATURES if available[name]}
+
+    def break_compiler(self) -> None:
+        """Add a `cc` that always fails, so that the build does not download another compiler."""
+        (self.directory / "tools/cc").symlink_to(shutil.which("false"))
+
+
+@pytest.fixture
+def clean(tmp_path: Path) -> CleanEnvironment:
+    return CleanEnvironment(tmp_path)
+
+
+@pytest.fixture(scope="module")
+def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    directory = tmp_path_factory.mktemp("sdist")
+    subprocess.run([sys.executable, "-m", "build", "--sdist", "-o", directory, ROOT], check=True)
+    (path,) = directory.iterdir()
+    return path
+
+
+@pytest.fixture
+def wheel(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    if path := os.environ.get("WEAKLINK_TEST_WHEEL"):
+        return ROOT / path
+    pip = [sys.executable, "-m", "pip", "wheel", "--no-deps", "--no-cache-dir", "-w", tmp_path]
+    environment = {**os.environ, "WEAKLINK_NATIVE": "must"}
+    subprocess.run([*pip, request.getfixturevalue("sdist")], env=environment, check=True)
+    (path,) = tmp_path.glob("*.whl")
+    return path
+
+
+@pytest.mark.needs("system: postgres")
+def test_wheel_runs_demo_and_simulates_postgres(wheel: Path, clean: CleanEnvironment) -> None:
+    clean.install(f"{wheel}[postgres]")
+    assert clean.find_native_features() == set(NATIVE_FEATURES)
+    clean.weaklink(*DEMO)
+    (clean.directory / "orders.yaml").write_text(POSTGRES_PLAN)
+    assert "process-sim" in clean.weaklink("run", "orders.yaml").stdout
+
+
+def test_sdist_installs_as_pure_python_if_compiler_fails(
+    sdist: Path, clean: CleanEnvironment
+) -> None:
+    clean.break_compiler()
+    clean.install(sdist)
+    assert not list(clean.directory.glob("venv/lib/*/site-packages/weaklink/**/*.so"))
+    assert clean.find_native_features() == set()
+    assert clean.weaklink(*DEMO).stderr.count("was not compiled during installation") == 1
+
+
+def test_weaklink_native_decides_whether_a_failing_compiler_matters(
+    sdist: Path, clean: CleanEnvironment
+) -> None:
+    clean.break_compiler()
+    build = ("pip", "wheel", "--no-deps", "--no-cache-dir", sdist)
+    required = clean.run(*build, WEAKLINK_NATIVE="must")
+    assert required.returncode and "BuildError: cc " in required.stdout + required.stderr
+    assert clean.run(*build, WEAKLINK_NATIVE="no").returncode == 0
+    assert list(clean.directory.glob("weaklink-*-py3-none-any.whl"))
