@@ -91,10 +91,10 @@ class FaultInterval(Struct, frozen=True):
 def nemesis_events(history: History) -> list[NemesisEvent]:
     """Return the nemesis operations of a history as events, in invocation order."""
     events = []
-    for i, op in enumerate(history.ops):
+    for i in history.fault_positions:
         j = history.partner[i]
-        if op.process == "nemesis" and not 0 <= j < i:
-            events.append(_make_event(op, history.ops[j] if j > i else None))
+        if not 0 <= j < i:
+            events.append(_make_event(history.ops[i], history.ops[j] if j > i else None))
     return events
 
 
@@ -169,7 +169,7 @@ def find_fault_intervals(history: History) -> list[FaultInterval]:
                 for start in starts
                 if start not in active[key]
             ]
-    history_end = max((op.time for op in history.ops), default=0)
+    history_end = history.end_time if history.is_time_ordered else max(history.times)
     faults += [
         _make_fault_interval(start, history_end, False)
         for starts in active.values()
@@ -272,7 +272,7 @@ def find_epoch_intervals(history: History) -> list[FaultInterval]:
     Each is labeled with the leader, or with the chain's head and tail. If the nodes report no epoch
     numbers, a new interval starts whenever the leader changes.
     """
-    reports = [(op, role) for op in history.ops if (role := parse_role_report(op)) is not None]
+    reports = [(op, role) for op in history.observations("role") if (role := parse_role_report(op))]
     if not any(epoch for _, (_, epoch, _) in reports):
         return _find_role_intervals(history, [(op, name) for op, (name, _, _) in reports])
     groups = {group for _, (_, _, group) in reports}

@@ -238,7 +238,13 @@ class History:
     @cached_property
     def faults(self) -> list[Op]:
         """The invocations and completions of the nemesis, in order."""
-        return [op for op in self.ops if op.process == "nemesis"]
+        return [self.ops[i] for i in self.fault_positions]
+
+    @cached_property
+    def fault_positions(self) -> list[int]:
+        """The positions in `ops` of the invocations and completions of the nemesis."""
+        ops = enumerate(self.ops) if self.columns is None else self.columns.non_client_ops.items()
+        return [i for i, op in ops if op.process == "nemesis"]
 
     def observations(self, f: str) -> list[Op]:
         """Return the recorded observations of one kind, in order.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import compress
 from typing import Any, overload
 
@@ -148,14 +148,13 @@ class OperationTable(Sequence[Operation]):
         class_ids = [new_ids.setdefault(c, len(new_ids)) for c in class_ids]
         ret = [rank if rank <= end_rank else FOREVER for rank in ret]
         classes = [self.classes[c] for c in new_ids]
-        return OperationTable(
-            call,
-            ret,
-            class_ids,
-            op_id,
-            classes,
-            event_count=max(0, min(self.event_count, end_rank + 1)),
-        )
+        event_count = max(0, min(self.event_count, end_rank + 1))
+        table = OperationTable(call, ret, class_ids, op_id, classes, event_count=event_count)
+        if self._ops is not None:
+            table._ops = [
+                op if op.ret <= end_rank else make_optional(op) for op in self._ops[:size]
+            ]
+        return table
 
     def with_classes(self, op_classes: Sequence[OpClass | None]) -> OperationTable:
         """Return a copy in which the i-th distinct `(f, argument, result)` becomes `op_classes[i]`.
@@ -229,6 +228,19 @@ class EncodedHistory(Struct, frozen=True):
     ops_by_key: Sequence[OperationTable]
     op_count: int
     ok_count: int
+
+
+def select_ops(ops: Sequence[Operation], predicate: Callable[[str, Any], bool]) -> list[Operation]:
+    """Return the operations whose name and argument satisfy `predicate`.
+
+    For an OperationTable, the predicate is called only once for each class of operations.
+    """
+    if not isinstance(ops, OperationTable):
+        return [op for op in ops if predicate(op.f, op.value)]
+    is_selected = [predicate(f, value) for f, value, _ in ops.classes]
+    if not any(is_selected):
+        return []
+    return list(compress(ops, map(is_selected.__getitem__, as_list(ops.columns[2]))))
 
 
 def as_op_table(ops: Sequence[Operation]) -> OperationTable:

@@ -13,13 +13,16 @@ from weaklink.checker.linearizability.encode.operations import (
     Operation,
     classify_ops,
     make_optional,
+    select_ops,
 )
 from weaklink.checker.linearizability.search.state_table import StateTable
-from weaklink.checker.models.base import OBSERVER, READ_OPS, Model
+from weaklink.checker.models.base import OBSERVER, READ_OPS, Model, strict_equal
 from weaklink.harness.contracts.checker import OTHER_VALUE, DependencyEdge, FoldedChain
 from weaklink.harness.contracts.findings import FindingCode
+from weaklink.harness.history.formatting import WRITE_OPS
 
 MAX_LISTED_OPS = 20  # Per explanation.
+SHORT_HISTORY_OPS = 300  # Up to this length, a counterexample may start at the beginning.
 
 
 class Counterexample(Struct, frozen=True):
@@ -107,6 +110,16 @@ def observed_values(op: Operation) -> list[Any]:
     """
     compared = [op.value[0]] if op.f in ("cas", "refused") else []
     return [*compared, op.result] if op.f in (*READ_OPS, "refused") else compared
+
+
+def find_writes_of(ops: Sequence[Operation], value: Any) -> list[Operation]:
+    """Return the writes and compare-and-sets that store `value` in a register."""
+    return select_ops(ops, lambda f, argument: stores_value(f, argument, value))
+
+
+def stores_value(f: str, argument: Any, value: Any) -> bool:
+    """Return whether an operation is a write or compare-and-set that stores `value`."""
+    return f in WRITE_OPS and strict_equal(argument[1] if f == "cas" else argument, value)
 
 
 def make_observer_predicate(model: Model, ops: Sequence[Operation]) -> Callable[[Operation], bool]:

@@ -20,6 +20,7 @@ from weaklink.checker.linearizability.explain.bounded_check import (
 )
 from weaklink.checker.linearizability.explain.counterexample import (
     MAX_LISTED_OPS,
+    SHORT_HISTORY_OPS,
     Counterexample,
     ViolationExplanation,
     make_observer_predicate,
@@ -27,7 +28,6 @@ from weaklink.checker.linearizability.explain.counterexample import (
 from weaklink.checker.linearizability.explain.irrelevant_ops import drop_irrelevant_ops
 from weaklink.checker.linearizability.explain.messages import generic
 from weaklink.checker.linearizability.explain.minimize import (
-    SHORT_HISTORY_OPS,
     minimize_counterexample,
 )
 from weaklink.checker.linearizability.explain.relaxed_search import RelaxedSearch
@@ -42,6 +42,7 @@ from weaklink.harness.history.history import History
 PROBE_OP = "look whether it is this"
 MAX_PROBED_STATES = 40  # More than a message can list.
 STATE_SEARCH_SLICES = 8  # The work limit for finding the candidate states.
+MAX_EXPANDED_OPS = 10_000  # From the start of a counterexample to the violation.
 MAX_PROBE_WORK = 40_000  # The work limit for probing all of them.
 
 
@@ -65,7 +66,7 @@ def explain_search_violation(
         The explanation, and the counterexample for which to show partial linearizations, if any.
     """
     model, prefix = cuts.model, cuts.ops
-    example = minimize_counterexample(cuts, last_op, budget)
+    example = minimized = minimize_counterexample(cuts, last_op, budget)
     states = find_possible_states(
         model,
         cuts.cut_at(-1) if len(prefix) <= SHORT_HISTORY_OPS else cuts.with_all_updates(example),
@@ -78,7 +79,7 @@ def explain_search_violation(
     required_ids = responses.find_required(
         {last_op.op_id, (related_op or last_op).op_id}, {op.op_id for op in example.required_ops}
     )
-    if len(required_ids) <= MAX_LISTED_OPS:
+    if required_ids is not None and len(required_ids) <= MAX_LISTED_OPS:
         example = _counterexample_from_ids(cuts, required_ids, () if duplicate else example.ops)
     elif related_op is not None and related_op.op_id not in {op.op_id for op in example.ops}:
         example = replace(example, ops=sorted([*example.ops, related_op], key=lambda op: op.op_id))
@@ -90,8 +91,10 @@ def explain_search_violation(
         explanation,
         edges=explanation.edges + edges,
         verified=verified,
-        required_ids=frozenset(required_ids),
+        required_ids=frozenset(required_ids or ()),
     )
+    if len(prefix) > SHORT_HISTORY_OPS and minimized.starts_mid_history:
+        example = minimized  # A linearization from the beginning would be too long to find.
     return explanation, _expand_for_linearization(cuts, example)
 
 
@@ -128,8 +131,10 @@ def _expand_for_linearization(cuts: HistoryCuts, example: Counterexample) -> Cou
     writes that some operation could observe are restored.
 
     `cuts` supplies the key's operations. Return None if the result would cover the whole history up
-    to the violation.
+    to the violation, or if it would be too long.
     """
+    if cuts.count_unreturned(example.start_rank) > MAX_EXPANDED_OPS:
+        return None
     expanded = cuts.with_all_updates(example)
     original_ids = {op.op_id for op in example.ops}
     if cuts.is_register:

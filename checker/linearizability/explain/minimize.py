@@ -21,7 +21,11 @@ from msgspec.structs import replace
 from weaklink.checker.base.minimize import minimize_subset
 from weaklink.checker.linearizability.encode.operations import Operation
 from weaklink.checker.linearizability.explain.bounded_check import BoundedChecker
-from weaklink.checker.linearizability.explain.counterexample import MAX_LISTED_OPS, Counterexample
+from weaklink.checker.linearizability.explain.counterexample import (
+    MAX_LISTED_OPS,
+    SHORT_HISTORY_OPS,
+    Counterexample,
+)
 from weaklink.checker.linearizability.explain.relaxed_search import (
     RelaxedSearch,
     RelaxedSearchLimitError,
@@ -30,7 +34,6 @@ from weaklink.checker.linearizability.explain.start_states import HistoryCuts
 from weaklink.checker.linearizability.explain.string_abstraction import drop_unobservable_ops
 from weaklink.harness.contracts.checker import CheckBudget
 
-SHORT_HISTORY_OPS = 300  # Up to this length, a counterexample may start at the beginning.
 MAX_OPS_AFTER_CUT = 3_000  # Completed operations, for the relaxed search.
 # Operations added to a candidate, without and with an anchor.
 MAX_ADDED_OPS, MAX_ADDED_OPS_WITH_ANCHOR = (40, 12)

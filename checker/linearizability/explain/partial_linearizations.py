@@ -40,7 +40,7 @@ from weaklink.harness.history.history import History
 
 MAX_LINEARIZATIONS = 5  # Reported per anomaly.
 MAX_EARLIER_DEAD_ENDS = 50  # Dead ends retained from earlier returns.
-MAX_OPS = 2_000  # Longer prefixes are not searched.
+MAX_OPS = 2_000  # Nothing longer is searched, because the bit masks need quadratic memory.
 COMPARISONS_PER_VISIT = 64  # This many comparisons cost as much as visiting one configuration.
 BUDGET_POLL_INTERVAL = 100  # In configurations.
 MAX_CONFIGURATIONS = 10_000  # Beyond this, nothing is reported.
@@ -82,8 +82,10 @@ def find_partial_linearizations(
     """
     count = bisect_right(ops, end_rank, key=lambda op: op.call)
     linearizations: tuple[PartialLinearization, ...] = ()
-    if example is not None and (
-        example.starts_mid_history or _count_updates(model, example.ops) > 1
+    if (
+        example is not None
+        and len(example.ops) <= MAX_OPS
+        and (example.starts_mid_history or _count_updates(model, example.ops) > 1)
     ):
         linearizations = _PartialLinearizationSearch(
             model, example, MAX_CONFIGURATIONS, budget

@@ -11,7 +11,7 @@ still finds no linearization. The result is therefore sufficient, however early 
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import islice
@@ -20,14 +20,31 @@ from msgspec.structs import replace
 
 from weaklink.checker.base.minimize import minimize_subset
 from weaklink.checker.linearizability.encode.encode import encode_as_indeterminate
-from weaklink.checker.linearizability.encode.operations import FOREVER, Operation, as_of_rank
+from weaklink.checker.linearizability.encode.operations import (
+    FOREVER,
+    Operation,
+    as_of_rank,
+    select_ops,
+)
 from weaklink.checker.linearizability.explain.bounded_check import BoundedChecker
-from weaklink.checker.linearizability.explain.counterexample import MAX_LISTED_OPS, Counterexample
+from weaklink.checker.linearizability.explain.counterexample import (
+    MAX_LISTED_OPS,
+    SHORT_HISTORY_OPS,
+    Counterexample,
+    stores_value,
+)
 from weaklink.checker.linearizability.explain.irrelevant_ops import drop_irrelevant_ops
 from weaklink.checker.linearizability.explain.messages.phrases import describe_op
-from weaklink.checker.models.base import OBSERVER, UNKNOWN, Model, as_model, is_bundled
+from weaklink.checker.models.base import (
+    OBSERVER,
+    UNKNOWN,
+    Model,
+    OpClass,
+    as_model,
+    is_bundled,
+)
 from weaklink.checker.models.lock import FencedLockModel, LeasedLockModel
-from weaklink.checker.models.register import VersionedRegisterModel
+from weaklink.checker.models.register import CasRegisterModel, RegisterModel, VersionedRegisterModel
 from weaklink.harness.contracts.checker import Anomaly, CheckBudget
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formats.import_assumptions import iter_single_key_ops
@@ -35,6 +52,7 @@ from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, OK, OP_TYPES
 
 MAX_RECHECK_WORK = 40_000  # Operations and configurations, for all rechecks together.
+MIN_BISECTION_RECHECKS = 20  # Bisection cannot succeed if the work limit allows fewer.
 # With more operation classes, finding the irrelevant operations takes too long.
 MAX_PRUNED_CLASSES = 100
 OMITTED_RESPONSES_NOTE = (
@@ -63,38 +81,89 @@ class ResponseMinimizer:
         model, not a result of `Model.specialize`.
         """
         self._history, self._model, self._last_op = history, model, last_op
-        self._op_by_id = {op.op_id: op for op in ops if op.call <= last_op.ret}
-        self._op_names = {op.f for op in ops}
+        self._ops = ops
+        self._prefix_length = bisect_right(ops, last_op.ret, key=lambda op: op.call)
         self._checker = BoundedChecker(budget, MAX_RECHECK_WORK)
-        self._failed_by_id = encode_as_indeterminate(
-            history, model, _find_failed_ops(history, model, last_op)
-        )
+
+    @cached_property
+    def _op_by_id(self) -> dict[int, Operation]:
+        return {op.op_id: op for op in self._ops[: self._prefix_length]}
+
+    @cached_property
+    def _op_names(self) -> set[str]:
+        return {op.f for op in self._ops}
+
+    @cached_property
+    def _failed_by_id(self) -> dict[int, OpClass]:
+        failed_ids = _find_failed_ops(self._history, self._model, self._last_op)
+        return encode_as_indeterminate(self._history, self._model, failed_ids)
 
     def find_required(
         self, shown_ids: Collection[int], likely_ids: Collection[int] = ()
-    ) -> set[int]:
+    ) -> set[int] | None:
         """Return the IDs of a few operations whose responses suffice to prove the violation.
 
-        Minimization stops once more than MAX_LISTED_OPS must stay.
+        Minimization stops once more than MAX_LISTED_OPS must stay. The result is None if the
+        history is too long to recheck.
 
         Args:
             shown_ids: Operations that are already plotted. They are always included.
             likely_ids: Operations that are probably needed. Others are eliminated first, and
                 earlier ones before later ones.
         """
+        if self._prefix_length > MAX_RECHECK_WORK:
+            return None
         completed = {
             op_id for op_id, op in self._op_by_id.items() if op.is_certain
         } | self._failed_by_id.keys()
         others = completed.difference(shown_ids)
+        if self._prefix_length > SHORT_HISTORY_OPS and (ids := self._prove_stale_read(completed)):
+            return {*shown_ids, *ids}
         if others.intersection(likely_ids) and self._is_sufficient({*shown_ids, *likely_ids}):
             others.intersection_update(likely_ids)
-        if len(self._op_by_id) > MAX_RECHECK_WORK:
+        elif self._prefix_length * MIN_BISECTION_RECHECKS > MAX_RECHECK_WORK and likely_ids:
             return {*shown_ids, *others}
         candidates = sorted(others, key=lambda op_id: (op_id in likely_ids, op_id))
         kept_ids = minimize_subset(
             candidates, lambda subset: self._is_sufficient({*shown_ids, *subset}), MAX_LISTED_OPS
         )
         return {*shown_ids, *kept_ids}
+
+    def _prove_stale_read(self, completed_ids: set[int]) -> set[int] | None:
+        """Return sufficient responses for a stale read of a register, without any recheck.
+
+        Suppose that every attempt to write the value that was read had failed, or had returned
+        before a write of another value was called. If that write returned before the read was
+        called, the responses of these operations suffice.
+
+        The result is `completed_ids`, all responses, if the value was written too often to list:
+        without its response, any of those writes could explain the read. It is None if neither
+        argument applies.
+        """
+        read, ops = self._last_op, self._op_by_id.values()
+        if type(self._model) not in (RegisterModel, CasRegisterModel) or read.f != "read":
+            return None
+        writers = [op for op in ops if stores_value(op.f, op.value, read.result)]
+        if sum(op.f == "write" and op.ret < read.ret for op in writers) > MAX_LISTED_OPS:
+            return completed_ids
+        if (
+            not writers
+            and self._model.step(self._model.initial(), "read", None, read.result) is None
+        ):
+            return None  # The value was never written.
+        last_return = max((op.ret for op in writers), default=-1)
+        overwrites = [
+            op for op in ops if op.f == "write" and last_return < op.call and op.ret < read.call
+        ]
+        if not overwrites:
+            return None
+        read_end = self._history.times[self._history.partner[read.op_id]]
+        failed_ids = (
+            op_id
+            for op_id, (f, value, _) in self._failed_by_id.items()
+            if stores_value(f, value, read.result) and self._history.times[op_id] <= read_end
+        )
+        return {read.op_id, overwrites[-1].op_id, *(op.op_id for op in writers), *failed_ids}
 
     def _is_sufficient(self, kept_ids: set[int]) -> bool:
         """Return whether the responses of some operations suffice to prove the violation.
@@ -215,13 +284,14 @@ def _rerank(ops: list[Operation]) -> list[Operation]:
 
 
 def add_required_responses(
-    history: History, anomaly: Anomaly, required_ids: Collection[int], model: Model
+    history: History, anomaly: Anomaly, required_ids: Collection[int] | None, model: Model
 ) -> Anomaly:
     """Add the operations in `required_ids` to the anomaly's counterexample.
 
-    If there are too many to list, a note that names their types is added instead.
+    If there are too many to list, a note that names their types is added instead. None stands for
+    too many even to summarize.
     """
-    if len(required_ids) > MAX_RECHECK_WORK:  # Too many even to summarize.
+    if required_ids is None or len(required_ids) > MAX_RECHECK_WORK:
         return replace(anomaly, optional_ops=(), notes=(OMITTED_RESPONSES_NOTE.format(""),))
     op_ids = sorted({*required_ids, *_find_non_echo_increment(history, model, required_ids)})
     op_by_index = {history.op_index(op_id): history.ops[op_id] for op_id in op_ids}
@@ -301,12 +371,9 @@ def describe_hidden_results(
         FencedLockModel: ("acquire",),
         LeasedLockModel: ("acquire",),
     }
-    for op in ops:
-        if (
-            op.f in ops_by_model.get(type(model), ("increment",))
-            and op.is_certain
-            and op.result is not None
-        ):
+    op_names = ops_by_model.get(type(model), ("increment",))
+    for op in select_ops(ops, lambda f, _: f in op_names):
+        if op.is_certain and op.result is not None:
             invocation, completion = history.ops[op.op_id], history.ops[history.partner[op.op_id]]
             is_hidden = invocation.value == completion.value and invocation.f != "increment"
             if history.op_index(op.op_id) in shown and is_hidden:

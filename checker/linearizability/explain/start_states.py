@@ -15,6 +15,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property
+from operator import attrgetter
 from typing import Any
 
 from msgspec.structs import replace
@@ -53,7 +54,7 @@ class HistoryCuts:
         """
         self.model, self.ops = model, ops
         self.is_register = type(model) in (RegisterModel, CasRegisterModel)
-        self.by_return = sorted(ops, key=_latest_return_first)
+        self.by_return = sorted(ops, key=attrgetter("ret"), reverse=True)
 
     def cut_at(self, rank: int) -> Counterexample:
         """Return the part of the history from event number `rank` on, as a counterexample.

@@ -66,8 +66,15 @@ def index_calls(history: History, indices: Collection[int] | None = None) -> dic
     If `indices` is given, only those calls are included. An operation without an index gets its
     position in the history.
     """
+    events: Iterable[tuple[int, Op]]
+    if indices is not None and all(
+        0 <= i < len(history) and history.op_index(i) == i for i in indices
+    ):
+        events = ((i, history.ops[i]) for i in sorted(indices))  # Decode no other events.
+    else:
+        events = enumerate(history.ops)
     calls = {}
-    for i, op in enumerate(history.ops):
+    for i, op in events:
         if indices is not None and (op.index if op.index >= 0 else i) not in indices:
             continue
         if op.type == INVOKE and op.is_client:

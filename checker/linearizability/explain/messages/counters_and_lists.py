@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import Operation
+from weaklink.checker.linearizability.encode.operations import Operation, select_ops
 from weaklink.checker.linearizability.explain.counterexample import (
     ViolationExplanation,
     build_explanation,
@@ -64,7 +64,7 @@ def counter_bounds(context: HeadlineContext) -> tuple[int, int] | None:
     The result is None unless the object is a counter that only grows.
     """
     model, ops, culprit = context.model, context.ops, context.culprit
-    increments = [op for op in ops if op.f == "increment"]
+    increments = select_ops(ops, lambda f, _: f == "increment")
     if (
         context.model_name not in ("counter", "kv")
         or not increments

@@ -8,11 +8,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from weaklink.checker.linearizability.encode.operations import Operation
+from weaklink.checker.linearizability.encode.operations import Operation, select_ops
 from weaklink.checker.linearizability.explain.counterexample import (
     MAX_LISTED_OPS,
     Counterexample,
     ViolationExplanation,
+    find_writes_of,
     real_time_edges,
 )
 from weaklink.checker.linearizability.explain.messages import (
@@ -218,11 +219,7 @@ def _unique_write_read_edges(
     for read in shown_ops:
         if read.f not in READ_OPS or read.result is UNKNOWN:
             continue
-        writers = [
-            op
-            for op in prefix
-            if op.f in formatting.WRITE_OPS and strict_equal(op.written_value, read.result)
-        ]
+        writers = find_writes_of(prefix, read.result)
         is_initial = model.step(model.initial(), read.f, read.value, read.result) is not None
         if (
             len(writers) == 1
@@ -254,7 +251,7 @@ def find_duplicate_result(
             op for op in prefix if op.is_certain and op.op_id != last_op.op_id and op.f == "acquire"
         )
         return next((op for op in others if get_fencing_token(op.result) == token), None)
-    increments = [op for op in prefix if op.f == "increment"]
+    increments = select_ops(prefix, lambda f, _: f == "increment")
     if last_op.f != "increment" or last_op.result in (None, UNKNOWN):
         return None
     if not all(type(op.value) is int and op.value > 0 for op in increments):

@@ -13,11 +13,13 @@ from weaklink.checker.linearizability.encode.operations import (
     READ,
     WRITE,
     Operation,
+    select_ops,
 )
 from weaklink.checker.linearizability.encode.register_values import UniqueValueRegister
 from weaklink.checker.linearizability.explain.counterexample import (
     CAS_CHAIN_LABEL,
     ViolationExplanation,
+    find_writes_of,
     real_time_edge,
 )
 from weaklink.checker.linearizability.explain.messages import phrases
@@ -37,7 +39,9 @@ MODEL_NAMES = ("register", "cas-register", "kv", "kv-append")
 
 def is_register(context: HeadlineContext) -> bool:
     """Return whether the key was used only as a register: read, write and compare-and-set."""
-    return context.model_name in MODEL_NAMES and all(op.f in REGISTER_OPS for op in context.ops)
+    return context.model_name in MODEL_NAMES and not select_ops(
+        context.ops, lambda f, _: f not in REGISTER_OPS
+    )
 
 
 def format_headline(context: HeadlineContext) -> str | None:
@@ -62,15 +66,15 @@ def format_headline(context: HeadlineContext) -> str | None:
     subject = f"{context.serving_node() or 'a read'} returned {value_text}"
     if culprit.f not in READ_OPS:
         subject = f"a compare-and-set {'matched' if culprit.f == 'cas' else 'found'} {value_text}"
-    if not _find_writers(ops, observed, culprit) and not _is_initial(model, observed):
+    write_count = len(_find_writers(ops, observed, culprit)) + _is_initial(model, observed)
+    if not write_count:
         if explanation.failed_op_id is not None:
             return f"{subject}, though the write of that value had failed"
         return f"{subject}, which was never written"
     rivals = (op for op in explanation.ops if op.f == "cas" and op.is_certain and op != culprit)
-    is_written_once = len(_find_writers(ops, observed, culprit)) + _is_initial(model, observed) == 1
     if (
         culprit.f == "cas"
-        and is_written_once
+        and write_count == 1
         and any(strict_equal(op.value[0], observed) for op in rivals)
     ):
         return f"lost update: two compare-and-sets both replaced {value_text}"
@@ -105,12 +109,11 @@ def _count_reads_missing_write(context: HeadlineContext, write: Operation, old_v
     - All those reads returned `old_value`.
     - At least one was served by the node that acknowledged the write.
     """
-    reads = [op for op in context.ops if op.f in READ_OPS and op.is_certain and op.call > write.ret]
-    node_was_read = context.serving_node(write) in map(context.serving_node, reads)
+    reads = [op for op in context.ops if op.call > write.ret and op.f in READ_OPS and op.is_certain]
     is_lost = (
         len(reads) > 1
-        and node_was_read
         and all(strict_equal(read.result, old_value) for read in reads)
+        and context.serving_node(write) in map(context.serving_node, reads)
     )
     return len(reads) if is_lost else 0
 
@@ -197,10 +200,7 @@ def _value_after(op: Operation) -> Any:
 
 def _find_writers(ops: Sequence[Operation], value: Any, reader: Operation) -> list[Operation]:
     """Return the writes of `value` that were called before `reader` returned."""
-    writes = (
-        op for op in ops if op.f in formatting.WRITE_OPS and op.call < reader.ret and op != reader
-    )
-    return [op for op in writes if strict_equal(op.written_value, value)]
+    return [op for op in find_writes_of(ops, value) if op.call < reader.ret and op != reader]
 
 
 def _is_initial(model: Model, value: Any) -> bool:
@@ -220,7 +220,7 @@ def _find_overwriter(
     writes = (
         op
         for op in ops
-        if op.f in formatting.WRITE_OPS and last_return < op.call and op.ret < reader.call
+        if last_return < op.call and op.ret < reader.call and op.f in formatting.WRITE_OPS
     )
     return max(
         (op for op in writes if not strict_equal(op.written_value, value)),
