@@ -33,6 +33,7 @@ the second must not see an older version. This check, and the staleness statisti
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
 from typing import Any
@@ -40,7 +41,11 @@ from typing import Any
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from weaklink.checker.base.budget import DEFAULT_MEMORY_LIMIT
+from weaklink.checker.base.budget import (
+    DEFAULT_MEMORY_LIMIT,
+    explanation_budget,
+    reserve_explanation_time,
+)
 from weaklink.checker.base.op_queries import MalformedHistoryError, group_by, running_max
 from weaklink.checker.base.violation import (
     MAX_PLOTTED_VIOLATIONS,
@@ -78,7 +83,15 @@ from weaklink.checker.models.kv import KvModel
 from weaklink.checker.models.register import CasRegisterModel
 from weaklink.harness.analysis.fault_intervals import find_fault_and_epoch_intervals
 from weaklink.harness.base.durations import Nanos, format_duration
-from weaklink.harness.contracts.checker import Anomaly, CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.checker import (
+    Anomaly,
+    CheckBudget,
+    CheckResult,
+    CheckStages,
+    Detail,
+    StagedChecker,
+    Verdict,
+)
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import pluralize
 from weaklink.harness.history.history import History
@@ -107,7 +120,7 @@ class StalenessBounds(Struct, frozen=True):
     monotone: bool
 
 
-class BoundedStalenessChecker:
+class BoundedStalenessChecker(StagedChecker):
     """Checks that reads lag behind writes by at most a given time or number of versions.
 
     Each key is checked independently, as a register, an append-only list or a counter. Without any
@@ -138,29 +151,35 @@ class BoundedStalenessChecker:
         self._bounds = StalenessBounds(bound, versions, monotone)
         self._memory_limit = memory_limit
 
-    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+    def check_in_stages(self, history: History, budget: CheckBudget) -> CheckStages:
         """Check a history against the staleness bounds.
 
         Args:
             history: The history to check.
             budget: The time and memory limits.
 
-        Returns:
-            The result, with staleness statistics in `data`. An invalid result has an anomaly for
-                each of the first few invalid keys.
+        Yields:
+            The results. The last has staleness statistics in `data`, and an anomaly for each of the
+                first few invalid keys.
         """
         read_slack = FOREVER if self._bounds.time is None else self._bounds.time
         try:
             encoded = encode_history(history, KvModel(), "key")
             backdated = encode_history(history, KvModel(), "key", read_slack)
         except MalformedHistoryError as error:
-            return CheckResult.unknown(error.finding())
+            yield CheckResult.unknown(error.finding())
+            return
         per_key = zip(encoded.keys, encoded.ops_by_key, backdated.ops_by_key, strict=True)
         checks = [_KeyStalenessCheck(history, self._bounds, *entry) for entry in per_key]
         outcomes: dict[int, AnomalyFactory | None] = {}
         jobs = {i: check.decide for i, check in enumerate(checks)}
         scheduler = KeyScheduler(jobs, self._memory_limit, outcomes.__setitem__)
-        scheduler.run(budget)
+        steps = scheduler.iter_decided(budget)
+        if any(outcomes[i] for i in steps):
+            finding = FindingCode.NOT_LINEARIZABLE.finding("the staleness bounds do not hold")
+            yield replace(CheckResult.invalid(finding), omitted=(Detail.COUNTEREXAMPLE,))
+            with reserve_explanation_time(budget):
+                deque(steps, maxlen=0)  # Decide the remaining keys.
         invalid = {i: make_anomaly for i in sorted(outcomes) if (make_anomaly := outcomes[i])}
         decided = len(checks) - len(scheduler.undecided)
         data = {
@@ -170,16 +189,22 @@ class BoundedStalenessChecker:
         }
         data |= _staleness_stats(checks, history)
         if invalid:
+            budget = explanation_budget(budget)
             anomalies = [
                 make_anomaly(budget)
                 for make_anomaly in [*invalid.values()][:MAX_PLOTTED_VIOLATIONS]
             ]
-            return result_for_invalid_keys(anomalies, len(invalid), data)
-        if not scheduler.undecided:
-            return CheckResult(Verdict.VALID, None, data)
-        assert scheduler.stop_reason is not None
-        message = f"{scheduler.stop_reason}: {decided} of {len(checks)} keys decided"
-        return CheckResult.unknown(replace(scheduler.stop_reason, message=message), data)
+            result = result_for_invalid_keys(anomalies, len(invalid), data)
+            limit = budget.exceeded_limit()
+            yield replace(
+                result, omitted=(Detail.MINIMIZATION,) * bool(limit), omitted_because=limit
+            )
+        elif not scheduler.undecided:
+            yield CheckResult(Verdict.VALID, None, data)
+        else:
+            assert scheduler.stop_reason is not None
+            message = f"{scheduler.stop_reason}: {decided} of {len(checks)} keys decided"
+            yield CheckResult.unknown(replace(scheduler.stop_reason, message=message), data)
 
 
 class _KeyStalenessCheck:
@@ -325,7 +350,10 @@ class _KeyStalenessCheck:
         `verdict` says at which operation the check failed. `stale_suffix`, such as ", more than 5
         ms earlier", is appended to the headline of a stale read.
         """
-        return explain_key(self._history, model, self.name, ops, verdict, budget, stale_suffix)
+        anomaly, find_linearizations = explain_key(
+            self._history, model, self.name, ops, verdict, budget, stale_suffix
+        )
+        return replace(anomaly, partial_linearizations=find_linearizations())
 
     def _build_rule_anomaly(
         self, rule: ConsistencyRule, explanation: ViolationExplanation, culprit: Operation

@@ -28,8 +28,9 @@ from weaklink.harness.history.op import NEMESIS, OK, Op
 from weaklink.harness.plan.schema import Plan
 from weaklink.harness.runner import build
 from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.check_suite import CheckSuite
 from weaklink.harness.runner.plan_loader import find_bundled_plan
-from weaklink.harness.runner.run import run_checkers, run_plan
+from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import CheckOutcome, compare_with_expected
 
@@ -123,7 +124,7 @@ class ExperimentRunner:
         interpreter = Interpreter(generator, loaded.concurrency, ops.append)
         driver_result = built.driver.drive(config, interpreter, lambda status: None)
         history = History(ops, node_states=driver_result.node_states)
-        results = run_checkers(built.checkers, history) if check else {}
+        results = CheckSuite(built.checkers, history).explain() if check else {}
         verdicts = {
             name: compare_with_expected(name, result, loaded.expect)
             for name, result in results.items()

@@ -3,17 +3,24 @@
 This is the only checker module that reads clocks or the memory usage of the process. Time limits
 count CPU time, so that a verdict does not depend on the load of the machine. A much longer
 wall-clock limit stops a check that is starved of CPU time.
+
+Searches poll their budget, so that they can stop with a report of their progress. The limits do not
+depend on that: `run_within_limits` interrupts any code that is still running shortly afterwards.
 """
 
 from __future__ import annotations
 
 import os
 import re
+import signal
 import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from copy import copy
 from mmap import PAGESIZE
+from types import FrameType
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -21,9 +28,18 @@ from weaklink.harness.base.durations import MS, SECOND, Nanos, format_duration
 from weaklink.harness.contracts.checker import CheckBudget, CheckResult
 from weaklink.harness.contracts.findings import Finding, FindingCode
 
+T = TypeVar("T")
+
 DEFAULT_TIME_LIMIT: Nanos = 60 * SECOND
 DEFAULT_MEMORY_LIMIT = 2 << 30  # bytes
-EXPLANATION_TIME_LIMIT: Nanos = 3 * SECOND  # Plotting adds up to 2 s on a slow machine.
+NO_MEMORY_LIMIT = 1 << 60
+# The search for a small counterexample gets this share of the time limit, or else the minimum.
+EXPLANATION_TIME_SHARE = 1 / 20
+MIN_EXPLANATION_TIME: Nanos = 3 * SECOND
+# How far a check may exceed its limits before it is interrupted. Explanations may use half of this.
+TIME_MARGIN: Nanos = 600 * MS
+MEMORY_MARGIN = 128 << 20  # bytes
+ENFORCEMENT_INTERVAL_S = 0.025  # CPU time between two tests for an overrun.
 # The wall-clock limit is a multiple of the CPU time limit, plus a margin for compilation.
 WALL_CLOCK_FACTOR = 10
 WALL_CLOCK_MARGIN: Nanos = 120 * SECOND
@@ -88,12 +104,15 @@ class TimeBudget:
             - (_compile_timer.spent - self._compile_time_at_start)
         )
 
+    def charge(self, cpu_time: Nanos) -> None:
+        """Count CPU time that was spent elsewhere. A negative amount is a refund."""
+        self._cpu_start -= cpu_time
+
     def exceeded_limit(self) -> Finding | None:
         """Return a finding for the time or memory limit that was reached, or None if none was."""
         spent = self.spent
         if spent >= self.limit:
-            message = f"processor time limit of {format_duration(self.limit)}"
-            return FindingCode.TIME_LIMIT.finding(message, clock="cpu", limit_ns=self.limit)
+            return self._time_limit_reached()
         if self._wall_clock() >= self.wall_deadline:
             limit = WALL_CLOCK_FACTOR * self.limit + WALL_CLOCK_MARGIN
             message = f"wall-clock time limit of {format_duration(limit)}"
@@ -106,6 +125,31 @@ class TimeBudget:
             if used_bytes > self._memory_ceiling:
                 return memory_limit_reached(self._memory_limit)
         return None
+
+    def find_overrun(self) -> Finding | None:
+        """Return a finding for a limit that is exceeded by more than its margin, or None."""
+        if self.spent >= self.limit + TIME_MARGIN:
+            return self._time_limit_reached()
+        if self._memory_usage and self._memory_ceiling is not None:
+            if self._memory_usage() > self._memory_ceiling + MEMORY_MARGIN:
+                return memory_limit_reached(self._memory_limit)
+        return None
+
+    def for_explanation(self) -> TimeBudget:
+        """Return the part of this budget that a search for a small counterexample may use."""
+        spent, part = self.spent, copy(self)
+        part.charge(-spent)
+        part.limit = min(
+            _explanation_time(self.limit), max(self.limit - spent, 0) + TIME_MARGIN // 2
+        )
+        part._next_memory_poll = MEMORY_POLL_INTERVAL
+        if part._memory_ceiling is not None:
+            part._memory_ceiling += MEMORY_MARGIN // 2
+        return part
+
+    def _time_limit_reached(self) -> Finding:
+        message = f"processor time limit of {format_duration(self.limit)}"
+        return FindingCode.TIME_LIMIT.finding(message, clock="cpu", limit_ns=self.limit)
 
 
 class UnlimitedBudget:
@@ -138,17 +182,67 @@ def default_budget(
 
 
 def resume_budget(
-    spent: Nanos, wall_deadline: Nanos, limit: Nanos, memory_limit: int
+    spent: Callable[[], Nanos], wall_deadline: Nanos, limit: Nanos, memory_limit: int
 ) -> TimeBudget:
-    """Continue the budget of another process, which has used `spent` of its CPU time `limit`.
+    """Continue the budget of another process, of whose CPU time `limit` `spent()` is used.
 
     `wall_deadline` is the monotonic time at which the check must stop; all processes share that
     clock. `memory_limit` is the number of bytes by which this process may grow from now on.
     """
-    budget = default_budget(limit, memory_limit)
-    budget._cpu_start -= spent
-    budget.wall_deadline = wall_deadline
+    memory_usage = _read_resident_bytes if _CAN_MEASURE_MEMORY else None
+    budget = TimeBudget(spent, limit, memory_usage, memory_limit)
+    budget._cpu_start, budget.wall_deadline = 0, wall_deadline
     return budget
+
+
+class LimitExceeded(BaseException):
+    """Interrupts code that overran its budget. An `except Exception` clause does not catch it.
+
+    Attributes:
+        finding: The limit that was exceeded.
+    """
+
+    def __init__(self, finding: Finding) -> None:
+        super().__init__(finding)
+        self.finding = finding
+
+
+def run_within_limits(budget: TimeBudget, fn: Callable[[], T]) -> T:
+    """Return `fn()`, unless it overruns `budget` by more than the margins.
+
+    `fn` need not poll the budget: a CPU timer signal interrupts it. Python handles signals only in
+    the main thread, and not during a call of a C function. Calls must not be nested.
+
+    Raises:
+        LimitExceeded: If `fn` was interrupted.
+    """
+    if threading.current_thread() is not threading.main_thread():
+        return fn()
+    previous_overrun: Finding | None = None
+
+    def call() -> T:
+        return fn()
+
+    def on_timer(_signum: int, frame: FrameType | None) -> None:
+        nonlocal previous_overrun
+        # An interrupted import would leave a broken module behind.
+        while frame and not frame.f_code.co_filename.startswith("<frozen importlib"):
+            if frame.f_code is call.__code__:
+                # A search that has just grown a table gets one interval to stop by itself.
+                if (overrun := budget.find_overrun()) and previous_overrun:
+                    raise LimitExceeded(overrun)
+                previous_overrun = overrun
+                return
+            frame = frame.f_back
+
+    old_handler = signal.signal(signal.SIGPROF, on_timer)
+    old_timer = signal.setitimer(signal.ITIMER_PROF, ENFORCEMENT_INTERVAL_S, ENFORCEMENT_INTERVAL_S)
+    try:
+        return call()
+    finally:
+        signal.setitimer(signal.ITIMER_PROF, *old_timer)
+        # With the default action, a signal that is still pending would kill the process.
+        signal.signal(signal.SIGPROF, old_handler if callable(old_handler) else lambda *_: None)
 
 
 def memory_limit_reached(limit_bytes: int) -> Finding:
@@ -168,11 +262,18 @@ def with_limit_hint(result: CheckResult, time_hint: str, memory_hint: str) -> Ch
     'memory limit of 1 GB. To allow more memory, buy more'
     """
     for finding in result.findings:
-        if finding.code == FindingCode.TIME_LIMIT:
-            return replace(result, message=f"{result.message}. To allow more time, {time_hint}")
-        if finding.code == FindingCode.MEMORY_LIMIT:
-            return replace(result, message=f"{result.message}. To allow more memory, {memory_hint}")
+        if suffix := format_limit_hint(finding, time_hint, memory_hint):
+            return replace(result, message=f"{result.message}{suffix}")
     return result
+
+
+def format_limit_hint(finding: Finding, time_hint: str, memory_hint: str) -> str:
+    """Return the sentence to append to the message of a limit, or "" for any other finding."""
+    if finding.code == FindingCode.TIME_LIMIT:
+        return f". To allow more time, {time_hint}"
+    if finding.code == FindingCode.MEMORY_LIMIT:
+        return f". To allow more memory, {memory_hint}"
+    return ""
 
 
 class _CompileTimer(threading.local):
@@ -222,12 +323,30 @@ def set_compile_listener(listener: Callable[[bool], object]) -> None:
 
 
 def explanation_budget(budget: CheckBudget) -> CheckBudget:
-    """Return a short, separate budget for explaining a verdict reached under `budget`.
+    """Return a short budget for explaining a verdict reached under `budget`.
 
-    A verdict that used up its budget is thus still explained, and a quick verdict is not delayed
-    for long. Budgets other than TimeBudget are returned unchanged.
+    A check with a quick verdict thus ends soon, and a verdict that used up its budget still gets a
+    moment. Budgets other than TimeBudget are returned unchanged.
     """
-    return default_budget(EXPLANATION_TIME_LIMIT) if isinstance(budget, TimeBudget) else budget
+    return budget.for_explanation() if isinstance(budget, TimeBudget) else budget
+
+
+@contextmanager
+def reserve_explanation_time(budget: CheckBudget) -> Iterator[None]:
+    """Keep a `with` block from using up the time that a later explanation needs."""
+    if not isinstance(budget, TimeBudget):
+        yield
+        return
+    reserve = min(_explanation_time(budget.limit), max(budget.limit - budget.spent, 0) // 2)
+    budget.charge(reserve)
+    try:
+        yield
+    finally:
+        budget.charge(-reserve)
+
+
+def _explanation_time(time_limit: Nanos) -> Nanos:
+    return max(MIN_EXPLANATION_TIME, int(time_limit * EXPLANATION_TIME_SHARE))
 
 
 def parse_size(size: str | float) -> int:

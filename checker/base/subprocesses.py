@@ -5,15 +5,15 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 
-def spawn_module(module: str) -> subprocess.Popen[bytes]:
+def spawn_module(module: str, pass_fds: Sequence[int] = ()) -> subprocess.Popen[bytes]:
     """Start a Python process that runs `module.main()`, with piped stdin and stdout.
 
-    The child inherits `sys.path`. It runs in a new session, so Ctrl-C reaches only the parent,
-    which is responsible for stopping it.
+    The child inherits `sys.path` and the file descriptors `pass_fds`. It runs in a new session, so
+    Ctrl-C reaches only the parent, which is responsible for stopping it.
     """
     python_path = os.pathsep.join(entry or os.getcwd() for entry in sys.path)
     return subprocess.Popen(
@@ -22,16 +22,19 @@ def spawn_module(module: str) -> subprocess.Popen[bytes]:
         stdout=subprocess.PIPE,
         env={**os.environ, "PYTHONPATH": python_path},
         start_new_session=True,
+        pass_fds=pass_fds,
     )
 
 
 @contextmanager
-def running_worker(stdin_data: bytes, module: str) -> Iterator[subprocess.Popen[bytes]]:
+def running_worker(
+    stdin_data: bytes, module: str, pass_fds: Sequence[int] = ()
+) -> Iterator[subprocess.Popen[bytes]]:
     """Start `module.main()` in a subprocess that reads `stdin_data`, and yield the process.
 
     The process is killed when the `with` block ends.
     """
-    worker = spawn_module(module)
+    worker = spawn_module(module, pass_fds)
     assert worker.stdin is not None and worker.stdout is not None
     try:
         try:

@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
 from copy import copy
+from itertools import chain
 from typing import Any
 
 import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from weaklink.checker.base.budget import DEFAULT_MEMORY_LIMIT, default_budget, explanation_budget
+from weaklink.checker.base.budget import (
+    DEFAULT_MEMORY_LIMIT,
+    default_budget,
+    explanation_budget,
+    reserve_explanation_time,
+)
 from weaklink.checker.base.jit import may_compile
 from weaklink.checker.base.op_queries import MalformedHistoryError, count_sorted
 from weaklink.checker.base.violation import result_for_invalid_keys
@@ -22,8 +29,6 @@ from weaklink.checker.linearizability.dispatch.scheduler import (
 )
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import EncodedHistory, OperationTable
-from weaklink.checker.linearizability.explain.explain import explain_key, make_op_finding
-from weaklink.checker.linearizability.explain.messages.generic import NO_ORDER_SUFFIX
 from weaklink.checker.linearizability.explain.messages.phrases import describe_op_at, get_call
 from weaklink.checker.linearizability.explain.messages.undecided import (
     format_undecided,
@@ -37,7 +42,14 @@ from weaklink.checker.models.base import (
     strict_key,
 )
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.checker import (
+    CheckBudget,
+    CheckResult,
+    CheckStages,
+    Detail,
+    StagedChecker,
+    Verdict,
+)
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.formats.import_assumptions import detect_echoed_increments
@@ -50,7 +62,7 @@ KeyProgressCallback = Callable[[int, int], None]
 MAX_EXPLAINED_KEYS = 5  # Further invalid keys are only counted.
 
 
-class LinearizabilityChecker:
+class LinearizabilityChecker(StagedChecker):
     """Checks whether a history is linearizable with respect to a model.
 
     See Herlihy and Wing, "Linearizability: A Correctness Condition for Concurrent Objects" (TOPLAS
@@ -108,22 +120,22 @@ class LinearizabilityChecker:
         self.on_progress = on_progress
         self.find_linearization = find_linearization
 
-    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+    def check_in_stages(self, history: History, budget: CheckBudget) -> CheckStages:
         """Check whether a history is linearizable.
 
         Args:
             history: The history to check.
             budget: The time and memory limits.
 
-        Returns:
-            The result. An invalid result has an anomaly for each of the first few invalid keys. If
-                a limit was reached, the result is unknown and reports the progress on each
-                undecided key.
+        Yields:
+            The verdict, and then the details. An invalid result gets an anomaly for each of the
+                first few invalid keys. If a limit was reached, the result is unknown and reports
+                the progress on each undecided key.
         """
         with gc_paused():  # A check allocates many objects, but creates no reference cycles.
-            return self._check(history, budget)
+            yield from self._check(history, budget)
 
-    def _check(self, history: History, budget: CheckBudget) -> CheckResult:
+    def _check(self, history: History, budget: CheckBudget) -> CheckStages:
         """Check a history for linearizability, retrying if its increments may be misinterpreted.
 
         In a history from another tool, increments may return the amount added instead of the new
@@ -131,26 +143,32 @@ class LinearizabilityChecker:
         """
         model, split = choose_partitioning(history, self.model, self.split)
         model = _assume_cas_mismatch(model) if self.cas_mismatch else model
-        result = self._check_with_model(history, model, split, budget)
-        if not self.imported or result.verdict != Verdict.INVALID:
-            return result
-        echoes_amounts = detect_echoed_increments(history, model.increment_ops)
+        stages = self._check_with_model(history, model, split, budget)
+        result = next(stages)
+        is_suspect = self.imported and result.verdict == Verdict.INVALID
+        echoes_amounts = is_suspect and detect_echoed_increments(history, model.increment_ops)
         if echoes_amounts is False:
-            return result
+            yield result
+            yield from stages
+            return
+        stages.close()
         model = copy(model)
         model.ignored_result_ops = model.increment_ops
-        result = self._check_with_model(history, model, split, budget)
+        stages = self._check_with_model(history, model, split, budget)
+        result = next(stages)
         if echoes_amounts is None and result.verdict == Verdict.VALID:
             cause = (
                 "either increments return the amount added instead of the new total, or an "
                 "increment was lost; no read distinguishes the two"
             )
-            return CheckResult.unknown(FindingCode.AMBIGUOUS_HISTORY.finding(cause))
-        return replace(result, data=dict(result.data) | {"repeats_amounts": True})
+            yield CheckResult.unknown(FindingCode.AMBIGUOUS_HISTORY.finding(cause))
+            return
+        for stage in chain([result], stages):
+            yield replace(stage, data=dict(stage.data) | {"repeats_amounts": True})
 
     def _check_with_model(
         self, history: History, model: Model, split: str | None, budget: CheckBudget
-    ) -> CheckResult:
+    ) -> CheckStages:
         """Check a history for linearizability under `model`, and explain any violations.
 
         `split` is "key" to check each key independently, or None to treat all keys as one object.
@@ -161,9 +179,17 @@ class LinearizabilityChecker:
             if self.require_unique_values:
                 ensure_unique_values(encoded)
         except MalformedHistoryError as error:
-            return CheckResult.unknown(error.finding())
+            yield CheckResult.unknown(error.finding())
+            return
         keys, ops_by_key = encoded.keys, encoded.ops_by_key
-        verdicts, progress, stop_reason = self._decide_keys(model, ops_by_key, budget)
+        decider = _KeyDecider(model, ops_by_key, self.memory_limit, self.jobs, self.on_progress)
+        verdicts, steps = decider.verdicts, decider.iter_decided(budget)
+        first_invalid = next((i for i in steps if not verdicts[i].valid), None)
+        if first_invalid is not None and self.explain:
+            result = _make_unexplained_result(history, verdicts[first_invalid], {})
+            yield replace(result, omitted=(Detail.COUNTEREXAMPLE,))
+        with reserve_explanation_time(budget):
+            deque(steps, maxlen=0)  # Decide the remaining keys.
         invalid = [i for i, verdict in verdicts.items() if not verdict.valid]
         if len(invalid) > 1:
             invalid.sort(key=lambda i: _violation_time(history, verdicts[i].op_id))
@@ -175,82 +201,29 @@ class LinearizabilityChecker:
             "invalid_keys": [keys[i] for i in invalid],
             "algorithms": count_sorted(verdict.algorithm for verdict in verdicts.values()),
         }
-        if not invalid and len(verdicts) == len(ops_by_key):
-            if self.find_linearization:
-                from weaklink.checker.linearizability.witness import find_linearizations
-
-                found = find_linearizations(history, model, encoded, budget)
-                data["linearization"] = msgspec.to_builtins(found)
-            return CheckResult(Verdict.VALID, None, data)
-        if not invalid:
+        if invalid and self.explain:
+            invalid_keys = [(keys[i], ops_by_key[i], verdicts[i]) for i in invalid]
+            yield from _explain_keys(history, model, invalid_keys, data, explanation_budget(budget))
+        elif invalid:
+            yield _make_unexplained_result(history, verdicts[invalid[0]], data)
+        elif len(verdicts) < len(ops_by_key):
             undecided_keys = [
-                summarize_undecided_key(history, keys[i], ops_by_key[i], progress[i])
-                for i in sorted(progress)
+                summarize_undecided_key(history, keys[i], ops_by_key[i], progress)
+                for i, progress in sorted(decider.undecided.items())
             ]
             data["undecided"] = msgspec.to_builtins(undecided_keys)
+            stop_reason = decider.stop_reason
             assert stop_reason is not None
             message = format_undecided(stop_reason.message, history, len(keys), undecided_keys)
-            return CheckResult.unknown(replace(stop_reason, message=message), data)
-        if not self.explain:
-            op_id = verdicts[invalid[0]].op_id
-            message = describe_op_at(history, op_id).full_text + NO_ORDER_SUFFIX
-            finding = make_op_finding(
-                FindingCode.NOT_LINEARIZABLE, message, get_call(history, op_id)
-            )
-            return CheckResult.invalid(finding, data)
-        budget, to_explain = explanation_budget(budget), invalid[:MAX_EXPLAINED_KEYS]
-        anomalies = [
-            explain_key(history, model, keys[i], ops_by_key[i], verdicts[i], budget)
-            for i in to_explain
-        ]
-        return result_for_invalid_keys(anomalies, len(invalid), data)
+            yield CheckResult.unknown(replace(stop_reason, message=message), data)
+        elif self.find_linearization:
+            yield CheckResult(Verdict.VALID, None, data, omitted=(Detail.LINEARIZATION,))
+            from weaklink.checker.linearizability.witness import find_linearizations
 
-    def _decide_keys(
-        self, model: Model, ops_by_key: Sequence[OperationTable], budget: CheckBudget
-    ) -> tuple[dict[int, KeyVerdict], dict[int, KeyProgress], Finding | None]:
-        """Decide for as many keys as the budget allows whether they are linearizable.
-
-        Easy keys are decided first.
-
-        Returns:
-            The verdicts by key index, the progress on undecided keys by key index, and the reason
-                why keys were left undecided, if any.
-        """
-        verdicts: dict[int, KeyVerdict] = {}
-
-        def on_verdict(i: int, verdict: KeyVerdict) -> None:
-            verdicts[i] = verdict
-            if self.on_progress:
-                self.on_progress(len(verdicts), len(ops_by_key))
-
-        def pending_keys() -> dict[int, OperationTable]:
-            return {i: ops_by_key[i] for i in range(len(ops_by_key)) if i not in verdicts}
-
-        if len(ops_by_key) > 1 and may_compile(0):
-            from weaklink.checker.linearizability.dispatch.batch import decide_keys_in_batches
-
-            decide_keys_in_batches(model, ops_by_key, on_verdict, budget)
-        scheduler = KeyScheduler(
-            make_key_jobs(model, pending_keys()), self.memory_limit, on_verdict
-        )
-        if self.jobs > 1 and len(ops_by_key) - len(verdicts) > 1:
-            from weaklink.checker.linearizability.dispatch.workers import (
-                SINGLE_PROCESS_TIME_LIMIT,
-                CheckWorkerPool,
-            )
-
-            scheduler.run(budget, default_budget(SINGLE_PROCESS_TIME_LIMIT))
-            if len(scheduler.undecided) > 1 and not scheduler.stop_reason:
-                scheduler.close()
-                pool = CheckWorkerPool(self.jobs, on_verdict, scheduler.undecided)
-                pool.run(model, pending_keys(), self.memory_limit, budget)
-                if not pool.error:
-                    return verdicts, pool.undecided, pool.stop_reason
-                scheduler = KeyScheduler(
-                    make_key_jobs(model, pending_keys()), self.memory_limit, on_verdict
-                )
-        scheduler.run(budget)
-        return verdicts, scheduler.undecided, scheduler.stop_reason
+            found = msgspec.to_builtins(find_linearizations(history, model, encoded, budget))
+            yield CheckResult(Verdict.VALID, None, data | {"linearization": found})
+        else:
+            yield CheckResult(Verdict.VALID, None, data)
 
     def create_online_checker(self, *, in_subprocess: bool) -> Any:
         """Create a checker with the same model that checks a history as it is recorded.
@@ -270,6 +243,114 @@ class LinearizabilityChecker:
         from weaklink.checker.linearizability.online_process import OnlineCheckerProcess
 
         return OnlineCheckerProcess(checker)
+
+
+class _KeyDecider:
+    """Decides for as many keys as the budget allows whether they are linearizable.
+
+    Attributes:
+        verdicts: The verdicts so far, by key index.
+        undecided: At the end, the progress on each undecided key, by key index.
+        stop_reason: At the end, why keys were left undecided, or None.
+    """
+
+    def __init__(
+        self,
+        model: Model,
+        ops_by_key: Sequence[OperationTable],
+        memory_limit: int,
+        jobs: int,
+        on_progress: KeyProgressCallback | None,
+    ) -> None:
+        self._model, self._ops_by_key = model, ops_by_key
+        self._memory_limit, self._jobs, self._on_progress = memory_limit, jobs, on_progress
+        self.verdicts: dict[int, KeyVerdict] = {}
+        self.undecided: dict[int, KeyProgress] = {}
+        self.stop_reason: Finding | None = None
+
+    def iter_decided(self, budget: CheckBudget) -> Iterator[int]:
+        """Decide the keys, easy ones first, and yield the index of each after recording it."""
+        if len(self._ops_by_key) > 1 and may_compile(0):
+            from weaklink.checker.linearizability.dispatch.batch import decide_keys_in_batches
+
+            decide_keys_in_batches(self._model, self._ops_by_key, self._record, budget)
+            yield from self.verdicts
+        scheduler = self._schedule_pending_keys()
+        if self._jobs > 1 and len(self._ops_by_key) - len(self.verdicts) > 1:
+            from weaklink.checker.linearizability.dispatch.workers import (
+                SINGLE_PROCESS_TIME_LIMIT,
+                CheckWorkerPool,
+                count_affordable_workers,
+            )
+
+            yield from scheduler.iter_decided(budget, default_budget(SINGLE_PROCESS_TIME_LIMIT))
+            worker_count = min(self._jobs, count_affordable_workers(budget))
+            if min(worker_count, len(scheduler.undecided)) > 1 and not scheduler.stop_reason:
+                scheduler.close()
+                pool = CheckWorkerPool(worker_count, self._record, scheduler.undecided)
+                yield from pool.iter_decided(
+                    self._model, self._pending_keys(), self._memory_limit, budget
+                )
+                if not pool.error:
+                    self.undecided, self.stop_reason = pool.undecided, pool.stop_reason
+                    return
+                scheduler = self._schedule_pending_keys()
+        yield from scheduler.iter_decided(budget)
+        self.undecided, self.stop_reason = scheduler.undecided, scheduler.stop_reason
+
+    def _record(self, key_index: int, verdict: KeyVerdict) -> None:
+        self.verdicts[key_index] = verdict
+        if self._on_progress:
+            self._on_progress(len(self.verdicts), len(self._ops_by_key))
+
+    def _pending_keys(self) -> dict[int, OperationTable]:
+        indices = range(len(self._ops_by_key))
+        return {i: self._ops_by_key[i] for i in indices if i not in self.verdicts}
+
+    def _schedule_pending_keys(self) -> KeyScheduler[KeyVerdict]:
+        key_jobs = make_key_jobs(self._model, self._pending_keys())
+        return KeyScheduler(key_jobs, self._memory_limit, self._record)
+
+
+def _make_unexplained_result(
+    history: History, verdict: KeyVerdict, data: dict[str, Any]
+) -> CheckResult:
+    """Build an invalid result that names only the operation at which a key's check failed."""
+    from weaklink.checker.linearizability.explain.explain import make_op_finding
+    from weaklink.checker.linearizability.explain.messages.generic import NO_ORDER_SUFFIX
+
+    message = describe_op_at(history, verdict.op_id).full_text + NO_ORDER_SUFFIX
+    call = get_call(history, verdict.op_id)
+    return CheckResult.invalid(make_op_finding(FindingCode.NOT_LINEARIZABLE, message, call), data)
+
+
+def _explain_keys(
+    history: History,
+    model: Model,
+    invalid_keys: Sequence[tuple[Any, OperationTable, KeyVerdict]],
+    data: dict[str, Any],
+    budget: CheckBudget,
+) -> CheckStages:
+    """Yield a result with the first few keys' counterexamples, and then add their linearizations.
+
+    Each of `invalid_keys` is a key with its operations and its verdict.
+    """
+    from weaklink.checker.linearizability.explain.explain import explain_key
+
+    explained = [
+        explain_key(history, model, *entry, budget) for entry in invalid_keys[:MAX_EXPLAINED_KEYS]
+    ]
+    result = result_for_invalid_keys([anomaly for anomaly, _ in explained], len(invalid_keys), data)
+    if limit := budget.exceeded_limit():
+        omitted = Detail.MINIMIZATION, Detail.PARTIAL_LINEARIZATIONS
+        yield replace(result, omitted=omitted, omitted_because=limit)
+        return
+    yield replace(result, omitted=(Detail.PARTIAL_LINEARIZATIONS,))
+    anomalies = (replace(anomaly, partial_linearizations=find()) for anomaly, find in explained)
+    result = replace(result, anomalies=tuple(anomalies))
+    if limit := budget.exceeded_limit():
+        result = replace(result, omitted=(Detail.PARTIAL_LINEARIZATIONS,), omitted_because=limit)
+    yield result
 
 
 def _violation_time(history: History, op_id: int) -> tuple[int, int]:

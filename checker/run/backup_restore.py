@@ -17,8 +17,10 @@ from weaklink.harness.base.durations import Nanos
 from weaklink.harness.contracts.checker import (
     CheckBudget,
     Checker,
-    CheckResult,
+    CheckStages,
+    StagedChecker,
     Verdict,
+    iter_check_stages,
     worst_verdict,
 )
 from weaklink.harness.history.history import History
@@ -110,7 +112,7 @@ def _branch_membership(
     return membership
 
 
-class RestoreAwareChecker:
+class RestoreAwareChecker(StagedChecker):
     """Runs a checker on each branch of a history in which backups were restored.
 
     Args:
@@ -126,16 +128,24 @@ class RestoreAwareChecker:
         self.name = checker.name
         self._checker, self._last_branch_only = checker, last_branch_only
 
-    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+    def check_in_stages(self, history: History, budget: CheckBudget) -> CheckStages:
         """Run the wrapped checker on each branch that restoring a backup created in the history.
 
-        Returns the first result with the worst verdict, or the last result if all are valid.
+        Yields the stages of the first branch with the worst verdict, or of the last branch if all
+        are valid.
         """
         if not find_restores(history):
-            return self._checker.check(history, budget)
+            yield from iter_check_stages(self._checker, history, budget)
+            return
         to_check = [*split_at_restores(history)][-1 if self._last_branch_only else 0 :]
-        results = [self._checker.check(branch, budget) for branch in to_check]
-        verdict = worst_verdict(result.verdict for result in results)
-        if verdict == Verdict.VALID:
-            return results[-1]
-        return next(result for result in results if result.verdict == verdict)
+        checks = []
+        for branch in to_check:
+            stages = iter_check_stages(self._checker, branch, budget)
+            checks.append((next(stages), stages))
+            if checks[-1][0].verdict == Verdict.INVALID:
+                break
+        verdict = worst_verdict(result.verdict for result, _ in checks)
+        worst = [check for check in checks if check[0].verdict == verdict]
+        result, stages = worst[-1 if verdict == Verdict.VALID else 0]
+        yield result
+        yield from stages

@@ -5,8 +5,10 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Sequence
+from itertools import chain
 
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
 from weaklink.checker.base.intervals import Interval, merge_intervals
 from weaklink.checker.run.recovery import READ_OPS
@@ -15,7 +17,14 @@ from weaklink.harness.analysis.fault_intervals import (
     find_fault_intervals,
     find_quorum_losses,
 )
-from weaklink.harness.contracts.checker import CheckBudget, Checker, CheckResult, Verdict
+from weaklink.harness.contracts.checker import (
+    CheckBudget,
+    Checker,
+    CheckStages,
+    StagedChecker,
+    Verdict,
+    iter_check_stages,
+)
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import join_with_conjunction, pluralize
 from weaklink.harness.history.history import History
@@ -54,7 +63,7 @@ def _mostly_lacks_quorum(span: Interval, no_quorum: Sequence[QuorumLoss]) -> boo
     return 2 * sum(max(0, min(end, m.end) - max(start, m.start)) for m in no_quorum) > end - start
 
 
-class ThresholdChecker:
+class ThresholdChecker(StagedChecker):
     """Wraps a checker so that a valid verdict requires enough successful operations.
 
     An invalid verdict is unchanged, because a violation needs no further evidence.
@@ -79,19 +88,21 @@ class ThresholdChecker:
         self._required_ops = tuple(required_ops)
         self._nodes = tuple(nodes)
 
-    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+    def check_in_stages(self, history: History, budget: CheckBudget) -> CheckStages:
         """Run the wrapped checker; valid becomes unknown if too few operations succeeded."""
-        result = self.checker.check(history, budget)
-        if result.verdict != Verdict.VALID:
-            return result
-        shortfalls = self.find_shortfalls(history)
+        stages = iter_check_stages(self.checker, history, budget)
+        first = next(stages)
+        shortfalls = self.find_shortfalls(history) if first.verdict == Verdict.VALID else []
         if not shortfalls:
-            return result
+            yield first
+            yield from stages
+            return
         shortfalls += _describe_timeouts(history)
         message = f"too little observed: {'; '.join(shortfalls)}"
         succeeded = Counter(call.invoke.f for call in history.calls if call.is_ok)
         finding = FindingCode.TOO_FEW_OPERATIONS.finding(message, succeeded=dict(succeeded))
-        return CheckResult.unknown(finding, result.data)
+        for result in chain([first], stages):
+            yield replace(result, verdict=Verdict.UNKNOWN, message=message, findings=(finding,))
 
     def find_shortfalls(self, history: History) -> list[str]:
         """Describe each minimum number of successful operations that the history does not reach."""

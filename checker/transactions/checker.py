@@ -49,9 +49,22 @@ from weaklink.checker.transactions.reads_from import (
     ReadsFrom,
     build_reads_from,
 )
-from weaklink.checker.transactions.solver import LevelResult, check_all_levels, check_level
+from weaklink.checker.transactions.solver import (
+    LevelResult,
+    check_all_levels,
+    check_level,
+    iter_level_results,
+)
 from weaklink.harness.base.errors import suggest_spelling
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict, worst_verdict
+from weaklink.harness.contracts.checker import (
+    CheckBudget,
+    CheckResult,
+    CheckStages,
+    Detail,
+    StagedChecker,
+    Verdict,
+    worst_verdict,
+)
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history import formatting
 from weaklink.harness.history.history import History
@@ -73,7 +86,7 @@ LEVEL_ALLOWING_CYCLE = {
 }
 
 
-class TransactionChecker:
+class TransactionChecker(StagedChecker):
     """Checks that a history of list-append or register transactions satisfies an isolation level.
 
     The format of a transaction is described in `micro_ops`. The verdict is unknown if an operation
@@ -117,27 +130,31 @@ class TransactionChecker:
         names = allow if isinstance(allow, (list, tuple)) else str(allow).split(",")
         self._allowed = {_parse_allowed_anomaly(str(name).strip()) for name in names if name}
 
-    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+    def check_in_stages(self, history: History, budget: CheckBudget) -> CheckStages:
         """Check `history` against the requested levels, within `budget`.
 
-        An invalid result includes the reads or cycles that violate a level.
+        The verdict comes first. The last result has the verdicts of the other levels, and the reads
+        or cycles that violate a level.
         """
         try:
             txns = parse_transactions(history)
             if self._initial is None:
-                return self._check_transactions(txns, budget)
-            if txns.is_list_append and (len(txns.elements) or txns.is_write.any()):
+                yield from self._check_transactions(txns, budget)
+            elif txns.is_list_append and (len(txns.elements) or txns.is_write.any()):
                 message = "an initial value only applies to registers; lists always start empty"
-                return CheckResult.unknown(FindingCode.MALFORMED_HISTORY.finding(message))
-            return self._check_with_initial_values(replace(txns, is_list_append=False), budget)
+                yield CheckResult.unknown(FindingCode.MALFORMED_HISTORY.finding(message))
+            else:
+                yield from self._check_with_initial_values(
+                    replace(txns, is_list_append=False), budget
+                )
         except MalformedHistoryError as error:
-            return CheckResult.unknown(error.finding(history))
+            yield CheckResult.unknown(error.finding(history))
         except TooManyReadsError as error:
-            return CheckResult.unknown(FindingCode.SEARCH_LIMIT.finding(str(error)))
+            yield CheckResult.unknown(FindingCode.SEARCH_LIMIT.finding(str(error)))
 
     def _check_with_initial_values(
         self, txns: TransactionTable, budget: CheckBudget
-    ) -> CheckResult:
+    ) -> CheckStages:
         """Check the isolation levels of transactions on registers with initial values.
 
         If a transaction writes a key's initial value again, a read of that value could have seen
@@ -145,9 +162,21 @@ class TransactionChecker:
         reads. If it passes, it is valid as long as some interpretation of those reads is valid.
         """
         likely, ambiguous = apply_initial_values(txns, self._initial)
-        certain = self._check_transactions(likely.without_reads(list(ambiguous)), budget)
+        stages = self._check_transactions(likely.without_reads(list(ambiguous)), budget)
+        certain = next(stages)
         if certain.verdict != Verdict.VALID or not ambiguous:
-            return certain
+            yield certain
+            yield from stages
+        else:
+            yield self._check_interpretations(likely, ambiguous, budget)
+
+    def _check_interpretations(
+        self, likely: TransactionTable, ambiguous: Mapping[int, int], budget: CheckBudget
+    ) -> CheckResult:
+        """Search for an interpretation of the ambiguous reads under which the history is valid.
+
+        `ambiguous` maps each such read in `likely` to its other possible value.
+        """
         interpretations = chain.from_iterable(
             combinations(ambiguous, n) for n in range(len(ambiguous) + 1)
         )
@@ -155,7 +184,8 @@ class TransactionChecker:
         for flipped in map(list, islice(interpretations, MAX_READ_INTERPRETATIONS)):
             value = likely.value.copy()
             value[flipped] = [ambiguous[read] for read in flipped]
-            results.append(self._check_transactions(replace(likely, value=value), budget))
+            *_, result = self._check_transactions(replace(likely, value=value), budget)
+            results.append(result)
             if results[-1].verdict == Verdict.VALID:
                 return results[-1]
             if budget.exceeded_limit():
@@ -172,7 +202,7 @@ class TransactionChecker:
         note = f"{reason}; the history is invalid under every interpretation"
         return replace(results[0], data={**results[0].data, "assumed": [note]})
 
-    def _check_transactions(self, txns: TransactionTable, budget: CheckBudget) -> CheckResult:
+    def _check_transactions(self, txns: TransactionTable, budget: CheckBudget) -> CheckStages:
         """Check parsed transactions against the requested isolation levels.
 
         An invalid result explains the anomalous reads and dependency cycles.
@@ -193,13 +223,23 @@ class TransactionChecker:
         consistent = _drop_inconsistent_reads(checked, anomalies)
         levels = [level for level in self._levels if level != LINEARIZABLE_KEYS]
         weaker = {weaker for level in levels for weaker in implied_levels(level)}
-        results = check_all_levels(reads_from, budget, levels)
         if LINEARIZABLE_KEYS not in self._levels:  # Linearizability forbids every read anomaly.
             anomalies = [
                 anomaly
                 for anomaly in anomalies
                 if IsolationLevel(WEAKEST_VIOLATED_LEVEL[anomaly.name]) in weaker
             ]
+        unexplained = self._make_unexplained_result(data)
+        if anomalies:
+            yield unexplained
+        level_results = iter_level_results(reads_from, budget, levels)
+        results = next(level_results)
+        verdict = worst_verdict(results[level].verdict for level in levels)
+        if verdict == Verdict.INVALID and not anomalies:
+            yield unexplained
+        elif verdict == Verdict.VALID and not (unrepeatable or LINEARIZABLE_KEYS in self._levels):
+            yield CheckResult(Verdict.VALID, None, dict(data), omitted=(Detail.CONSISTENCY_LEVELS,))
+        results = next(level_results, results)
         # An anomalous read must not hide a cycle.
         clean = _reads_from_without_anomalies(consistent) if anomalies else reads_from
         clean_results = check_all_levels(clean, budget, levels) if anomalies else results
@@ -218,12 +258,24 @@ class TransactionChecker:
         if counts:
             data["allowed"] = dict(counts)
             data["statement"] += _format_allowed(counts, data["strongest"] != "none")
-        if verdict == Verdict.VALID:
-            return CheckResult(Verdict.VALID, None, data)
         if verdict == Verdict.UNKNOWN:
             causes = (results[level].cause for level in self._levels)
-            return CheckResult.unknown(next(filter(None, causes)), data)
-        return _invalid_result(txns, anomalies, cycles, data)
+            yield CheckResult.unknown(next(filter(None, causes)), data)
+            return
+        result = CheckResult(Verdict.VALID, None, data)
+        if verdict == Verdict.INVALID:
+            result = _invalid_result(txns, anomalies, cycles, data)
+        omitted: tuple[Detail, ...] = (Detail.MINIMIZATION,) if cycles else ()
+        omitted += (Detail.CONSISTENCY_LEVELS,) if len(data["models"]) < len(results) else ()
+        limit = budget.exceeded_limit() if omitted else None
+        yield replace(result, omitted=omitted, omitted_because=limit) if limit else result
+
+    def _make_unexplained_result(self, data: Mapping[str, Any]) -> CheckResult:
+        """Build the invalid result that precedes the search for the anomalies."""
+        names = " and ".join(level.name for level in self._levels)
+        finding = FindingCode.TRANSACTION_ANOMALY.finding(f"the history does not satisfy {names}")
+        omitted = Detail.COUNTEREXAMPLE, Detail.CONSISTENCY_LEVELS
+        return replace(CheckResult.invalid(finding, dict(data)), omitted=omitted)
 
     def _relax_lists(
         self, txns: TransactionTable, reads_from: ReadsFrom, counts: Counter[str]

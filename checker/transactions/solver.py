@@ -15,7 +15,7 @@ OOPSLA 2019). The others are NP-complete.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -106,7 +106,18 @@ def check_all_levels(
     budget: CheckBudget,
     required: Sequence[IsolationLevel] = (STRICT_SERIALIZABLE,),
 ) -> dict[IsolationLevel, LevelResult]:
+    """Return the result of every isolation level. See `iter_level_results`."""
+    *_, results = iter_level_results(reads_from, budget, required)
+    return results
+
+
+def iter_level_results(
+    reads_from: ReadsFrom, budget: CheckBudget, required: Sequence[IsolationLevel]
+) -> Iterator[dict[IsolationLevel, LevelResult]]:
     """Check every isolation level, skipping those that other results imply.
+
+    Yields the results of all levels at the end. Before that, it yields the results so far once, if
+    they settle whether all levels in `required` hold.
 
     An implied result reuses the order from a stronger level, or the anomaly or proof from a weaker
     one. Once the budget is exhausted, the remaining levels are unknown, but those in `required` are
@@ -117,8 +128,10 @@ def check_all_levels(
             MAX_INITIAL_SWAPS
         )
     ):
-        return dict.fromkeys(LEVELS, valid)
-    results = {}
+        yield dict.fromkeys(LEVELS, valid)
+        return
+    results: dict[IsolationLevel, LevelResult] = {}
+    is_settled = False
     quick = [
         level for level in LEVELS if level.isolation not in (*EXPENSIVE_LEVELS, REPEATABLE_READ)
     ]
@@ -128,10 +141,23 @@ def check_all_levels(
             results[level] = LevelResult(Verdict.UNKNOWN, cause=stop_reason)
         elif not _implied_result(level, results):
             results[level] = check_level(reads_from, level, budget)
+            if not is_settled and (is_settled := _settles(results, required)):
+                yield {
+                    other: _implied_result(other, results) or LevelResult(Verdict.UNKNOWN)
+                    for other in LEVELS
+                }
     for order in ORDERS:  # Without predicate reads, repeatable read equals serializable.
         if same := results.get(IsolationLevel(SERIALIZABLE, order)):
             results.setdefault(IsolationLevel(REPEATABLE_READ, order), same)
-    return {level: _implied_result(level, results) or results[level] for level in LEVELS}
+    yield {level: _implied_result(level, results) or results[level] for level in LEVELS}
+
+
+def _settles(
+    results: Mapping[IsolationLevel, LevelResult], required: Sequence[IsolationLevel]
+) -> bool:
+    """Return whether `results` show that all required levels hold, or that one does not."""
+    implied = [_implied_result(level, results) for level in required]
+    return all(implied) or any(result and result.verdict == Verdict.INVALID for result in implied)
 
 
 def _implied_result(

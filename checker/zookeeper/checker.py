@@ -64,7 +64,13 @@ from weaklink.checker.zookeeper.write_matching import (
 from weaklink.harness.analysis.fault_intervals import find_fault_intervals
 from weaklink.harness.base.durations import MS, format_duration
 from weaklink.harness.base.gc_paused import gc_paused
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult
+from weaklink.harness.contracts.checker import (
+    CheckBudget,
+    CheckResult,
+    CheckStages,
+    Detail,
+    StagedChecker,
+)
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
@@ -122,7 +128,7 @@ SESSION_EXPIRED_EARLY = ConsistencyRule(
 )
 
 
-class ZooKeeperChecker:
+class ZooKeeperChecker(StagedChecker):
     """Checks rules Z1 to Z11 and W1 to W6.
 
     If the replies have no zxids, the checker searches for a legal order instead. The result's
@@ -136,8 +142,8 @@ class ZooKeeperChecker:
 
     name = "zookeeper"
 
-    def check(self, history: History, budget: CheckBudget) -> CheckResult:
-        """Check the history, and report an anomaly for each rule that it violates."""
+    def check_in_stages(self, history: History, budget: CheckBudget) -> CheckStages:
+        """Yield an anomaly for each violated rule, and then the strongest model that holds."""
         with gc_paused():
             index = ZooKeeperHistoryIndex(history)
             result = (
@@ -148,7 +154,8 @@ class ZooKeeperChecker:
                 # znodes.
                 retry = _check_by_zxid(index, budget, number_by_creates=True)
                 result = result if retry.has_code(SEQUENCE_NUMBER_WRONG.code) else retry
-            return add_consistency_levels(result, index, budget)
+            yield replace(result, omitted=(Detail.CONSISTENCY_LEVELS,))
+            yield add_consistency_levels(result, index, budget)
 
 
 def _check_by_zxid(

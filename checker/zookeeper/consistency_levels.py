@@ -29,7 +29,12 @@ from weaklink.checker.zookeeper.request import READ, ZooKeeperCall, format_reque
 from weaklink.checker.zookeeper.session_order import REGISTER_OPS, SessionChains
 from weaklink.checker.zookeeper.tree_model import CHILD, DATA_EVENTS, DELETED, ReplayTree
 from weaklink.checker.zookeeper.write_matching import ZooKeeperHistoryIndex
-from weaklink.harness.contracts.checker import CheckBudget, CheckResult, Verdict
+from weaklink.harness.contracts.checker import (
+    CheckBudget,
+    CheckResult,
+    Detail,
+    Verdict,
+)
 from weaklink.harness.contracts.findings import FindingCode
 from weaklink.harness.history.formatting import format_zxid
 from weaklink.harness.history.history import History
@@ -92,7 +97,11 @@ def add_consistency_levels(
         "models": verdicts,
         "why_not": {name: result.message for name, result in results.items() if result.message},
     }
-    return replace(zk_result, data={**zk_result.data, **level_data})
+    result = replace(zk_result, data={**zk_result.data, **level_data})
+    is_incomplete = zk_result.verdict != Verdict.UNKNOWN and Verdict.UNKNOWN in verdicts.values()
+    if is_incomplete and (limit := budget.exceeded_limit()):
+        return replace(result, omitted=(Detail.CONSISTENCY_LEVELS,), omitted_because=limit)
+    return result
 
 
 def format_level_summary(verdicts: dict[str, Verdict]) -> str:

@@ -44,6 +44,7 @@ class NoteCode(StrEnum):
     BREAKPOINT_NOT_REACHED = "breakpoint-not-reached"
     RANDOM_SETTINGS = "random-settings"
     RESULTS_NOT_SAVED = "results-not-saved"
+    DETAILS_OMITTED = "details-omitted"
     TRACE_FAILED = "trace-failed"
     REPORT_FAILED = "report-failed"
     TRACEBACK_SAVED = "traceback-saved"

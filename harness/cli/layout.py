@@ -11,6 +11,7 @@ from weaklink.harness.base.exit_codes import (
     EXIT_OK,
     EXIT_UNKNOWN,
 )
+from weaklink.harness.cli.terminal import echo
 from weaklink.harness.history.formatting import pluralize
 
 STATUS_LABELS = {EXIT_OK: "PASS", EXIT_FAILED: "FAIL", EXIT_UNKNOWN: "UNKNOWN", EXIT_ERROR: "ERROR"}
@@ -38,6 +39,17 @@ def format_status_line(exit_code: int, subject: str, details: Sequence[str] = ()
 def format_block(heading: str, lines: Sequence[str]) -> str:
     """Join a heading and the lines that are indented below it."""
     return "\n".join([heading, *(f"  {line}" if line else "" for line in lines)])
+
+
+def print_status_line(exit_code: int, line: str) -> None:
+    """Print the first line of a summary, in the color of its status."""
+    echo(line, color=STATUS_COLORS[exit_code])
+
+
+def print_indented(lines: Sequence[str]) -> None:
+    """Print the lines of a summary that follow its status line."""
+    if lines:
+        echo(format_block("", lines).removeprefix("\n"))
 
 
 def format_fields(fields: Mapping[str, str]) -> list[str]:

@@ -20,6 +20,7 @@ from weaklink.harness.cli.layout import (
     format_fields,
     format_rows,
     format_status_line,
+    print_status_line,
 )
 from weaklink.harness.cli.terminal import echo
 from weaklink.harness.contracts.checker import Verdict, format_log_excerpts
@@ -68,13 +69,7 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
         plan: The plan that was run.
         extra_fields: More lines to print with the run's files, by label.
     """
-    details = [str(outcome.driver)]
-    details += [] if plan.hosts == "local" else [f"hosts {format_hosts(plan.hosts)}"]
-    details += [f"seed {outcome.seed}"]
-    details += [pluralize(outcome.ops, "operation")] if outcome.results else []
-    heading = format_status_line(
-        outcome.exit_code, outcome.plan, [*details, f"{outcome.duration_s:.1f} s"]
-    )
+    heading = _format_run_heading(outcome, plan)
     evidence = outcome.evidence
     has_remarks = outcome.notes or evidence.warnings or extra_fields
     if plan.test_count > 1 and outcome.exit_code == EXIT_OK and not has_remarks:
@@ -104,6 +99,16 @@ def format_run_summary(outcome: RunResult, plan: Plan, extra_fields: Mapping[str
         "Reproduce": repro_command,
     }
     return format_block(heading, [*body, "", *format_fields(fields)])
+
+
+def _format_run_heading(outcome: RunResult, plan: Plan) -> str:
+    details = [str(outcome.driver)]
+    details += [] if plan.hosts == "local" else [f"hosts {format_hosts(plan.hosts)}"]
+    details += [f"seed {outcome.seed}"]
+    details += [pluralize(outcome.ops, "operation")] if outcome.results else []
+    return format_status_line(
+        outcome.exit_code, outcome.plan, [*details, f"{outcome.duration_s:.1f} s"]
+    )
 
 
 def _format_error(error: ErrorInfo, *, has_verdicts: bool) -> list[str]:
@@ -281,22 +286,38 @@ def format_uncovered_assertions(*coverages: Mapping[str, AssertionCoverage]) -> 
     return lines
 
 
+def print_run_status(outcome: RunResult, plan: Plan) -> bool:
+    """Print the status line of a run whose verdicts are known, ahead of the rest of its summary.
+
+    Return False instead if the run passed, and its summary is shortened to one line or hidden.
+    """
+    if outcome.exit_code == EXIT_OK and (plan.test_count > 1 or is_quiet()):
+        return False
+    print_status_line(outcome.exit_code, _format_run_heading(outcome, plan))
+    return True
+
+
 def print_run_summary(
     outcome: RunResult,
     plan: Plan,
     extra_fields: Mapping[str, str] = {},
     *,
     more_follows: bool = False,
+    has_status_line: bool = False,
 ) -> None:
     """Print the summary of a run, unless it passed and -q was given.
 
-    If `more_follows`, a blank line separates a summary of several lines from the next output.
+    If `more_follows`, a blank line separates a summary of several lines from the next output. If
+    `has_status_line`, the first line has already been printed.
     """
     if is_quiet() and outcome.exit_code == EXIT_OK:
         return
     text = format_run_summary(outcome, plan, extra_fields)
     separator = "\n" if more_follows and "\n" in text else ""
-    echo(text + separator, color=STATUS_COLORS[outcome.exit_code])
+    if has_status_line:
+        echo(text.partition("\n")[2] + separator)
+    else:
+        echo(text + separator, color=STATUS_COLORS[outcome.exit_code])
 
 
 def print_totals(outcomes: Sequence[RunResult], paragraphs: Sequence[str]) -> None:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Generator, Iterable, Sequence
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -237,6 +238,25 @@ def format_log_excerpts(excerpts: Sequence[LogExcerpt], cause: str | None) -> li
     ]
 
 
+class Detail(StrEnum):
+    """A part of a result that is computed after the verdict, and that a limit may cut short.
+
+    Attributes:
+        COUNTEREXAMPLE: The anomalies, and the findings that classify them. Until they are known,
+            the result has a generic finding.
+        MINIMIZATION: The rest of the search for a small counterexample.
+        PARTIAL_LINEARIZATIONS: The longest legal orders of each counterexample.
+        CONSISTENCY_LEVELS: The verdicts for levels other than the requested one.
+        LINEARIZATION: The order of operations that shows that a history is valid.
+    """
+
+    COUNTEREXAMPLE = "counterexample"
+    MINIMIZATION = "minimization"
+    PARTIAL_LINEARIZATIONS = "partial-linearizations"
+    CONSISTENCY_LEVELS = "consistency-levels"
+    LINEARIZATION = "linearization"
+
+
 class CheckResult(Struct, frozen=True):
     """The verdict of a checker, with its reasons.
 
@@ -253,6 +273,8 @@ class CheckResult(Struct, frozen=True):
             anomaly, or else to the beginning of the cause.
         log_excerpts: The node output that shows the violation, if any.
         findings: The machine-readable reasons for the verdict, most important first.
+        omitted: The details that are missing or incomplete. They do not affect the verdict.
+        omitted_because: The limit or error that prevented them, or None if they were not attempted.
     """
 
     verdict: Verdict
@@ -262,6 +284,8 @@ class CheckResult(Struct, frozen=True):
     summary: str = ""
     log_excerpts: tuple[LogExcerpt, ...] = ()
     findings: tuple[Finding, ...] = ()
+    omitted: tuple[Detail, ...] = ()
+    omitted_because: Finding | None = None
 
     def __post_init__(self) -> None:
         """Convert a verdict that was given as a string to a `Verdict`."""
@@ -329,6 +353,43 @@ class Checker(Protocol):
             The verdict, with its reasons.
         """
         ...
+
+
+CheckStages = Generator[CheckResult, None, None]
+
+
+class StagedChecker(ABC):
+    """The base class of checkers that report their verdict before they explain it."""
+
+    @abstractmethod
+    def check_in_stages(self, history: History, budget: CheckBudget) -> CheckStages:
+        """Yield a result as soon as the verdict is known, and then ever more detailed results.
+
+        All results have the same verdict, and each lists what it still lacks in `omitted`. The
+        findings do not change once `Detail.COUNTEREXAMPLE` is no longer listed.
+        """
+
+    def check(self, history: History, budget: CheckBudget) -> CheckResult:
+        """Check a history, and explain the verdict.
+
+        Args:
+            history: The history to check.
+            budget: The time and memory limits.
+
+        Returns:
+            The most detailed result that the budget allows.
+        """
+        *_, result = self.check_in_stages(history, budget)
+        return result
+
+
+def iter_check_stages(checker: Checker, history: History, budget: CheckBudget) -> CheckStages:
+    """Yield the stages of a StagedChecker, or the only result of any other checker."""
+    # The stages would bypass the `check` method of a subclass that overrides it.
+    if isinstance(checker, StagedChecker) and type(checker).check is StagedChecker.check:
+        yield from checker.check_in_stages(history, budget)
+    else:
+        yield checker.check(history, budget)
 
 
 class ViolationAlarm(Struct, frozen=True):

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from pathlib import Path
 
 from msgspec import Struct, convert
 from msgspec.structs import replace
 
+from weaklink.checker.base.budget import TimeBudget
+from weaklink.checker.base.limited_check import load_within_limit
 from weaklink.harness.base.durations import Nanos, format_duration
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import ErrorInfo, PlanError
@@ -17,7 +20,8 @@ from weaklink.harness.contracts.checker import CheckResult, Verdict
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.contracts.system import is_import_path
 from weaklink.harness.runner import build
-from weaklink.harness.runner.run import checkers_for_partial_run, run_checkers
+from weaklink.harness.runner.check_suite import CheckSuite, note_omissions
+from weaklink.harness.runner.run import checkers_for_partial_run
 from weaklink.harness.store.run_directory import StoredRun, load_run
 from weaklink.harness.store.run_result import (
     EVIDENCE_CHECK,
@@ -27,16 +31,24 @@ from weaklink.harness.store.run_result import (
 
 
 class RecheckedRun(Struct, frozen=True):
-    """A saved run with fresh results. `notes` describe the checks that could not be repeated."""
+    """A saved run with fresh results. `notes` describe the checks that could not be repeated.
+
+    `budget` is what remains of the time limit, if there was one.
+    """
 
     run: StoredRun
     results: Mapping[str, CheckResult]
     outcomes: Mapping[str, CheckOutcome]
     notes: tuple[str, ...] = ()
+    budget: TimeBudget | None = None
 
 
 def recheck_run(
-    run_dir: Path, time_limit: Nanos | None = None, *, only: Collection[str] | None = None
+    run_dir: Path,
+    time_limit: Nanos | None = None,
+    *,
+    only: Collection[str] | None = None,
+    on_verdict: Callable[[RecheckedRun], None] | None = None,
 ) -> RecheckedRun:
     """Check a saved history again, without running any user code named in its plan.
 
@@ -45,16 +57,23 @@ def recheck_run(
 
     Args:
         run_dir: The directory of the saved run.
-        time_limit: The time limit of each checker.
+        time_limit: The CPU time limit for reading the run and for all checks together. None gives
+            each checker the default limit.
         only: The names of the checks to run, or None for all. If names are given, checkers that are
             user code are skipped, and do not prevent the other checks.
+        on_verdict: Called as soon as all verdicts are known, before they are explained.
 
     Raises:
         UserError: If `run_dir` is not a readable run directory.
+        LimitExceeded: If reading the run takes longer than `time_limit`.
     """
     from weaklink.checker.run import node_reports
 
-    run = load_run(run_dir)
+    run, budget = (
+        load_within_limit(partial(load_run, run_dir), time_limit)
+        if time_limit is not None
+        else (load_run(run_dir), None)
+    )
     notes = _early_end_notes(run)
     plan = run.plan
     if only is not None:
@@ -85,19 +104,25 @@ def recheck_run(
         if name in checkers or name in saved_results or not saved_results
         if only is None or name in only
     }
-    results = run_checkers(checkers, run.history, time_limit)
+    suite = CheckSuite(checkers, run.history, budget)
+    copied = {}
     for name, stored in saved_results.items():
-        if name not in results:
-            results[name] = CheckResult(
+        if name not in checkers:
+            copied[name] = CheckResult(
                 stored["verdict"],
                 stored.get("message"),
                 stored.get("data") or {},
                 summary=str(stored.get("summary") or ""),
                 findings=convert(stored.get("findings", ()), tuple[Finding, ...]),
             )
+    if on_verdict:
+        results = suite.results | copied
+        on_verdict(RecheckedRun(run, results, compare_all_with_expected(results, run.plan)))
+    results = suite.explain() | copied
+    notes += tuple(map(str, note_omissions(results)))
     if "convergence" not in results and not run.history.node_states:
         notes += ("convergence was not checked, because the nodes' final states were not saved",)
-    return RecheckedRun(run, results, compare_all_with_expected(results, run.plan), notes)
+    return RecheckedRun(run, results, compare_all_with_expected(results, run.plan), notes, budget)
 
 
 def _early_end_notes(run: StoredRun) -> tuple[str, ...]:

@@ -12,16 +12,15 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.base.budget import LimitExceeded, default_budget, run_within_limits
 from weaklink.checker.run.evidence import EvidenceChecker
 from weaklink.harness.analysis.state_coverage import find_coverage_points
 from weaklink.harness.base import hash_seed
-from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import (
     ErrorInfo,
     UserError,
     describe_exception,
-    stable_exception_name,
 )
 from weaklink.harness.base.exit_codes import EXIT_FAILED, EXIT_OK, combine_check_exit_codes
 from weaklink.harness.base.log import redacting
@@ -52,6 +51,7 @@ from weaklink.harness.report.warnings import (
     warn_uniform_failures,
 )
 from weaklink.harness.runner import build, plan_info, seeded_bugs
+from weaklink.harness.runner.check_suite import CheckSuite, note_omissions
 from weaklink.harness.runner.health_check import OperationHealthCheck
 from weaklink.harness.runner.log_monitor import LogMonitor, find_forbidden_lines
 from weaklink.harness.runner.plan_builder import BuiltPlan, as_plan
@@ -166,7 +166,10 @@ def run_plan(runnable: Plan | BuiltPlan, options: RunOptions = _DEFAULT_OPTIONS)
         run_dir = open_directory(results_dir)
 
     run = _run_and_record(plan, test, run_dir, options.on_status)
-    check_results = _check_run(run)
+    suite, other_results = _start_checks(run)
+    if options.on_verdict:
+        options.on_verdict(_summarize_verdicts(run, suite.results | other_results, started, start))
+    check_results = suite.explain(findings_only=options.findings_only) | other_results
     if options.on_checked:
         options.on_checked(run.history, check_results)
     outcome = _build_run_result(run, check_results, started, options.command, start)
@@ -341,10 +344,13 @@ def disk_full_error(run_dir: RunDirectory, driver_result: DriverResult) -> Error
     )
 
 
-def _check_run(run: _FinishedRun) -> dict[str, CheckResult]:
-    """Run all applicable checks, and return their results by name.
+def _start_checks(run: _FinishedRun) -> tuple[CheckSuite, dict[str, CheckResult]]:
+    """Run all applicable checkers up to their verdicts.
 
-    A check that the plan expects to fail, but that did not run, is reported as unknown.
+    Returns:
+        The suite of checkers, and the results that need no checker, by name. Those are the driver's
+            own checks, and an unknown result for each check that the plan expects to fail but that
+            did not run.
     """
     from weaklink.checker.run import node_reports
     from weaklink.checker.run.convergence import ConvergenceChecker
@@ -359,16 +365,15 @@ def _check_run(run: _FinishedRun) -> dict[str, CheckResult]:
     checkers = node_reports.add_node_report_checkers(
         checkers, run.history, has_patterns=_has_forbidden_patterns(run.test)
     )
-    check_results = run_checkers(checkers, run.history) | _driver_check_results(
-        run.driver_result, run.test.capabilities
-    )
+    check_results = _driver_check_results(run.driver_result, run.test.capabilities)
     for name, verdict in run.plan.expect.items():
-        if name not in check_results and verdict != Verdict.VALID and run.is_complete:
+        has_run = name in checkers or name in check_results
+        if not has_run and verdict != Verdict.VALID and run.is_complete:
             reason = node_reports.NO_DATA_REASONS.get(
                 name, f"the {run.test.driver.kind} driver does not perform this check"
             )
             check_results[name] = CheckResult.unknown(FindingCode.CHECK_NOT_RUN.finding(reason))
-    return check_results
+    return CheckSuite(checkers, run.history), check_results
 
 
 def checkers_for_partial_run(checkers: Mapping[str, Checker]) -> dict[str, Checker]:
@@ -385,32 +390,6 @@ def checkers_for_partial_run(checkers: Mapping[str, Checker]) -> dict[str, Check
         if name not in END_OF_RUN_CHECKS and name != EVIDENCE_CHECK
     }
     return applicable | {"faults-applied": FaultsAppliedChecker()}
-
-
-def run_checkers(
-    checkers: Mapping[str, Checker], history: History, time_limit: Nanos | None = None
-) -> dict[str, CheckResult]:
-    """Run each checker with a separate time limit, and return the results by name.
-
-    A checker that raises an exception gives an unknown result.
-    """
-    from weaklink.checker.base.budget import DEFAULT_TIME_LIMIT, default_budget, with_limit_hint
-
-    results: dict[str, CheckResult] = {}
-    for name, checker in checkers.items():
-        try:
-            result = checker.check(history, default_budget(time_limit or DEFAULT_TIME_LIMIT))
-            results[name] = with_limit_hint(
-                result,
-                "use `weaklink check RUN` with a longer --timeout",
-                "use `weaklink check RUN --model MODEL` with a larger --memory-limit",
-            )
-        except Exception as error:  # A checker's crash must not hide the other results.
-            message = f"the checker crashed: {type(error).__name__}: {error}"
-            results[name] = CheckResult.unknown(
-                FindingCode.CHECKER_CRASHED.finding(message, exception=stable_exception_name(error))
-            )
-    return results
 
 
 def _driver_check_results(
@@ -436,6 +415,29 @@ def _driver_check_results(
     return {"node-crashes": CheckResult(verdict, summarize_errors(errors), findings=findings)}
 
 
+def _summarize_verdicts(
+    run: _FinishedRun, check_results: Mapping[str, CheckResult], started: datetime, start: float
+) -> RunResult:
+    """Return a RunResult that has only the verdicts and the facts that identify the run.
+
+    `start` is the `time.monotonic()` at which the run began, and `started` is its date.
+    """
+    outcomes = compare_all_with_expected(check_results, run.plan)
+    return RunResult(
+        plan=run.plan.name,
+        title=run.plan.title,
+        seed=run.plan.seed,
+        driver=run.test.driver.kind,
+        started=started.isoformat(),
+        directory=None,
+        results=outcomes,
+        exit_code=combine_check_exit_codes([outcome.exit_code for outcome in outcomes.values()]),
+        duration_s=round(time.monotonic() - start, 3),
+        ops=len(run.history.calls),
+        reproduce="",
+    )
+
+
 def _build_run_result(
     run: _FinishedRun,
     check_results: Mapping[str, CheckResult],
@@ -445,25 +447,15 @@ def _build_run_result(
 ) -> RunResult:
     """Summarize a finished run and its check results as a RunResult with no directory yet.
 
-    `command` reproduces the run. `start` is the `time.monotonic()` at which it began. `started` is
-    the same moment as a date.
+    `command` reproduces the run. `started` and `start` are as in `_summarize_verdicts`.
     """
     from weaklink.checker.run import node_reports
 
-    plan, history = run.plan, run.history
-    outcomes = compare_all_with_expected(check_results, plan)
+    verdicts = _summarize_verdicts(run, check_results, started, start)
+    plan, history, outcomes = run.plan, run.history, verdicts.results
     system = run.test.driver_config.system
-    return RunResult(
-        plan=plan.name,
-        title=plan.title,
-        seed=plan.seed,
-        driver=run.test.driver.kind,
-        started=started.isoformat(),
-        directory=None,
-        results=outcomes,
-        exit_code=combine_check_exit_codes([outcome.exit_code for outcome in outcomes.values()]),
-        duration_s=round(time.monotonic() - start, 3),
-        ops=len(history.calls),
+    return replace(
+        verdicts,
         reproduce=command,
         signature=run_signature(plan, outcomes),
         summary=format_headline(outcomes),
@@ -506,6 +498,7 @@ def _collect_notes(
             if note.code != NoteCode.OPERATION_ALWAYS_FAILED or EVIDENCE_CHECK not in check_results
         ),
         *warn_unchecked_reads(history),
+        *note_omissions(check_results),
     )
     if not system.services:  # Each service may be available without a majority.
         yield from warn_lost_majority(history, system.nodes)
@@ -580,7 +573,8 @@ def _replay_failure(run: _FinishedRun, outcome: RunResult, deadline: float) -> R
     )
     if difference is None and _summarize_ending(run) == _summarize_ending(replay):
         return ReplayResult(ReplayStatus.IDENTICAL)  # The checkers would have the same input.
-    results = compare_all_with_expected(_check_run(replay), run.plan)
+    suite, other_results = _start_checks(replay)
+    results = compare_all_with_expected(suite.explain(findings_only=True) | other_results, run.plan)
     if failure_signatures(outcome.results)[0] not in failure_signatures(results):
         return ReplayResult(ReplayStatus.NOT_REPRODUCED, difference, causes)
     if difference is None:
@@ -668,7 +662,8 @@ def _render_report(
     try:
         from weaklink.harness import report
 
-        return report.write_report(
+        write = partial(
+            report.write_report,
             run_dir,
             run.plan,
             run.history,
@@ -682,6 +677,10 @@ def _render_report(
             changed_settings=outcome.changed_settings,
             plot_command="" if plot else format_report_command(run_dir),
         )
+        return run_within_limits(default_budget(), write)
+    except LimitExceeded as error:
+        message = f"the report was not finished within the {error.finding}"
+        return [RunNote(NoteCode.REPORT_FAILED, message)]
     except Exception as error:
         message = f"the report could not be rendered: {type(error).__name__}: {error}"
         return [RunNote(NoteCode.REPORT_FAILED, message)]

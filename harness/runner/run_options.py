@@ -14,6 +14,7 @@ from weaklink.harness.contracts.checker import CheckResult
 from weaklink.harness.contracts.driver import DriverConfigHook, DriverStatus
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import Op
+from weaklink.harness.store.run_result import RunResult
 
 StatusCallback = Callable[[DriverStatus, Sequence[Op]], None]
 
@@ -54,6 +55,8 @@ class RunOptions(Struct, frozen=True, kw_only=True):
         retention: Which runs to save there.
         plot: Whether the report of a simulated run has plots even if there is no anomaly. Plotting
             takes longer than many simulated runs.
+        findings_only: Whether each check ends as soon as its findings, which determine the
+            signature, are final. Other consistency levels and partial linearizations are omitted.
         known_failures: Signatures of failures that were already reported. Such a run gets no
             report, and may be discarded if its seed reproduces it.
         replay_failure: Whether to repeat a simulated run that has a new, unexpected failure, and
@@ -63,12 +66,15 @@ class RunOptions(Struct, frozen=True, kw_only=True):
         hook: Changes the driver's setup, for example to inject a mutation. Checkers do not see it.
         on_status: Called several times a second with the status and all operations so far.
         on_directory: Called with the run's directory as soon as it exists.
+        on_verdict: Called as soon as all verdicts are known, with a result that has the final
+            exit code but no explanations, signature or notes.
         on_checked: Called with the history and the complete result of each checker.
     """
 
     results_dir: Path | None = None
     retention: Retention = Retention.ALL
     plot: bool = False
+    findings_only: bool = False
     known_failures: Collection[str] = ()
     replay_failure: bool = False
     command: str = ""
@@ -76,4 +82,5 @@ class RunOptions(Struct, frozen=True, kw_only=True):
     hook: DriverConfigHook | None = None
     on_status: StatusCallback | None = None
     on_directory: Callable[[Path], None] | None = None
+    on_verdict: Callable[[RunResult], None] | None = None
     on_checked: Callable[[History, Mapping[str, CheckResult]], None] | None = None

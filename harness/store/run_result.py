@@ -17,6 +17,7 @@ from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_FAILED, EXIT_OK, E
 from weaklink.harness.base.run_notes import RunNote
 from weaklink.harness.contracts.checker import (
     CheckResult,
+    Detail,
     LogExcerpt,
     PartialLinearization,
     Verdict,
@@ -64,6 +65,7 @@ class CheckOutcome(Struct, frozen=True):
     findings: tuple[Finding, ...] = ()
     is_property: bool = False
     is_disabled: bool = False
+    omitted: tuple[Detail, ...] = ()  # As in CheckResult.
 
     def has_code(self, *codes: str) -> bool:
         """Return whether any finding has one of these codes."""
@@ -186,6 +188,7 @@ def compare_with_expected(
         summary=result.summary or next((anomaly.headline for anomaly in result.anomalies), ""),
         log_excerpts=result.log_excerpts,
         findings=_get_findings(result),
+        omitted=result.omitted,
     )
 
 

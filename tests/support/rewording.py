@@ -163,7 +163,8 @@ def _check_histories() -> Iterator[tuple[str, dict[str, Any]]]:
     """Check random histories of every model, of transactions and of ZooKeeper."""
     from tests.unit.checker.test_golden_verdicts import GENERATED_CASES
     from weaklink import CasRegisterModel, History, LinearizabilityChecker, load
-    from weaklink.harness.runner.run import run_checkers
+    from weaklink.checker.base.budget import default_budget
+    from weaklink.harness.runner.check_suite import CheckSuite
     from weaklink.harness.store.run_result import compare_with_expected
 
     results = {
@@ -173,10 +174,10 @@ def _check_histories() -> Iterator[tuple[str, dict[str, Any]]]:
         for seed in range(count // 20)
     }
     history = load(DATA / "histories/cas-needs-its-write.jsonl")
-    results |= run_checkers(
-        {"time limit": LinearizabilityChecker(CasRegisterModel())}, history, time_limit=1
-    )
-    results |= run_checkers({"checker crash": CrashingChecker()}, history)
+    results |= CheckSuite(
+        {"time limit": LinearizabilityChecker(CasRegisterModel())}, history, default_budget(1)
+    ).explain()
+    results |= CheckSuite({"checker crash": CrashingChecker()}, history).explain()
     for name, result in results.items():
         if (outcome := compare_with_expected(name, result, {})).exit_code:
             summary = _summarize(History([]), {name: result}, {name: outcome}, ())

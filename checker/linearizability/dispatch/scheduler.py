@@ -73,11 +73,14 @@ class KeyScheduler(Generic[T]):
             i: KeyProgress(p.proved_rank, tuple(p.hotspot_ops)) for i, p in self._progress.items()
         }
 
-    def run(self, budget: CheckBudget, soft_budget: CheckBudget | None = None) -> None:
-        """Run the checks of all keys in turn, until they finish or `budget` expires.
+    def iter_decided(
+        self, budget: CheckBudget, soft_budget: CheckBudget | None = None
+    ) -> Iterator[int]:
+        """Run the checks of all keys in turn, and yield the index of each key that is decided.
 
-        If `soft_budget` expires first, the unfinished checks are paused instead of canceled, and
-        another call can resume them.
+        The iteration ends when all checks have finished or `budget` expires. If `soft_budget`
+        expires first, the unfinished checks are paused instead of canceled, and another call can
+        resume them.
         """
         for key_index in self._schedule_slices():
             if soft_budget and soft_budget.exceeded_limit():
@@ -86,6 +89,8 @@ class KeyScheduler(Generic[T]):
                 self.stop_reason = reason
                 break
             self._advance(key_index)
+            if key_index not in self._progress:
+                yield key_index
         self.close()
 
     def close(self) -> None:

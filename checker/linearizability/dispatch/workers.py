@@ -2,9 +2,9 @@
 
 Workers are started only for keys that one process does not decide quickly, so most histories never
 need them. Each worker runs `main` in a fresh interpreter and reads one pickled CheckWorkerJob from
-stdin, so it shares nothing else with its parent. It writes one CheckWorkerMessage to stdout for
-each decided key, and a final one with the progress on the others. It exits when its time is up or
-its parent closes the pipe.
+stdin. It writes one CheckWorkerMessage to stdout for each decided key, and a final one with the
+progress on the others. It exits when the time is up or its parent closes the pipe. The time limit
+applies to all processes together, so each worker publishes its CPU time in shared memory.
 """
 
 from __future__ import annotations
@@ -13,20 +13,27 @@ import os
 import pickle
 import subprocess
 import sys
-from collections.abc import Callable, Mapping, Sequence
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
+from functools import partial
+from mmap import mmap
 from multiprocessing.connection import Connection, wait
+from tempfile import TemporaryFile
 from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.budget import (
+    LimitExceeded,
     TimeBudget,
     exclude_compile_time,
     format_size,
     memory_limit_reached,
     resume_budget,
+    run_within_limits,
     set_compile_listener,
 )
 from weaklink.checker.base.subprocesses import running_worker
@@ -46,6 +53,8 @@ GRACE_PERIOD_S = 5.0  # Time past the limit for a worker to report its progress.
 POLL_INTERVAL_S = 0.1  # How often the budget is polled.
 NO_LIMIT_NS = 1 << 62
 SINGLE_PROCESS_TIME_LIMIT = SECOND // 2  # Workers are started after this time.
+MIN_TIME_PER_WORKER = SECOND  # With less, a worker would spend most of its time starting.
+_CPU_TIME_BYTES = 8
 
 
 class CheckWorkerJob(Struct, frozen=True):
@@ -56,8 +65,10 @@ class CheckWorkerJob(Struct, frozen=True):
         ops_by_key: The operations of each key, by key index.
         spent: The part of `limit` that is already used.
         wall_deadline: The monotonic time at which the wall-clock limit expires.
-        limit: The CPU time limit of each worker.
+        limit: The CPU time limit of all processes together.
         memory_limit: The worker's memory limit, in bytes.
+        cpu_times_fd: The descriptor of a file with the CPU time of each worker.
+        index: This worker's position in that file.
     """
 
     model: Model
@@ -66,6 +77,8 @@ class CheckWorkerJob(Struct, frozen=True):
     wall_deadline: Nanos
     limit: Nanos
     memory_limit: int
+    cpu_times_fd: int
+    index: int
 
 
 class CheckWorkerMessage(Struct, frozen=True):
@@ -104,7 +117,7 @@ class CheckWorkerPool:
         on_verdict: Callable[[int, KeyVerdict], None],
         undecided: Mapping[int, KeyProgress],
     ) -> None:
-        """Configure a pool of up to `worker_count` processes, which only `run` starts.
+        """Configure a pool of up to `worker_count` processes, which `iter_decided` starts.
 
         `undecided` has the progress made so far on each key to check, by key index. `on_verdict` is
         called with a key's index and verdict when a worker decides it.
@@ -115,37 +128,41 @@ class CheckWorkerPool:
         self.stop_reason: Finding | None = None
         self.error: str | None = None
 
-    def run(
+    def iter_decided(
         self,
         model: Model,
         ops_by_key: Mapping[int, Sequence[Operation]],
         memory_limit: int,
         budget: CheckBudget,
-    ) -> None:
-        """Check the keys for linearizability in worker processes, until done or out of budget.
+    ) -> Iterator[int]:
+        """Check the keys in worker processes, and yield the index of each key that is decided.
 
-        `memory_limit` is split evenly among the workers. All workers have exited when this returns.
+        `memory_limit` is split evenly among the workers. All workers have exited when the iteration
+        ends, and their CPU time is then charged to `budget`.
         """
         spent, wall_deadline, limit = 0, NO_LIMIT_NS, NO_LIMIT_NS
         if isinstance(budget, TimeBudget):
             spent, wall_deadline, limit = budget.spent, budget.wall_deadline, budget.limit
         shards = distribute_keys(ops_by_key, self._worker_count)
         worker_memory = memory_limit // len(shards)
-        jobs = [
-            CheckWorkerJob(model, shard, spent, wall_deadline, limit, worker_memory)
-            for shard in shards
-        ]
-        try:
-            payloads = [pickle.dumps(job) for job in jobs]
-        except Exception as error:  # Pickling runs the model's code, which can raise anything.
-            self.error = f"{type(error).__name__}: {error}"
-            return
         with ExitStack() as stack:
-            module = "weaklink.checker.linearizability.dispatch.workers"
-            self._collect_results(
-                [stack.enter_context(running_worker(payload, module)) for payload in payloads],
-                budget,
-            )
+            fd = stack.enter_context(TemporaryFile()).fileno()
+            os.ftruncate(fd, _CPU_TIME_BYTES * len(shards))
+            cpu_times = _map_cpu_times(fd)
+            jobs = [
+                CheckWorkerJob(model, shard, spent, wall_deadline, limit, worker_memory, fd, index)
+                for index, shard in enumerate(shards)
+            ]
+            try:
+                payloads = [pickle.dumps(job) for job in jobs]
+            except Exception as error:  # Pickling runs the model's code, which can raise anything.
+                self.error = f"{type(error).__name__}: {error}"
+                return
+            workers = [stack.enter_context(running_worker(job, __name__, [fd])) for job in payloads]
+            yield from self._collect_results(workers, budget)
+        if isinstance(budget, TimeBudget):
+            # What the workers took to stop must not use up the margin for reporting their progress.
+            budget.charge(min(sum(cpu_times), max(limit - budget.spent, 0)))
         if worker_memory < memory_limit and self.stop_reason == memory_limit_reached(worker_memory):
             detail = f"{format_size(worker_memory)} for each of {len(shards)} processes"
             total = memory_limit_reached(memory_limit)
@@ -153,8 +170,8 @@ class CheckWorkerPool:
 
     def _collect_results(
         self, workers: Sequence[subprocess.Popen[bytes]], budget: CheckBudget
-    ) -> None:
-        """Read messages until all workers finish, or the budget and grace period expire."""
+    ) -> Iterator[int]:
+        """Yield decided keys until all workers finish, or the budget and grace period expire."""
         pipes: dict[Any, Any] = {_open_connection(worker.stdout): worker for worker in workers}
         compile_scopes = {pipe: ExitStack() for pipe in pipes}  # These notify the compile listener.
         waited_s = 0.0
@@ -172,6 +189,7 @@ class CheckWorkerPool:
                 if message.is_compiling:
                     compile_scopes[pipe].enter_context(exclude_compile_time())
                 self._handle_message(message)
+                yield from message.verdicts
                 if message.is_last:
                     del pipes[pipe]
             if limit_reached := budget.exceeded_limit():
@@ -187,6 +205,23 @@ class CheckWorkerPool:
             self.undecided[i] = max(self.undecided[i], progress, key=lambda p: p.proved_rank)
         self.error = self.error or message.error
         self.stop_reason = self.stop_reason or message.stop_reason
+
+
+def count_affordable_workers(budget: CheckBudget) -> int:
+    """Return how many workers are worth starting in the time that remains."""
+    remaining = budget.limit - budget.spent if isinstance(budget, TimeBudget) else NO_LIMIT_NS
+    return remaining // MIN_TIME_PER_WORKER
+
+
+def _map_cpu_times(fd: int) -> memoryview:
+    """Map the file in which each worker publishes its CPU time, in nanoseconds."""
+    return memoryview(mmap(fd, 0)).cast("q")
+
+
+def _measure_total_time(job: CheckWorkerJob, cpu_times: memoryview) -> Nanos:
+    """Publish this worker's CPU time, and return that of all processes of the check."""
+    cpu_times[job.index] = time.process_time_ns()
+    return job.spent + sum(cpu_times)
 
 
 def distribute_keys(
@@ -222,7 +257,13 @@ def main() -> None:
         scheduler = KeyScheduler(
             key_jobs, job.memory_limit, lambda i, verdict: send(CheckWorkerMessage({i: verdict}))
         )
-        scheduler.run(resume_budget(job.spent, job.wall_deadline, job.limit, job.memory_limit))
+        total_time = partial(_measure_total_time, job, _map_cpu_times(job.cpu_times_fd))
+        budget = resume_budget(total_time, job.wall_deadline, job.limit, job.memory_limit)
+        steps = scheduler.iter_decided(budget)
+        try:
+            run_within_limits(budget, lambda: deque(steps, maxlen=0))
+        except LimitExceeded as error:
+            scheduler.stop_reason = error.finding
         send(CheckWorkerMessage({}, True, scheduler.undecided, scheduler.stop_reason))
     except BrokenPipeError:
         return  # The parent has stopped reading.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
@@ -55,7 +56,13 @@ from weaklink.harness.analysis.fault_intervals import (
     find_fault_and_epoch_intervals,
     format_fault_context,
 )
-from weaklink.harness.contracts.checker import Anomaly, CheckBudget, DependencyEdge, FoldedChain
+from weaklink.harness.contracts.checker import (
+    Anomaly,
+    CheckBudget,
+    DependencyEdge,
+    FoldedChain,
+    PartialLinearization,
+)
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.history import Call, History
 
@@ -85,12 +92,15 @@ def explain_key(
     verdict: KeyVerdict,
     budget: CheckBudget,
     stale_suffix: str = "",
-) -> Anomaly:
+) -> tuple[Anomaly, Callable[[], tuple[PartialLinearization, ...]]]:
     """Build the anomaly that explains why the operations `ops` on `key` are not linearizable.
 
     `verdict` says at which return the check failed, and `budget` limits the search for a small
     counterexample. `stale_suffix` is appended to the headline of a stale read when some staleness
     is allowed, as in ", more than 5 ms earlier".
+
+    Returns:
+        The anomaly without its partial linearizations, and a function that finds those.
     """
     original_model, model = model, as_model(model.specialize([op.f for op in ops]))
     ops, end_rank = as_op_table(ops), verdict.end_rank
@@ -103,8 +113,8 @@ def explain_key(
         explanation, counterexample = explain_search_violation(
             history, HistoryCuts(model, take_prefix(ops, end_rank)), last_op, responses, budget
         )
-    linearizations = find_partial_linearizations(
-        history, model, ops, end_rank, counterexample, budget
+    find_linearizations = partial(
+        find_partial_linearizations, history, model, ops, end_rank, counterexample, budget
     )
     explanation = registers.blame_older_read(
         HeadlineContext(history, model, ops, explanation, last_op), last_op
@@ -124,13 +134,7 @@ def explain_key(
     notes = (*describe_hidden_results(history, model, ops, anomaly), *anomaly.notes)
     headline = generic.format_headline(context)
     finding = make_op_finding(explanation.code, headline, get_call(history, context.culprit.op_id))
-    return replace(
-        anomaly,
-        partial_linearizations=linearizations,
-        notes=notes,
-        headline=headline,
-        finding=finding,
-    )
+    return replace(anomaly, notes=notes, headline=headline, finding=finding), find_linearizations
 
 
 def make_op_finding(code: FindingCode, message: str, call: Call) -> Finding:
@@ -239,18 +243,21 @@ def _build_anomaly(context: HeadlineContext, key: Any, last_op: Operation) -> An
         *(op.op_id for op in explanation.ops),
     ]
     start_time = min(events[op_id].time for op_id in (*shown_ids, last_op.op_id))
-    called = (op for op in ops if events[op.op_id].time <= end_time)
+    times = history.times  # Unlike `events`, this decodes no lines of a long history.
     overlapping = [
-        op for op in called if not op.is_certain or events[partner[op.op_id]].time >= start_time
+        op
+        for op in ops
+        if (op.ret == FOREVER or times[partner[op.op_id]] >= start_time)
+        and times[op.op_id] <= end_time
     ]
-    nearby = sorted(
-        overlapping, key=lambda op: abs(events[op.op_id].time - events[last_op.op_id].time)
-    )[:MAX_WINDOW_OPS]
+    nearby = sorted(overlapping, key=lambda op: abs(times[op.op_id] - times[last_op.op_id]))[
+        :MAX_WINDOW_OPS
+    ]
     edges, folds = fold_cas_chains(explanation.edges, last_op.op_id)
     hidden = {op_id for fold in folds for op_id in fold.ops}
     optional = explanation.optional_ids
     if not explanation.start_states:  # Indeterminate operations need not be marked as optional.
-        optional &= {op.op_id for op in ops if op.is_certain}
+        optional = frozenset(op.op_id for op in ops if op.op_id in optional and op.is_certain)
     invocation, completion = events[culprit.op_id], events[partner[culprit.op_id]]
     fault_suffix = format_fault_context(
         find_fault_and_epoch_intervals(history),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from traceback import extract_tb
@@ -13,6 +14,22 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from weaklink.checker.base.budget import (
+    LimitExceeded,
+    TimeBudget,
+    default_budget,
+    format_limit_hint,
+    parse_size,
+    run_within_limits,
+    with_limit_hint,
+)
+from weaklink.checker.base.limited_check import (
+    describe_omission,
+    describe_omissions,
+    explain_verdict,
+    load_within_limit,
+    reach_verdict,
+)
 from weaklink.harness.base.cpu_count import available_cpus
 from weaklink.harness.base.durations import SECOND, parse_duration_option
 from weaklink.harness.base.errors import ErrorInfo, HistoryError, UserError, stable_exception_name
@@ -27,19 +44,22 @@ from weaklink.harness.base.log import is_quiet
 from weaklink.harness.base.plugins import import_object
 from weaklink.harness.base.safe_paths import ensure_inside, sanitize_file_name
 from weaklink.harness.cli.layout import (
-    STATUS_COLORS,
-    format_block,
     format_exit_counts,
     format_rows,
     format_status_line,
+    print_indented,
+    print_status_line,
 )
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.checker import (
     Checker,
     CheckResult,
+    CheckStages,
+    Detail,
     LogExcerpt,
     Verdict,
     format_log_excerpts,
+    iter_check_stages,
 )
 from weaklink.harness.contracts.findings import Finding, FindingCode
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
@@ -135,6 +155,7 @@ class HistoryReport(Struct, frozen=True, omit_defaults=True):
     error: ErrorInfo | None = None  # Set if the file is unreadable.
     findings: tuple[Finding, ...] = ()
     linearization: tuple[dict[str, Any], ...] = ()  # For each key, with --show-linearization.
+    omitted: tuple[Detail, ...] = ()  # What a limit cut short after the verdict.
 
 
 def parse_check_options(
@@ -257,8 +278,6 @@ def _resolve_model_options(
 
 def _parse_memory_limit(text: str | None) -> int:
     """Convert the value of `--memory-limit` to bytes. None selects the default limit."""
-    from weaklink.checker.base.budget import parse_size
-
     try:
         return parse_size(DEFAULT_MEMORY_LIMIT if text is None else text)
     except ValueError as error:
@@ -343,36 +362,10 @@ def check_files(
     """
     if plot_dir is not None and plot_dir.exists() and not plot_dir.is_dir():
         raise UserError(f"--plot-dir: {plot_dir} is not a directory")
-    exit_codes = []
-    for file in files:
-        checked = _check_file(file, options)
-        exit_codes.append(checked.exit_code)
-        if checked.history is not None and checked.result is not None:
-            _print_result(checked, as_json, plot_dir)
-        elif as_json:
-            echo_json(checked.report)
+    exit_codes = [_check_file(file, options, as_json, plot_dir) for file in files]
     if not as_json and len(files) > 1:
         echo(f"{len(files)} histories: {_format_verdict_counts(exit_codes)}")
     return combine_run_exit_codes(exit_codes)
-
-
-def _print_result(checked: _CheckedFile, as_json: bool, plot_dir: Path | None) -> None:
-    """Print the result for one history, and plot its anomalies if `plot_dir` is given."""
-    report, history, result = checked.report, checked.history, checked.result
-    assert history is not None and result is not None
-    has_anomalies = bool(result.anomalies)
-    if as_json:
-        anomalies = serialize_anomalies(history, result) if has_anomalies else ()
-        echo_json(replace(report, anomalies=anomalies))
-    elif checked.exit_code != EXIT_OK or report.linearization or not is_quiet():
-        lines = _format_report(report, checked.checker_name)
-        lines += _format_linearization(report.linearization)
-        lines += ["", *format_anomalies(history, result)] if has_anomalies else []
-        _print_summary(report, lines)
-    if plot_dir is not None and has_anomalies:
-        name = sanitize_file_name(Path(report.file).stem) or "history"
-        for line in plot_anomalies(plot_dir, name, history, result, checked.checker_name):
-            echo(f"  {line}", err=as_json)
 
 
 def reject_without_model(options: Mapping[str, object]) -> None:
@@ -401,7 +394,6 @@ def check_directories(
         UserError: If a name refers to a history file, which needs a model.
     """
     from weaklink.checker.models import MODELS
-    from weaklink.harness.cli.commands.report import check_saved_run
     from weaklink.harness.store.history_loader import find_history_file
 
     known_models = ", ".join([*MODELS, ZOOKEEPER_MODEL, STALENESS_MODEL, *jepsen_workload_names()])
@@ -418,13 +410,22 @@ def check_directories(
         _parse_memory_limit(memory_limit),
     )
     return combine_run_exit_codes(
-        [
-            _check_etcd_report(name, time_limit_ns, memory_bytes, as_json=as_json)
-            if _is_etcd_report(Path(name))
-            else check_saved_run(name, time_limit_ns, as_json=as_json)
-            for name in names
-        ]
+        [_check_directory(name, time_limit_ns, memory_bytes, as_json) for name in names]
     )
+
+
+def _check_directory(name: str, time_limit: int, memory_limit: int, as_json: bool) -> int:
+    """Check a saved run or an etcd report, print the verdict, and return the exit code."""
+    start, is_etcd_report = time.perf_counter(), _is_etcd_report(Path(name))
+    try:
+        if is_etcd_report:
+            return _check_etcd_report(name, time_limit, memory_limit, as_json=as_json)
+        from weaklink.harness.cli.commands.report import check_saved_run
+
+        return check_saved_run(name, time_limit, as_json=as_json)
+    except LimitExceeded as error:
+        model = ETCD_MODEL if is_etcd_report else ""
+        return _report_limit(name, model, error.finding, start, as_json)
 
 
 def _is_etcd_report(path: Path) -> bool:
@@ -440,17 +441,18 @@ def _check_etcd_report(name: str, time_limit: int, memory_limit: int, *, as_json
 
     `name` is the report's path. `time_limit` is in nanoseconds, and `memory_limit` is in bytes.
     """
-    from weaklink.checker.base.budget import default_budget, with_limit_hint
     from weaklink.checker.etcd.checker import check_report, format_locations
     from weaklink.harness.history.formats.etcd_report import open_report
 
     start = time.perf_counter()
     try:
-        with open_report(Path(name)) as etcd_report:
-            check_start = time.perf_counter()
-            result = with_limit_hint(
-                check_report(etcd_report, default_budget(time_limit, memory_limit)), *LIMIT_HINTS
+        with ExitStack() as stack:
+            etcd_report, budget = load_within_limit(
+                lambda: stack.enter_context(open_report(Path(name))), time_limit, memory_limit
             )
+            check_start = time.perf_counter()
+            result = run_within_limits(budget, partial(check_report, etcd_report, budget))
+            result = with_limit_hint(result, *LIMIT_HINTS)
     except UserError as error:
         echo(str(error), err=True)
         if as_json:
@@ -484,101 +486,209 @@ def _check_etcd_report(name: str, time_limit: int, memory_limit: int, *, as_json
         lines.append(f"{violation['message']}{suffix}")
         lines += [f"  {location}" for location in format_locations(violation)]
     counts = [pluralize(data[f"{noun}s"], noun) for noun in ("revision", "event") if data]
-    _print_summary(report, lines, counts)
+    _print_status(report, counts)
+    print_indented(lines)
     return _EXIT_CODES[result.verdict]
 
 
-class _CheckedFile(Struct):
-    """The outcome for one file. `history` and `result` are None if it is unreadable."""
-
-    report: HistoryReport
-    exit_code: int
-    history: History | None = None
-    result: CheckResult | None = None
-    checker_name: str = ""  # Plots use it to name the violated guarantee.
-
-
-def _check_file(file: str, options: CheckOptions) -> _CheckedFile:
-    """Load and check one history file. If it is unreadable, print and return the error."""
-    from weaklink.checker.base.budget import default_budget
-    from weaklink.checker.linearizability.initial_state import initial_value_hints
-    from weaklink.harness.store.history_loader import load
+def _check_file(file: str, options: CheckOptions, as_json: bool, plot_dir: Path | None) -> int:
+    """Check one history file, print the verdict and then the details, and return the exit code."""
+    from weaklink.harness.cli.progress import show_count_progress
 
     start = time.perf_counter()
     try:
-        path = STDIN_PATH if file == "-" else _resolve_history_path(file)
-        history = load(path, split_key=options.partition_by == "key", columns=options.columns)
-        if options.model == ZOOKEEPER_MODEL:
-            _require_zookeeper_fields(history, path)
+        (history, notes), budget = load_within_limit(
+            partial(_load_history, file, options), options.time_limit, options.memory_limit
+        )
+    except LimitExceeded as error:
+        return _report_limit(file, options.model, error.finding, start, as_json)
     except (UserError, HistoryError) as error:
         message = str(error)
         if file == "-":
             message = message.replace(str(STDIN_PATH), "standard input", 1)
         echo(message, err=True)
-        error_report = HistoryReport(
-            file,
-            options.model,
-            Verdict.UNKNOWN,
-            0,
-            0.0,
-            _elapsed_ms(start),
-            message,
-            error=error.info,
-        )
-        return _CheckedFile(error_report, EXIT_USAGE)
+        if as_json:
+            report = HistoryReport(
+                file, options.model, Verdict.UNKNOWN, 0, 0.0, _elapsed_ms(start), message
+            )
+            echo_json(replace(report, error=error.info))
+        return EXIT_USAGE
     check_start = time.perf_counter()
-    result, checker_name = _run_checker(file, history, options)
-    node_failures = _check_node_reports(history, options)
-    if node_failures and result.verdict != Verdict.INVALID:
-        (checker_name, first), *others = node_failures.items()
-        node_failures = dict(others)
-        result = replace(first, data={"statement": f"{checker_name} {Verdict.INVALID}"})
-    hint_budget = default_budget(SECOND, options.memory_limit)
-    hint_notes = result.data.get("hints") or initial_value_hints(
-        history, options.model, result.anomalies, hint_budget
-    )
-    has_data = checker_name != "linearizable" or result.verdict == Verdict.UNKNOWN
-    report = HistoryReport(
-        file,
-        options.model,
-        result.verdict,
-        len(history.invocation_indices),
-        _elapsed_ms(check_start),
-        _elapsed_ms(start),
-        result.message,
-        dict(result.data) if has_data else {},
-        [
-            *describe_assumptions(history, cas_mismatch=options.cas_mismatch),
-            *_assumption_notes(result),
-            *hint_notes,
-        ],
-        log_excerpts=(
-            *result.log_excerpts,
-            *(quote for failure in node_failures.values() for quote in failure.log_excerpts),
-        ),
-        findings=(
-            *result.findings,
-            *(finding for failure in node_failures.values() for finding in failure.findings),
-        ),
-        linearization=tuple(result.data.get("linearization", ())),
-    )
-    return _CheckedFile(report, _EXIT_CODES[result.verdict], history, result, checker_name)
+    with show_count_progress(file, "keys decided") as progress:
+        check = _HistoryCheck(history, options, budget, progress.update)
+        progress.pause()
+        verdict, op_count = check.result.verdict, _count_operations(history)
+        report = HistoryReport(
+            file, options.model, verdict, op_count, _elapsed_ms(check_start), 0.0, None, notes=notes
+        )
+        is_hidden = verdict == Verdict.VALID and is_quiet() and not options.show_linearization
+        if not (as_json or is_hidden):
+            _print_status(report)
+        check.explain()
+    report = replace(check.complete_report(report), total_ms=_elapsed_ms(start))
+    if as_json or not is_hidden:
+        _print_details(check, report, as_json)
+    if plot_dir is not None and check.result.anomalies:
+        name = sanitize_file_name(Path(file).stem) or "history"
+        plot = partial(plot_anomalies, plot_dir, name, history, check.result, check.checker_name)
+        try:
+            lines = run_within_limits(budget, plot)
+        except LimitExceeded as error:
+            lines = [f"Note: {describe_omission('the plots', error.finding, *LIMIT_HINTS)}"]
+        for line in lines:
+            echo(f"  {line}", err=as_json)
+    return _EXIT_CODES[verdict]
 
 
-def _check_node_reports(history: History, options: CheckOptions) -> dict[str, CheckResult]:
-    """Check the history for failures that the nodes themselves reported, such as crashes.
+def _load_history(file: str, options: CheckOptions) -> tuple[History, list[str]]:
+    """Read a history, and return it with a sentence for each assumption made about the file."""
+    from weaklink.harness.store.history_loader import load
 
-    Return the invalid results by checker name. Such failures count under every consistency model.
+    path = STDIN_PATH if file == "-" else _resolve_history_path(file)
+    history = load(path, split_key=options.partition_by == "key", columns=options.columns)
+    if options.model == ZOOKEEPER_MODEL:
+        _require_zookeeper_fields(history, path)
+    return history, describe_assumptions(history, cas_mismatch=options.cas_mismatch)
+
+
+def _count_operations(history: History) -> int:
+    columns = history.columns
+    return len(history.invocation_indices if columns is None else columns.invocation_indices())
+
+
+def _report_limit(name: str, model: str, limit: Finding, start: float, as_json: bool) -> int:
+    """Print the unknown verdict of an input that was interrupted, and return the exit code.
+
+    `start` is the `time.perf_counter()` at which work on the input began.
     """
-    from weaklink.checker.base.budget import default_budget
-    from weaklink.checker.run.node_reports import add_node_report_checkers
+    message, elapsed_ms = limit.message + format_limit_hint(limit, *LIMIT_HINTS), _elapsed_ms(start)
+    if as_json:
+        report = HistoryReport(name, model, Verdict.UNKNOWN, 0, 0.0, elapsed_ms, message)
+        echo_json(replace(report, findings=(limit,)))
+    else:
+        print_status_line(EXIT_UNKNOWN, format_status_line(EXIT_UNKNOWN, _format_file(name)))
+        print_indented([message])
+    return EXIT_UNKNOWN
 
-    checkers = add_node_report_checkers({}, history).items()
-    results = {
-        name: checker.check(history, default_budget(options.time_limit))
-        for name, checker in checkers
-    }
-    return {name: result for name, result in results.items() if result.verdict == Verdict.INVALID}
+
+class _HistoryCheck:
+    """The check of one history. Creating it runs the check up to the verdict.
+
+    Failures that the nodes themselves reported, such as crashes, count under every model.
+
+    Attributes:
+        result: The result so far.
+        checker_name: The checker that gave the result, or "" if it could not be run.
+    """
+
+    def __init__(
+        self,
+        history: History,
+        options: CheckOptions,
+        budget: TimeBudget,
+        on_progress: KeyProgressCallback,
+    ) -> None:
+        self.history, self.budget, self._options = history, budget, options
+        self.checker_name = ""
+        self._node_failures: dict[str, CheckResult] = {}
+        self._stages = self._iter_stages(on_progress)
+        self.result = reach_verdict(self._stages, budget)
+        if self._node_failures and self.result.verdict != Verdict.INVALID:
+            self.checker_name = next(iter(self._node_failures))
+            first = self._node_failures.pop(self.checker_name)
+            statement = f"{self.checker_name} {Verdict.INVALID}"
+            self.result = replace(first, data={"statement": statement})
+
+    def _iter_stages(self, on_progress: KeyProgressCallback) -> CheckStages:
+        """Check the nodes' reports, and then yield the results of the model's checker."""
+        from weaklink.checker.run.node_reports import add_node_report_checkers
+
+        history = self.history
+        for name, checker in add_node_report_checkers({}, history).items():
+            if (result := checker.check(history, self.budget)).verdict == Verdict.INVALID:
+                self._node_failures[name] = result
+        try:
+            options = _match_initial_value(self._options, history)
+            checker = _build_checker(options, history.value_format, on_progress)
+            self.checker_name = checker.name
+            stages = iter_check_stages(checker, history, self.budget)
+            result = next(stages)
+        except Exception as error:
+            description = _describe_model_error(error, self._options.model)
+            if description is None or isinstance(error, MemoryError):
+                raise
+            self.checker_name, message = "", f"the model raised an exception: {description}"
+            yield CheckResult.unknown(
+                FindingCode.MODEL_CRASHED.finding(message, exception=stable_exception_name(error))
+            )
+            return
+        if result.verdict == Verdict.VALID and not _has_ok_op(history):
+            message = "nothing to check: no operation succeeded"
+            yield CheckResult.unknown(FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message))
+            return
+        yield result
+        yield from stages
+
+    def explain(self) -> None:
+        """Add as many details to `result` as the limits allow."""
+        result = explain_verdict(self.result, self._stages, self.budget)
+        self.result = with_limit_hint(result, *LIMIT_HINTS)
+
+    def complete_report(self, report: HistoryReport) -> HistoryReport:
+        """Return `report` with the reasons for the verdict, apart from the anomalies."""
+        result, failures = self.result, self._node_failures.values()
+        has_data = self.checker_name != "linearizable" or result.verdict == Verdict.UNKNOWN
+        omissions = filter(None, [describe_omissions(result, *LIMIT_HINTS)])
+        return replace(
+            report,
+            message=result.message,
+            data=dict(result.data) if has_data else {},
+            notes=[*report.notes, *_assumption_notes(result), *self._find_hints(), *omissions],
+            log_excerpts=tuple(e for r in (result, *failures) for e in r.log_excerpts),
+            findings=tuple(finding for r in (result, *failures) for finding in r.findings),
+            linearization=tuple(result.data.get("linearization", ())),
+            omitted=result.omitted,
+        )
+
+    def _find_hints(self) -> list[str]:
+        """Return suggestions for options that would explain the anomalies, if there is time."""
+        from weaklink.checker.linearizability.initial_state import initial_value_hints
+
+        hints: list[str] = self.result.data.get("hints", [])
+        if hints or not self.result.anomalies:
+            return hints
+        budget = default_budget(SECOND, self._options.memory_limit)
+        find = partial(
+            initial_value_hints, self.history, self._options.model, self.result.anomalies, budget
+        )
+        try:
+            return run_within_limits(self.budget, find)
+        except LimitExceeded:
+            return []
+
+
+def _print_details(check: _HistoryCheck, report: HistoryReport, as_json: bool) -> None:
+    """Print everything that follows the status line, or the whole report as JSON."""
+    history, result = check.history, check.result
+
+    def render_operations() -> tuple[HistoryReport, list[str]]:
+        if as_json:
+            anomalies = serialize_anomalies(history, result) if result.anomalies else ()
+            return replace(report, anomalies=anomalies), []
+        timelines = ["", *format_anomalies(history, result)] if result.anomalies else []
+        return report, [*_format_linearization(report.linearization), *timelines]
+
+    try:
+        report, lines = run_within_limits(check.budget, render_operations)
+    except LimitExceeded as error:
+        detail = Detail.COUNTEREXAMPLE if result.anomalies else Detail.LINEARIZATION
+        note = describe_omission(f"the operations of the {detail}", error.finding, *LIMIT_HINTS)
+        omitted, lines = (*report.omitted, detail), []
+        report = replace(report, notes=[*report.notes, note], omitted=omitted, linearization=())
+    if as_json:
+        echo_json(report)
+    else:
+        print_indented([*_format_report(report, check.checker_name), *lines])
 
 
 def _assumption_notes(result: CheckResult) -> list[str]:
@@ -652,43 +762,6 @@ def _build_checker(
     )
 
 
-def _run_checker(file: str, history: History, options: CheckOptions) -> tuple[CheckResult, str]:
-    """Check the history, and return the result and the checker's name.
-
-    The name is "" if the check ran out of memory or a user-defined model crashed.
-
-    `file` is used only to label the progress display.
-    """
-    from weaklink.checker.base.budget import default_budget, with_limit_hint
-    from weaklink.harness.cli.progress import show_count_progress
-
-    with show_count_progress(file, "keys decided") as progress:
-        try:
-            budget = default_budget(options.time_limit, options.memory_limit)
-            options = _match_initial_value(options, history)
-            checker = _build_checker(options, history.value_format, progress.update)
-            result = checker.check(history, budget)
-        except MemoryError:
-            return CheckResult.unknown(
-                FindingCode.OUT_OF_MEMORY.finding("the machine ran out of memory")
-            ), ""
-        except Exception as error:
-            description = _describe_model_error(error, options.model)
-            if description is None:
-                raise
-            message, exception = (
-                f"the model raised an exception: {description}",
-                stable_exception_name(error),
-            )
-            return CheckResult.unknown(
-                FindingCode.MODEL_CRASHED.finding(message, exception=exception)
-            ), ""
-    if result.verdict == Verdict.VALID and not _has_ok_op(history):
-        message = "nothing to check: no operation succeeded"
-        result = CheckResult.unknown(FindingCode.NO_SUCCESSFUL_OPERATIONS.finding(message))
-    return with_limit_hint(result, *LIMIT_HINTS), checker.name
-
-
 def _match_initial_value(options: CheckOptions, history: History) -> CheckOptions:
     """Return the options with the numbers of the initial value spelled as in the history."""
     from weaklink.checker.linearizability import initial_state
@@ -747,23 +820,23 @@ def _format_model(model: str) -> str:
     return model
 
 
-def _print_summary(report: HistoryReport, lines: Sequence[str], counts: Sequence[str] = ()) -> None:
-    """Print the pass or fail heading for a checked history, followed by `lines`.
+def _format_file(file: str) -> str:
+    return "standard input" if file == "-" else file
+
+
+def _print_status(report: HistoryReport, counts: Sequence[str] = ()) -> None:
+    """Print the pass or fail heading for a checked history.
 
     `counts` are extra details for the heading, such as "12 revisions".
     """
     exit_code = _EXIT_CODES[report.verdict]
-    heading = format_status_line(
-        exit_code,
-        "standard input" if report.file == "-" else report.file,
-        [
-            _format_model(report.model),
-            pluralize(report.ops, "operation"),
-            *counts,
-            f"{report.check_ms:.0f} ms",
-        ],
-    )
-    echo(format_block(heading, lines), color=STATUS_COLORS[exit_code])
+    details = [
+        _format_model(report.model),
+        pluralize(report.ops, "operation"),
+        *counts,
+        f"{report.check_ms:.0f} ms",
+    ]
+    print_status_line(exit_code, format_status_line(exit_code, _format_file(report.file), details))
 
 
 def _format_report(report: HistoryReport, checker_name: str) -> list[str]:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
+from weaklink.checker.base.budget import LimitExceeded, run_within_limits
+from weaklink.checker.base.limited_check import describe_omission
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.base.exit_codes import EXIT_OK, combine_check_exit_codes
@@ -14,10 +17,10 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.cli import summary
 from weaklink.harness.cli.commands.run import serialize_run, write_index
 from weaklink.harness.cli.layout import (
-    STATUS_COLORS,
-    format_block,
     format_fields,
     format_status_line,
+    print_indented,
+    print_status_line,
 )
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.driver_kind import DriverKind
@@ -25,12 +28,14 @@ from weaklink.harness.contracts.server_settings import DatabaseSettings
 from weaklink.harness.report.evidence import collect_evidence
 from weaklink.harness.report.html.anomaly_index import ANOMALIES_DIR, OUTPUT_SUFFIXES
 from weaklink.harness.runner import plan_loader
+from weaklink.harness.runner.check_suite import LIMIT_HINTS
 from weaklink.harness.runner.plan_info import describe_system, guess_driver_kind, system_name
-from weaklink.harness.runner.recheck import recheck_run, saved_error_and_notes
+from weaklink.harness.runner.recheck import RecheckedRun, recheck_run, saved_error_and_notes
 from weaklink.harness.runner.repro_command import format_replay_command
 from weaklink.harness.store.file_ownership import check_report_files
 from weaklink.harness.store.replay_result import ReplayResult
 from weaklink.harness.store.run_directory import StoredRun
+from weaklink.harness.store.run_evidence import RunEvidence
 
 
 def regenerate_report(name: str) -> int:
@@ -102,16 +107,35 @@ def _ensure_report_writable(run_dir: Path) -> None:
 def check_saved_run(name: str, time_limit: Nanos, *, as_json: bool) -> int:
     """Check a saved run according to its plan, print the verdicts, and return the exit code.
 
-    `name` is a run directory, or a name such as "latest". `time_limit` limits the checkers.
+    `name` is a run directory, or a name such as "latest". `time_limit` applies to reading the run
+    and to all checks together.
+
+    Raises:
+        LimitExceeded: If the run is too large to read in that time.
     """
     run_dir = plan_loader.find_run_directory(name)
-    rechecked = recheck_run(run_dir, time_limit)
+
+    def print_status(verdicts: RecheckedRun) -> None:
+        exit_code = _combine_exit_codes(verdicts)
+        if verdicts.outcomes and not (exit_code == EXIT_OK and is_quiet()):
+            details = [system_name(verdicts.run.plan)]
+            line = format_status_line(exit_code, str(run_dir), details)
+            print_status_line(exit_code, line)
+
+    rechecked = recheck_run(run_dir, time_limit, on_verdict=None if as_json else print_status)
     if not rechecked.outcomes:
         raise UserError(f"{run_dir}: {'; '.join(rechecked.notes)}; check it with --model")
-    exit_code = combine_check_exit_codes(
-        [outcome.exit_code for outcome in rechecked.outcomes.values()]
+    exit_code = _combine_exit_codes(rechecked)
+    collect = partial(
+        collect_evidence, rechecked.run.plan, rechecked.run.history, rechecked.outcomes
     )
-    evidence = collect_evidence(rechecked.run.plan, rechecked.run.history, rechecked.outcomes)
+    notes = rechecked.notes
+    assert rechecked.budget is not None
+    try:
+        evidence = run_within_limits(rechecked.budget, collect)
+    except LimitExceeded as error:
+        evidence = RunEvidence()
+        notes += (describe_omission("the evidence", error.finding, *LIMIT_HINTS),)
     if as_json:
         echo_json(
             serialize_run(
@@ -127,12 +151,15 @@ def check_saved_run(name: str, time_limit: Nanos, *, as_json: bool) -> int:
     if exit_code == EXIT_OK and is_quiet():
         return exit_code
     plan = rechecked.run.plan
-    heading = format_status_line(exit_code, str(run_dir), [system_name(plan)])
     lines = summary.format_checks(rechecked.outcomes, evidence)
-    lines += [f"Note: {note}" for note in rechecked.notes]
+    lines += [f"Note: {note}" for note in notes]
     lines += ["", *format_fields({"Reproduce": format_replay_command(run_dir, plan)})]
-    echo(format_block(heading, lines), color=STATUS_COLORS[exit_code])
+    print_indented(lines)
     return exit_code
+
+
+def _combine_exit_codes(rechecked: RecheckedRun) -> int:
+    return combine_check_exit_codes([outcome.exit_code for outcome in rechecked.outcomes.values()])
 
 
 def _saved_driver_kind(run: StoredRun) -> DriverKind:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import ExitStack, suppress
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
@@ -137,13 +138,21 @@ def run_and_print(
     command: str | None = None,
     more_follows: bool = False,
 ) -> RunResult:
-    """Run a plan once and print its outcome.
+    """Run a plan once and print its outcome. The status line comes as soon as it is known.
 
     `command` is the reproduction command to show; None derives it from the plan. If `more_follows`,
     a blank line separates the summary from the next output.
     """
-    outcome = run_in_user_namespace(partial(_run_with_progress, overrides, command), runnable)
-    _print_outcome(outcome, as_plan(runnable), as_json=as_json, more_follows=more_follows)
+    plan = as_plan(runnable)
+    # A live run may execute in a subprocess, which cannot write to a replaced `sys.stdout`.
+    prints_status = not as_json and (plan.driver.deterministic or sys.stdout is sys.__stdout__)
+    outcome, has_status_line = run_in_user_namespace(
+        partial(_run_with_progress, overrides, command, prints_status=prints_status), runnable
+    )
+    if has_status_line and not outcome.error:
+        summary.print_run_summary(outcome, plan, more_follows=more_follows, has_status_line=True)
+    else:
+        _print_outcome(outcome, plan, as_json=as_json, more_follows=more_follows)
     return outcome
 
 
@@ -153,16 +162,35 @@ def _run_with_progress(
     runnable: Plan | BuiltPlan,
     *,
     replay_failure: bool = True,
-) -> RunResult:
+    prints_status: bool = False,
+) -> tuple[RunResult, bool]:
     """Run a plan once while showing a progress line on the terminal.
 
-    `command` is the reproduction command to record; None derives it from the plan.
+    `command` is the reproduction command to record; None derives it from the plan. With
+    `prints_status`, the status line replaces the progress line as soon as the verdicts are known.
+
+    Returns:
+        The result, and whether the status line was printed.
     """
-    plan = as_plan(runnable)
-    with show_run_progress(plan, f"{plan.name} (seed {plan.seed})") as progress_display:
-        return _run_silently(
-            overrides, runnable, command, progress_display.update, replay_failure=replay_failure
+    plan, has_status_line = as_plan(runnable), False
+
+    def print_status(verdicts: RunResult) -> None:
+        nonlocal has_status_line
+        stack.close()
+        with suppress(OSError):  # The run must still be saved. The summary reports the error.
+            has_status_line = summary.print_run_status(verdicts, plan)
+
+    with ExitStack() as stack:
+        display = stack.enter_context(show_run_progress(plan, f"{plan.name} (seed {plan.seed})"))
+        outcome = _run_silently(
+            overrides,
+            runnable,
+            command,
+            display.update,
+            print_status if prints_status else None,
+            replay_failure=replay_failure,
         )
+    return outcome, has_status_line
 
 
 def _run_silently(
@@ -170,13 +198,14 @@ def _run_silently(
     runnable: Plan | BuiltPlan,
     command: str | None = None,
     on_status: Callable[..., None] | None = None,
+    on_verdict: Callable[[RunResult], None] | None = None,
     *,
     replay_failure: bool = True,
 ) -> RunResult:
     """Run a plan once without printing its outcome.
 
-    `command` is the reproduction command to record; None derives it from the plan. `on_status` is
-    called periodically with the driver's status and the operations so far.
+    `command` is the reproduction command to record; None derives it from the plan. `on_status` and
+    `on_verdict` are as in `RunOptions`.
     """
     plan = as_plan(runnable)
     reports_all = plan.test_count == 1 or overrides.plot
@@ -188,6 +217,7 @@ def _run_silently(
             retention=Retention.ALL if reports_all else Retention.HISTORIES,
             plot=overrides.plot,
             on_status=on_status,
+            on_verdict=on_verdict,
             replay_failure=replay_failure,
         ),
     )
@@ -266,7 +296,7 @@ def replay_run(
     command = format_replay_command(run_dir, plan)
     if results_dir is not None:
         command += f" --results-dir {shlex.quote(str(results_dir))}"
-    outcome = run_in_user_namespace(
+    outcome, _ = run_in_user_namespace(
         partial(_run_with_progress, overrides, command, replay_failure=False), plan
     )
     comparison_code, comparison = (
@@ -365,6 +395,7 @@ def serialize_run(
                 "message": check.message,
                 "findings": check.findings,
                 "is_disabled": check.is_disabled,
+                **({"omitted": check.omitted} if check.omitted else {}),
             }
             for name, check in results.items()
         },

@@ -44,9 +44,10 @@ from weaklink.harness.history.history import History
 from weaklink.harness.plan.schema import Plan, dump_plan
 from weaklink.harness.report.failure_report import ShrinkSummary, save_shrink_summary
 from weaklink.harness.runner import build, plan_info, plan_loader
+from weaklink.harness.runner.check_suite import CheckSuite
 from weaklink.harness.runner.process_pool import imap_unordered
 from weaklink.harness.runner.repro_command import format_repro_command
-from weaklink.harness.runner.run import run_checkers, run_plan
+from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.runner.subprocess_run import run_timeout
 from weaklink.harness.store.file_ownership import RUN_DIRECTORY_NAME
@@ -249,7 +250,7 @@ def _load_original_failure(
     """
     all_checkers = build.assemble_test(replace(plan, stop_on="")).checkers
     checkers = {name: checker for name, checker in all_checkers.items() if name == signature.check}
-    results = run_checkers(checkers, stored.history)
+    results = CheckSuite(checkers, stored.history).explain(findings_only=True)
     return _make_failing_run(
         plan, stored.history, results, stored.results.get("metrics", {}), signature
     )
@@ -461,6 +462,7 @@ class _TrialRunner:
                     RunOptions(
                         results_dir=scratch_dir,
                         retention=Retention.NONE,
+                        findings_only=True,
                         on_checked=lambda history, results: captured.append((history, results)),
                     ),
                 )

@@ -12,7 +12,7 @@ from tests.support.live.retry_inconclusive import run_until_conclusive
 from tests.support.paths import ROOT
 from weaklink.harness.history.history import load_jsonl
 from weaklink.harness.runner.build import build_recheck_checkers, load_plan
-from weaklink.harness.runner.run import run_checkers
+from weaklink.harness.runner.check_suite import CheckSuite
 
 pytestmark = pytest.mark.live
 
@@ -112,7 +112,7 @@ def test_property_violation_names_the_affected_operations(tmp_path: Path) -> Non
     assert "missing: 10, 20" in str(violation.message)
     assert result.directory and (result.directory / "anomalies/1.png").exists()
     history = load_jsonl(result.directory / "history.jsonl")
-    results = run_checkers(build_recheck_checkers(plan, history), history)  # Sends no queries.
+    results = CheckSuite(build_recheck_checkers(plan, history), history).explain()  # No queries.
     assert results["what was noted is kept"].message == violation.message
 
 

@@ -24,7 +24,7 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.cli import main
 from weaklink.harness.contracts.checker import CheckBudget
 from weaklink.harness.contracts.findings import FindingCode
-from weaklink.harness.runner.run import run_checkers
+from weaklink.harness.runner.check_suite import CheckSuite
 from weaklink.harness.store.history_loader import load
 
 
@@ -81,7 +81,8 @@ def test_an_unknown_verdict_says_how_to_raise_the_limit(capsys: pytest.CaptureFi
     assert cause.endswith(". To allow more memory, raise memory_limit")
     assert main.main(["check", str(file), "--model", "stack", "--timeout", "1ns"]) == 2
     assert "To allow more time, raise --timeout" in " ".join(capsys.readouterr().out.split())
-    (result,) = run_checkers({"it": LinearizabilityChecker(StackModel())}, load(file), 1).values()
+    checkers = {"it": LinearizabilityChecker(StackModel())}
+    (result,) = CheckSuite(checkers, load(file), default_budget(1)).explain().values()
     assert (result.message or "").endswith("`weaklink check RUN` with a longer --timeout")
 
 
@@ -103,12 +104,12 @@ def test_late_budget_uses_first_memory_reading_as_baseline() -> None:
 
 
 def test_resumed_budget_keeps_time_already_spent() -> None:
-    spent = resume_budget(5 * SECOND, 1 << 62, 5 * SECOND, 1 << 30)
+    spent = resume_budget(lambda: 5 * SECOND, 1 << 62, 5 * SECOND, 1 << 30)
     assert expired_limit(spent) == (
         FindingCode.TIME_LIMIT,
         {"clock": "cpu", "limit_ns": 5 * SECOND},
     )
-    late = resume_budget(0, 0, 5 * SECOND, 1 << 30)
+    late = resume_budget(lambda: 0, 0, 5 * SECOND, 1 << 30)
     assert expired_limit(late) == (
         FindingCode.TIME_LIMIT,
         {"clock": "wall", "limit_ns": 170 * SECOND},

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import resource
 import sys
 import time
 from pathlib import Path
@@ -24,7 +25,7 @@ from weaklink.checker.linearizability.dispatch.scheduler import KeyProgress
 from weaklink.checker.linearizability.dispatch.workers import CheckWorkerPool, distribute_keys
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import EncodedHistory
-from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.findings import Finding, FindingCode
 
 MEMORY_LIMIT_BYTES = 1 << 30
@@ -61,7 +62,7 @@ def run_workers(
     verdicts: dict[int, KeyVerdict] = {}
     keys = dict(enumerate(encoded.ops_by_key))
     workers = CheckWorkerPool(2, verdicts.__setitem__, dict.fromkeys(keys, KeyProgress(-1, ())))
-    workers.run(model, keys, memory, budget)
+    assert [*workers.iter_decided(model, keys, memory, budget)] == [*verdicts]
     return verdicts, workers
 
 
@@ -109,11 +110,18 @@ def test_workers_stop_at_the_time_limit() -> None:
     assert workers.stop_reason.details == {"clock": "cpu", "limit_ns": SECOND}
 
 
-def test_worker_idle_time_is_not_charged() -> None:
-    verdicts, workers = run_workers(
-        StallingModel(), encode_five_keys(), default_budget(SECOND // 2)
-    )
+def test_caller_is_charged_for_the_workers_cpu_time_but_not_their_idle_time() -> None:
+    def children_time() -> float:
+        return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) * SECOND
+
+    def own_time() -> int:
+        return time.thread_time_ns() - start
+
+    start, children_before, budget = time.thread_time_ns(), children_time(), default_budget()
+    verdicts, workers = run_workers(StallingModel(), encode_five_keys(), budget)
     assert (len(verdicts), workers.stop_reason) == (5, None)
+    assert own_time() < budget.spent - 20 * MS  # Starting the workers takes far more than that.
+    assert budget.spent - own_time() <= children_time() - children_before + 50 * MS
 
 
 def test_worker_compile_time_is_not_charged_to_caller() -> None:

@@ -1,0 +1,203 @@
+"""`weaklink check` and `weaklink run` print the verdict first, and stay within their limits.
+
+Work that must be interrupted never ends by itself, so no test depends on the machine's speed.
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NoReturn
+
+import pytest
+
+from tests.support.generators.long_histories import write_forgotten_appends, write_stale_read
+from tests.support.paths import ROOT
+from weaklink import RegisterModel
+from weaklink.checker.base import budget
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.cli.main import main
+from weaklink.harness.runner.build import load_plan
+from weaklink.harness.runner.plan_loader import find_bundled_plan
+from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
+
+Output = pytest.CaptureFixture[str]
+WEAKLINK = [sys.executable, "-m", "weaklink.harness.cli.main"]
+CHECK_STALE_READ = ["check", "stale.jsonl", "--model", "cas-register"]
+SPLIT_BRAIN = ["toy-split-brain", "--set", "stop_on=invalid", "--set", "nemesis.0.at=1s"]
+EXPLAIN_KEY = "weaklink.checker.linearizability.explain.explain.explain_key"
+
+
+@pytest.fixture(autouse=True)
+def stale_history(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    write_stale_read(tmp_path / "stale.jsonl", 50)
+
+
+@pytest.fixture
+def hang(monkeypatch: pytest.MonkeyPatch) -> Any:
+    """Return a function that uses up the time of every budget, and then never returns."""
+
+    def hang_forever(*_: object, **__: object) -> NoReturn:
+        monkeypatch.setattr(budget.TimeBudget, "spent", 3600 * SECOND)
+        while True:
+            with suppress(Exception):
+                sum(range(10_000))
+
+    return hang_forever
+
+
+def read_json(capsys: Output) -> Any:
+    return json.loads(capsys.readouterr().out)
+
+
+@pytest.mark.parametrize(
+    "model, slow_function",
+    [
+        ("cas-register", "weaklink.harness.store.history_loader.load"),
+        ("cas-register", "weaklink.checker.linearizability.checker.encode_history"),
+        ("list-append", "weaklink.checker.transactions.checker.parse_transactions"),
+        ("bounded-staleness", "weaklink.checker.bounded_staleness.encode_history"),
+        ("set-full", "weaklink.checker.workloads.sets.SetFullChecker.check"),
+    ],
+)
+def test_work_before_the_verdict_is_interrupted(
+    model: str, slow_function: str, hang: Any, monkeypatch: pytest.MonkeyPatch, capsys: Output
+) -> None:
+    monkeypatch.setattr(slow_function, hang)
+    assert main(["check", "stale.jsonl", "--model", model, "--json"]) == 2
+    report = read_json(capsys)
+    assert report["findings"][0]["code"] == "time-limit" and "--timeout" in report["message"]
+
+
+def test_etcd_report_is_interrupted(
+    hang: Any, monkeypatch: pytest.MonkeyPatch, capsys: Output
+) -> None:
+    monkeypatch.setattr("weaklink.checker.etcd.checker.check_report", hang)
+    assert main(["check", str(ROOT / "docs/examples/etcd-report")]) == 2
+    assert "time limit of 60 s" in capsys.readouterr().out
+
+
+class EndlessModel(RegisterModel):
+    """A user's model that is stuck on every read."""
+
+    operations = frozenset({"read", "write", "cas"})
+
+    def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
+        while f == "read":
+            pass
+        return state
+
+
+def test_endless_user_model_is_interrupted(capsys: Output) -> None:
+    model = f"{__name__}:EndlessModel"
+    assert main(["check", "stale.jsonl", "--model", model, "--timeout", "50ms", "--json"]) == 2
+    assert read_json(capsys)["findings"][0]["code"] == "time-limit"
+
+
+def test_interrupted_explanation_keeps_the_verdict(
+    hang: Any, monkeypatch: pytest.MonkeyPatch, capsys: Output
+) -> None:
+    monkeypatch.setattr(EXPLAIN_KEY, hang)
+    assert main([*CHECK_STALE_READ, "--json"]) == 1
+    report = read_json(capsys)
+    assert (report["verdict"], report["omitted"]) == ("invalid", ["counterexample"])
+    assert "the counterexample had to be left out: processor time limit" in report["notes"][-1]
+
+
+def test_interrupted_plot_keeps_the_verdict(
+    hang: Any, monkeypatch: pytest.MonkeyPatch, capsys: Output
+) -> None:
+    monkeypatch.setattr("weaklink.harness.report.plots.anomaly.plot_anomaly", hang)
+    assert main([*CHECK_STALE_READ, "--plot-dir", "plots"]) == 1
+    assert "the plots had to be left out" in capsys.readouterr().out
+
+
+def test_verdict_reaches_a_pipe_before_the_explanation_starts() -> None:
+    script = (
+        "import sys, weaklink.checker.linearizability.explain.explain as explain\n"
+        "explain.ResponseMinimizer = lambda *_: sys.stdin.read()\n"
+        "from weaklink.harness.cli.main import main\n"
+        f"main({CHECK_STALE_READ})"
+    )
+    pipe = subprocess.PIPE
+    with subprocess.Popen([sys.executable, "-c", script], stdin=pipe, stdout=pipe) as process:
+        try:
+            assert process.stdout and process.stdout.readline().startswith(b"FAIL  stale.jsonl")
+            assert process.poll() is None
+        finally:
+            process.kill()
+
+
+@pytest.mark.usefixtures("in_process_runs")
+def test_run_and_recheck_print_their_status_before_explaining(
+    hang: Any, monkeypatch: pytest.MonkeyPatch, capsys: Output
+) -> None:
+    real_spent, printed = budget.TimeBudget.spent, []
+
+    def record_output_and_hang(*_: object) -> None:
+        printed.append(capsys.readouterr().out)
+        hang()
+
+    monkeypatch.setattr(EXPLAIN_KEY, record_output_and_hang)
+    for command in (["run", *SPLIT_BRAIN], ["check", "results/latest"]):
+        monkeypatch.setattr(budget.TimeBudget, "spent", real_spent)
+        assert main(command) == 0
+        (status_line,), rest = printed.pop().splitlines(), capsys.readouterr().out
+        assert status_line.startswith("PASS  ") and "PASS" not in rest
+        assert "invalid, as the plan expects" in rest
+        assert "linearizable: the verdict is final, but the counterexample" in rest
+
+
+@pytest.mark.parametrize(
+    "plan_name, overrides",
+    [
+        ("toy-split-brain", ["stop_on=invalid", "nemesis.0.at=1s", "expect.linearizable=valid"]),
+        ("zookeeper-guarantee", ["time_limit=2s", "expect={zookeeper: invalid}"]),
+    ],
+)
+def test_signature_does_not_depend_on_the_details(plan_name: str, overrides: list[str]) -> None:
+    plan = load_plan(find_bundled_plan(plan_name), overrides)
+    full, brief = (run_plan(plan, RunOptions(findings_only=only)) for only in (False, True))
+    assert full.signature and brief.signature == full.signature
+    assert any(check.omitted for check in brief.results.values())
+    assert not any(check.omitted for check in full.results.values())
+    assert brief.notes == full.notes
+
+
+def test_long_stale_read_is_explained_by_three_operations(capsys: Output) -> None:
+    write_stale_read(Path("stale.jsonl"), 2000)
+    assert main([*CHECK_STALE_READ, "--json"]) == 1
+    report = read_json(capsys)
+    assert "omitted" not in report and "read by process 0 returned 7" in report["message"]
+    (anomaly,) = report["anomalies"]
+    required = [(op["f"], op["value"]) for op in anomaly["counterexample"] if not op["optional"]]
+    assert required == [("write", 7), ("write", 0), ("read", None)] and anomaly["verified"]
+
+
+# These run in a process with a bounded address space, so that a regression cannot exhaust the
+# machine. The limits that they rely on are the defaults of `weaklink check`.
+
+
+def check_in_bounded_process(path: Path, model: str) -> Any:
+    command = ["prlimit", f"--as={3 << 30}", *WEAKLINK, "check", str(path), "--model", model]
+    process = subprocess.run([*command, "--json"], capture_output=True, text=True, check=False)
+    assert process.returncode == 1, process.stderr
+    return json.loads(process.stdout)
+
+
+@pytest.mark.parametrize("op_count", [60_000, pytest.param(1_000_000, marks=pytest.mark.real)])
+def test_stale_read_in_long_history_is_explained_within_the_limits(op_count: int) -> None:
+    report = check_in_bounded_process(write_stale_read(Path("h.jsonl"), op_count), "cas-register")
+    assert "returned 7" in report["message"] and report["anomalies"]
+
+
+@pytest.mark.parametrize("txn_count", [100, pytest.param(3000, marks=pytest.mark.real)])
+def test_store_that_forgets_everything_is_invalid_within_the_limits(txn_count: int) -> None:
+    path = write_forgotten_appends(Path("h.jsonl"), txn_count)
+    report = check_in_bounded_process(path, "list-append")
+    assert report["anomalies"] and "omitted" not in report
