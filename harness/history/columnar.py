@@ -115,14 +115,15 @@ class HistoryColumns(Struct, frozen=True):
         """Count the invocations that coincide with another process's ok or fail completion."""
         invocations, completions = self.invocation_indices(), self._completion_indices()
         completions = completions[self.type[completions] != _INFO_CODE]
-        invocations = invocations[np.isin(self.time[invocations], self.time[completions])]
-        completions = completions[np.isin(self.time[completions], self.time[invocations])]
-        processes_by_time: dict[int, set[int]] = {}
-        for i in completions.tolist():
-            processes_by_time.setdefault(self.time[i], set()).add(self.process[i])
-        return sum(
-            1 for i in invocations.tolist() if processes_by_time[self.time[i]] - {self.process[i]}
-        )
+        times, processes = self.time[completions], self.process[completions]
+        # The completions at the time of an invocation are those from `first` to `last`.
+        first = np.searchsorted(times, self.time[invocations], "left")
+        last = np.searchsorted(times, self.time[invocations], "right") - 1
+        is_tied = first <= last
+        invocations, first, last = invocations[is_tied], first[is_tied], last[is_tied]
+        process_changes = np.cumsum(processes != np.roll(processes, 1))
+        has_several_processes = process_changes[first] != process_changes[last]
+        return int((has_several_processes | (processes[first] != self.process[invocations])).sum())
 
     def count_reused_processes(self) -> int:
         """Count the processes that invoke another operation after an info completion."""

@@ -203,9 +203,11 @@ class EdnReader:
             raise self._syntax_error(
                 open_offset, f"this map has a key without a value: {self._excerpt(open_offset)}"
             )
-        return {
-            _to_hashable(key): value for key, value in zip(items[::2], items[1::2], strict=True)
-        }
+        keys, values = items[::2], items[1::2]
+        try:
+            return dict(zip(keys, values, strict=True))
+        except TypeError:  # A key is a collection.
+            return dict(zip(map(_to_hashable, keys), values, strict=True))
 
     def _read_plain_map(self, match: re.Match[str]) -> dict[Any, Any]:
         """Parse an EDN map without nested maps or escapes, which the regex `match` spans.
@@ -213,12 +215,15 @@ class EdnReader:
         This fast path is about three times faster than parsing token by token.
         """
         self._offset = match.end()
-        items = []
+        items, cache = [], self._atom_cache
         for token in _PLAIN_TOKEN.findall(match.group(), 1):
-            first = token[0]
-            if first == '"':
+            if token in cache:
+                items.append(cache[token])
+            elif token.isdecimal() and len(token) < 20:  # Times and indices do not repeat.
+                items.append(int(token))
+            elif token[0] == '"':
                 items.append(token[1:-1])
-            elif first == "[":
+            elif token[0] == "[":
                 items.append(
                     [self._read_cached_atom(w) for w in token[1:-1].replace(",", " ").split()]
                 )

@@ -14,11 +14,11 @@ from functools import lru_cache
 from itertools import count
 from operator import attrgetter, eq
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict, cast
 
 import msgspec
 from msgspec import UNSET, Struct
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import (
@@ -28,6 +28,7 @@ from weaklink.harness.base.errors import (
     suggest_spelling,
     truncate_middle,
 )
+from weaklink.harness.base.gc_paused import gc_paused
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formats.edn import EdnKeyword, EdnReader, loads
 from weaklink.harness.history.formats.otel_spans import SPANS_FILE_START, read_spans
@@ -66,25 +67,29 @@ DETAIL_FIELDS = ("link", "rebalance-log", "seek-to-beginning?", "final?")
 _JSON_ARRAY_START = re.compile(rb'\s*\[\s*\{\s*"')
 _JSON_LOG_START = re.compile(r'\s*\{(?![^\n]*"process":)[^\n]*"logger_name"')
 _VALUELESS_OPS = frozenset({"acquire", "release"})  # Lock operations.
+_OPTIONAL_FIELDS = frozenset({"key", "node", "session", "seq", "position", "observed", "error"})
 _RESULT_FIELDS = ("result", "output", "response", "return")  # Common names for a result.
 
 
-class _LenientOp(Struct):
+class _RequiredFields(TypedDict):
+    type: str
+
+
+class _LenientOp(_RequiredFields, total=False):
     """An op in third-party JSON, where every field but `type` may be missing."""
 
-    type: str
-    process: int | str | None = None
-    f: str | None = None
-    value: Any = UNSET
-    error: Any = UNSET
-    key: Any = UNSET
-    node: Any = UNSET
-    session: Any = UNSET
-    seq: Any = UNSET
-    position: Any = UNSET
-    observed: Any = UNSET
-    time: int | None = None
-    index: int | None = None
+    process: int | str | None
+    f: str | None
+    value: Any
+    error: Any
+    key: Any
+    node: Any
+    session: Any
+    seq: Any
+    position: Any
+    observed: Any
+    time: int | None
+    index: int | None
 
 
 _LENIENT_DECODER = msgspec.json.Decoder(_LenientOp)
@@ -135,6 +140,14 @@ def load_file(
             code=ErrorCode.INVALID_HISTORY,
         )
     mapping = columns if isinstance(columns, ColumnMapping) else ColumnMapping(columns or "")
+    with gc_paused():
+        return _parse_history(path, data, format, mapping, split_key)
+
+
+def _parse_history(
+    path: Path, data: bytes, format: str, mapping: ColumnMapping, split_key: bool
+) -> History:
+    """Parse `data`, the content of the file at `path`. See `load_file` for the arguments."""
     if format in ("csv", "spans"):
         read = read_csv if format == "csv" else read_spans
         events, assumptions = table_to_events(
@@ -159,7 +172,9 @@ def load_file(
     _require_value_field(history, rows, str(path))
     if format == "jsonl":
         _reject_misnamed_results(data, str(path))
-    if any(name.encode() in data for name in DETAIL_FIELDS):
+    # The quotes exclude words such as "weaklink", which would cause all lines to be parsed again.
+    quote = '"' if format == "jsonl" else ""
+    if any(f"{quote}{name}{quote}".encode() in data for name in DETAIL_FIELDS):
         rows = list(_iter_json_rows(data, str(path)) if format == "jsonl" else rows)
         history.details = _extract_details(history, rows)
     return history
@@ -336,10 +351,9 @@ def _decode_lenient_op(
     `is_truncated` means that this is the last line of the file and has no newline.
     """
     try:
-        fields = asdict(_LENIENT_DECODER.decode(text))
+        return cast("dict[str, Any]", _LENIENT_DECODER.decode(text))
     except JSON_DECODE_ERRORS as error:
         raise json_decode_error(error, text, location, is_truncated=is_truncated) from None
-    return {name: value for name, value in fields.items() if value is not UNSET}
 
 
 def _iter_json_rows(data: bytes, source: str) -> Iterator[EventRow]:
@@ -841,9 +855,9 @@ def op_from_fields(fields: dict[str, Any], index: int, time: int, location: Sour
 
     `index` and `time` become those of the op. `location` is its file and line, for error messages.
     """
-    missing = [name for name in ("process", "type", "f") if fields.get(name) is None]
-    if missing:
-        raise HistoryError.from_location(location, f"this operation has no :{missing[0]} field")
+    for name in ("process", "type", "f"):
+        if fields.get(name) is None:
+            raise HistoryError.from_location(location, f"this operation has no :{name} field")
     process, type_, f = fields["process"], fields["type"], fields["f"]
     if not isinstance(process, (int, str)) or isinstance(process, bool):
         raise HistoryError.from_location(
@@ -853,12 +867,11 @@ def op_from_fields(fields: dict[str, Any], index: int, time: int, location: Sour
         raise HistoryError.from_location(
             location, f"type is {str(type_)!r}; it must be one of {', '.join(OP_TYPES)}"
         )
-    names = "key", "node", "session", "seq", "position", "observed", "error"
     try:
         extra = {
             name: _keywords_to_strings(fields[name])
-            for name in names
-            if fields.get(name, UNSET) is not UNSET
+            for name in _OPTIONAL_FIELDS.intersection(fields)
+            if fields[name] is not UNSET
         }
         value = _keywords_to_strings(fields.get("value"))
     except RecursionError:
