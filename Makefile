@@ -41,7 +41,7 @@ docs: .venv/ready-docs
 	@echo "open build/site/index.html"
 
 bench: .venv/ready-dev
-	@for b in $(filter-out $(SLOW_BENCHMARKS),$(wildcard bench/performance/*.py)); do echo "== $$b"; $(BIN)/python -m bench.performance.$$(basename $$b .py) || exit 1; done
+	@for b in $(filter-out $(SLOW_BENCHMARKS) %/process_tree.py,$(wildcard bench/performance/*.py)); do echo "== $$b"; $(BIN)/python -m bench.performance.$$(basename $$b .py) || exit 1; done
 
 night: .venv/ready-dev
 	@mkdir -p results

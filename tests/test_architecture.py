@@ -233,8 +233,6 @@ def test_constraints_pin_every_development_requirement() -> None:
 
 # Phrases from text that Weaklink does not write at run time, but that also occur in its source.
 EXTERNAL_PHRASES = {
-    ("bench/performance/checking/cases.py", "no verdict"),  # A table in the documentation.
-    ("bench/performance/checking/cases.py", "out of memory"),
     ("harness/drivers/process_sim/host.py", "most recent"),  # A stack dump from Python.
     ("harness/report/attribution.py", "is in use"),  # A node's log.
     ("harness/report/attribution.py", "no space left"),

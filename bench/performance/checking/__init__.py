@@ -1,1 +1,1 @@
-"""The cases, measurement and output of the checker benchmark."""
+"""The histories, the Porcupine program and the page of the checker benchmark."""
