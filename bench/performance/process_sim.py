@@ -34,8 +34,6 @@ from itertools import pairwise
 from pathlib import Path
 from typing import IO, NamedTuple
 
-import yaml
-
 from bench.performance.process_tree import DescendantCpuCounter, measure_command, measure_unit
 
 ROOT = Path(__file__).parents[2]
@@ -104,11 +102,10 @@ class ExampleDirectory:
         A run lasts from the creation of its directory to the creation of the next run's.
         """
         shutil.rmtree(self._results, ignore_errors=True)
-        plan = yaml.safe_load((self._path / f"{example}.yaml").read_text())
-        for prop in plan.get("properties", ()):  # Commit 14927e07 has another name for this key.
-            if "eventually" in prop:
-                prop["eventually"]["settle"] = settle
-        (self._path / "base.yaml").write_text(yaml.safe_dump(plan, sort_keys=False))
+        plan = (self._path / f"{example}.yaml").read_text()
+        # Commit 14927e07 has another name for this key, so its plan is unchanged.
+        plan = plan.replace("eventually: {", f"eventually: {{settle: {settle}, ")
+        (self._path / "base.yaml").write_text(plan)
         name, limit = ("fuzz", "--max-time") if self._has_fuzz_command else ("explore", "--budget")
         arguments = f"{name} base.yaml --driver sim --jobs 1 --seed {first_seed} {limit}".split()
         # The directory of a passing run is deleted, but its history remains readable while open.
