@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import WeaklinkError
-from weaklink.harness.base.interpreter import skip_httpx_command_line
+from weaklink.harness.base.interpreter import skip_httpx_command_line, tune_interpreter
 from weaklink.harness.base.log import COMMAND_LOGGER, redacting
 from weaklink.harness.contracts.driver import DriverCommand, DriverStatus
 from weaklink.harness.contracts.driver_kind import DriverMode
@@ -74,6 +74,7 @@ class _ForwardingHandler(logging.Handler):
 
 def main() -> None:
     """Fetch the plan from the simulator, run it with the live driver, and report the result."""
+    tune_interpreter()
     # Programs that the controller starts get the user's PYTHONPATH.
     os.environ["PYTHONPATH"] = os.environ.pop(USER_PYTHONPATH_VAR)
     COMMAND_LOGGER.setLevel(logging.DEBUG)

@@ -236,6 +236,7 @@ class ImportMonitor:
             finally:
                 self._attribute_side_effects()
                 self._import_stack.pop()
+                gc.freeze()  # Otherwise the collector traverses the loaded modules many times.
 
         return tracked_load
 
@@ -245,10 +246,12 @@ class ImportMonitor:
         Side effects are detected by comparing the process's state with that at the previous call.
         """
         threads.begin_turn(clock.now())  # Otherwise many imports would look like one busy loop.
-        before, self._last_snapshot = self._last_snapshot, self._snapshot()
-        name = self._import_stack[-1] if self._import_stack else ""
         # Weaklink's modules are exempt, because each simulation has only one controller.
         is_weaklink = "".join(self._import_stack).startswith("weaklink.")
+        if is_weaklink and len(self._import_stack) > 1:
+            return
+        before, self._last_snapshot = self._last_snapshot, self._snapshot()
+        name = self._import_stack[-1] if self._import_stack else ""
         if self._last_snapshot != before and name not in POST_FORK_FIXES and not is_weaklink:
             self.process_specific.add(name)
 
