@@ -41,6 +41,7 @@ from weaklink.harness.drivers.process_sim.controller_protocol import (
     decode_call,
     encode_commands,
 )
+from weaklink.harness.drivers.process_sim.cpu_affinity import pin_to_one_cpu
 from weaklink.harness.drivers.process_sim.disk import DurabilityTracker
 from weaklink.harness.drivers.process_sim.guest_acceptor import CONTROLLER_NAME
 from weaklink.harness.drivers.process_sim.host import GuestProcess, guest_environment
@@ -70,7 +71,11 @@ MAX_LISTED_FILES = 5  # In the note about files written outside {data}.
 HARNESS_FILES = {"data", "data.old", "backup", "node.log", "clock", "disk"}
 CONTROLLER_MODULE = "weaklink.harness.drivers.process_sim.controller"
 # The controller imports these up front instead of lazily, so that its fork server preloads them.
-PRELOADED_PACKAGES = "weaklink.nemesis", "weaklink.systems.external.services"
+PRELOADED_PACKAGES = (
+    "weaklink.nemesis",
+    "weaklink.systems.external.services",
+    "weaklink.harness.runner.driver_options",
+)
 
 
 class ProcessSimDriver:
@@ -94,7 +99,7 @@ class ProcessSimDriver:
         on_status: Callable[[DriverStatus], None],
     ) -> DriverResult:
         """Run the test in a new simulator. See `Driver.drive`."""
-        with closing(_create_simulator(config)) as simulator:
+        with pin_to_one_cpu(), closing(_create_simulator(config)) as simulator:
             view, run_dir = simulator.view, simulator.view.run_dir
             run_spec = self._plan or config, Path(view.to_guest_path(str(run_dir))), config.hook
             session = _ControllerSession(

@@ -34,6 +34,7 @@ from weaklink.harness.drivers.live.hosts.capability_probe import (
     parse_module_name,
 )
 from weaklink.harness.drivers.process_sim import seccomp
+from weaklink.harness.drivers.process_sim.cpu_affinity import set_affinity
 from weaklink.harness.drivers.process_sim.fs_isolation import FileSystemView
 from weaklink.harness.drivers.process_sim.overlay_main import STABLE_ROOT
 
@@ -122,6 +123,7 @@ class ForkServer:
         """
         pid = self._request(_encode_frame(*launch_args))
         self.unreaped_forks += 1
+        set_affinity(pid, os.sched_getaffinity(0))  # The server has that of an earlier run.
         return pid
 
     def wait(self, pid: int) -> int:

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from weaklink.harness.drivers.process_sim import fork_server
+from weaklink.harness.drivers.process_sim.cpu_affinity import pin_to_one_cpu
 from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
 
 pytestmark = pytest.mark.needs("simulated C code and databases")
@@ -135,6 +136,13 @@ def test_forked_process_starts_and_fails_like_a_new_process(
         output.replace(quoted, "") for output in run_python(tmp_path, *args, PYTHONPATH="..")
     ]
     assert "JSONDecodeError" in forked[0]
+
+
+def test_forked_process_runs_on_the_cpu_of_the_current_run(tmp_path: Path) -> None:
+    program = "import posix; print(posix.sched_getaffinity(0))"  # Not the simulated function.
+    assert run_python(tmp_path, "-c", program) == [f"{os.sched_getaffinity(0)}\n"]
+    with pin_to_one_cpu():
+        assert run_python(tmp_path, "-c", program) == [f"{os.sched_getaffinity(0)}\n"]
 
 
 def test_killed_fork_server_is_restarted(tmp_path: Path) -> None:
