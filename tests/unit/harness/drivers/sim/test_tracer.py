@@ -46,7 +46,7 @@ def load_trace_steps(result: RunResult) -> tuple[TraceStep, ...]:
 
 @pytest.fixture
 def no_plots(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(run, "_render_report", lambda *_: [])
+    monkeypatch.setattr(run, "_render_report", lambda *_, **__: [])
 
 
 def test_lost_vote_is_traced_from_the_request_to_the_restart(
