@@ -8,7 +8,8 @@ ONLY ?= real
 # This takes hours, so `make bench` leaves it out.
 SLOW_BENCHMARKS := bench/performance/shrinking.py
 # Installing the package compiles these, so a change to one of them installs it again.
-NATIVE_SOURCES := hatch_build.py harness/drivers/live/c_sources.py $(wildcard harness/drivers/*/native/*.c)
+NATIVE_SOURCES := hatch_build.py harness/drivers/live/c_sources.py $(wildcard harness/drivers/*/native/*.c) \
+	checker/base/c_types.pxd $(shell grep -rl --include='*.py' 'from cython.cimports' checker)
 # Allow bytecode caching. Without it, each of hundreds of processes recompiles all its imports.
 export PYTHONDONTWRITEBYTECODE :=
 

@@ -19,19 +19,30 @@ import shlex
 import shutil
 import subprocess
 import sys
+import sysconfig
 import tempfile
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
-ROOT = Path(__file__).parent
+ROOT = Path(__file__).resolve().parent
 MODES = ("try", "must", "no")
 # Where ziglang has wheels. Requiring it elsewhere would make the installation fail.
 ZIG_SYSTEMS, ZIG_MACHINES = ("linux", "darwin"), ("x86_64", "aarch64", "arm64")
+CYTHON_DIRECTIVES = (
+    "boundscheck=True",
+    "wraparound=False",  # A negative index is out of bounds.
+    "initializedcheck=False",  # An array that was never assigned fails the bounds check.
+    "cdivision=False",  # Division rounds down, as in Python.
+    "infer_types=True",
+    "binding=False",  # This and the next avoid unused code.
+    "auto_pickle=False",
+)
 
 
 class BuildError(Exception):
@@ -55,7 +66,50 @@ class Binary(NamedTuple):
 
 def list_binaries() -> list[Binary]:
     """Return everything to build. The slowest come first, because they are built in parallel."""
-    return [*list_shims()]
+    return [*list_extensions(), *list_shims()]
+
+
+def list_extensions() -> list[Binary]:
+    """Return the extension modules of the checker's kernels; see checker/base/kernels.py."""
+    kernels = runpy.run_path(str(ROOT / "checker/base/kernels.py"))
+    return [
+        Binary(
+            kernels["extension_path"](module).relative_to(ROOT),
+            partial(build_extension, kernels, module),
+            outdated=f"{module.rpartition('.')[2]}-*{EXTENSION_SUFFIXES[0]}",
+        )
+        for module in kernels["EXTENSION_MODULES"]
+    ]
+
+
+def build_extension(kernels: dict[str, Any], module: str, output: Path) -> None:
+    """Translate a module to C with Cython, and compile it. `kernels` is kernels.py's globals."""
+    include_dir = Path(sysconfig.get_path("include"))
+    if not (include_dir / "Python.h").exists():
+        raise BuildError(f"Python.h is not in {include_dir}: install python3-dev")
+    shared_module = kernels["SHARED_MODULE"]
+    c_source = output.with_name(f"{module.rpartition('.')[2]}.c")
+    if module == shared_module:
+        # This module is large, and no inner loop calls it.
+        arguments, optimization = ["--generate-shared", str(c_source)], "-O0"
+    else:
+        # Cython finds c_types.pxd by its module name, and an sdist has no directory `weaklink`.
+        package_dir = output.parent / "weaklink/checker/base"
+        package_dir.mkdir(parents=True)
+        shutil.copy(kernels["C_TYPES_PATH"], package_dir)
+        arguments, optimization = (
+            [
+                *("--module-name", module, "--shared", shared_module, "-I", str(output.parent)),
+                *("-3", "--no-docstrings", "-X", ",".join(CYTHON_DIRECTIVES), "-o", str(c_source)),
+                str(kernels["source_path"](module)),
+            ],
+            "-O1",
+        )
+    run_tool([sys.executable, "-m", "cython", *arguments])
+    flags = [optimization, "-fwrapv", "-DNDEBUG", "-w", "-shared", "-fPIC", f"-I{include_dir}"]
+    if sys.platform == "darwin":
+        flags += ["-undefined", "dynamic_lookup"]
+    compile_c(c_source, output, flags)
 
 
 def list_shims() -> list[Binary]:
@@ -112,10 +166,12 @@ class NativeBuildHook(BuildHookInterface):
     """Builds the binaries, and adds them to the wheel or to the source tree."""
 
     def dependencies(self) -> list[str]:
-        """Require a compiler from PyPI, which is large, only if this machine has none."""
+        """Require Cython, and a compiler from PyPI, which is large, if this machine has none."""
+        if read_mode() == "no":
+            return []
         has_zig_wheel = sys.platform in ZIG_SYSTEMS and platform.machine() in ZIG_MACHINES
-        needs_compiler = read_mode() != "no" and not shutil.which("cc")
-        return ["ziglang>=0.13"] if needs_compiler and has_zig_wheel else []
+        needs_zig = has_zig_wheel and not shutil.which("cc")
+        return ["cython>=3.1,<4", *(["ziglang>=0.13"] if needs_zig else [])]
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Build the binaries. `version` is "standard" for a wheel, or "editable"."""
@@ -152,6 +208,7 @@ class NativeBuildHook(BuildHookInterface):
 def _install_in_tree(binary: Binary, output: Path) -> None:
     """Move a new binary beside its source, and remove its earlier versions."""
     destination = ROOT / binary.path
+    destination.parent.mkdir(exist_ok=True)
     # Overwriting a library in place would crash the processes that have loaded it.
     for path in [destination, *destination.parent.glob(binary.outdated)]:
         path.unlink(missing_ok=True)

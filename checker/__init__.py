@@ -6,9 +6,13 @@
 
 from __future__ import annotations
 
+from weaklink.checker.base.kernels import install_extension_finder
+
 # Importing it from the repository root would load a second copy.
 if __name__ != "weaklink.checker":
     raise ModuleNotFoundError("checker is imported as weaklink.checker", name="checker")
+
+install_extension_finder()
 
 REGISTRY: dict[str, str] = {
     "stats": "weaklink.checker.run.stats:StatsChecker",

@@ -21,6 +21,7 @@ from typing import Any
 import pytest
 
 import weaklink
+from weaklink.checker.base.kernels import are_kernels_compiled, explain_uncompiled_kernels
 
 ROOT = Path(__file__).resolve().parents[1]
 if Path(weaklink.__file__).resolve().parents[2] != ROOT:
@@ -38,6 +39,12 @@ pytest_plugins = [
 ]
 
 SLOW_MARKS = [pytest.mark.real, pytest.mark.ci]  # Run by CI, `make real` and nightly runs.
+NEEDS_COMPILED_KERNELS = pytest.mark.skipif(
+    not are_kernels_compiled(),
+    reason=f"needs compiled kernels: {explain_uncompiled_kernels()}",
+)
+if not are_kernels_compiled():
+    os.environ["WEAKLINK_NATIVE"] = "no"  # Keeps the note about that out of the commands' output.
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

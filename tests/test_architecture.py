@@ -19,6 +19,7 @@ from packaging.utils import canonicalize_name
 
 from tests.support.paths import ROOT
 from tests.support.text_matching import find_matches_on_own_text
+from weaklink.checker.base.kernels import KERNEL_MODULES
 
 PACKAGES = ("harness", "checker", "workloads", "nemesis", "systems")
 FILES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
@@ -26,7 +27,6 @@ IO_MODULES = {"asyncio", "socket", "subprocess", "threading", "multiprocessing",
 # The only modules and packages that may use clocks, sockets, threads and processes.
 IO_BOUNDARY = (
     "weaklink.checker.base.budget",
-    "weaklink.checker.base.jit",
     "weaklink.checker.base.subprocesses",
     "weaklink.checker.linearizability.dispatch.workers",
     "weaklink.checker.linearizability.online_process",
@@ -88,12 +88,8 @@ def test_io_modules_are_imported_only_at_the_boundary() -> None:
     assert offenders == {}
 
 
-def test_one_module_uses_numba_and_only_its_public_names() -> None:
-    assert import_graph().find_modules_that_directly_import("numba") == {
-        "weaklink.checker.base.jit"
-    }
-    used = set(re.findall(r"\bnumba\.(\w+)", (ROOT / "checker/base/jit.py").read_text()))
-    assert used <= {"__version__", "config", "extending", "int64", "njit", "typeof"}
+def test_every_module_that_uses_cython_is_compiled() -> None:
+    assert import_graph().find_modules_that_directly_import("cython") == set(KERNEL_MODULES)
 
 
 def test_systems_import_only_the_systems_they_are_built_on() -> None:
@@ -146,6 +142,7 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 EXEMPT_MODULES = {
     *sys.stdlib_module_names,
     "_typeshed",  # Exists only for type checkers.
+    "cython",  # Needed only for the build. Kernels run without it.
     "weaklink",
     "weaklink_guest",
 }

@@ -1,1 +1,1 @@
-"""Building blocks for checkers: resource limits, JIT compilation and violations."""
+"""Building blocks for checkers: resource limits, compiled kernels and violations."""

@@ -40,7 +40,7 @@ MIN_EXPLANATION_TIME: Nanos = 3 * SECOND
 TIME_MARGIN: Nanos = 600 * MS
 MEMORY_MARGIN = 128 << 20  # bytes
 ENFORCEMENT_INTERVAL_S = 0.025  # CPU time between two tests for an overrun.
-# The wall-clock limit is a multiple of the CPU time limit, plus a margin for compilation.
+# The wall-clock limit is a multiple of the CPU time limit, plus a margin.
 WALL_CLOCK_FACTOR = 10
 WALL_CLOCK_MARGIN: Nanos = 120 * SECOND
 MEMORY_POLL_INTERVAL: Nanos = 10 * MS  # Reading the memory usage is slower than reading a clock.
@@ -54,8 +54,6 @@ _CAN_MEASURE_MEMORY = os.path.exists(_STATM_PATH)
 
 class TimeBudget:
     """A budget that limits CPU time, wall-clock time and, optionally, memory growth.
-
-    Time spent compiling kernels does not count as CPU time.
 
     Args:
         cpu_clock: Returns the CPU time, in nanoseconds.
@@ -93,16 +91,11 @@ class TimeBudget:
             memory_usage() + memory_limit if memory_usage and not lazy_baseline else None
         )
         self._next_memory_poll = MEMORY_POLL_INTERVAL
-        self._compile_time_at_start = _compile_timer.spent
 
     @property
     def spent(self) -> Nanos:
-        """The CPU time used so far, excluding compilation."""
-        return (
-            self._cpu_clock()
-            - self._cpu_start
-            - (_compile_timer.spent - self._compile_time_at_start)
-        )
+        """The CPU time used so far."""
+        return self._cpu_clock() - self._cpu_start
 
     def charge(self, cpu_time: Nanos) -> None:
         """Count CPU time that was spent elsewhere. A negative amount is a refund."""
@@ -274,52 +267,6 @@ def format_limit_hint(finding: Finding, time_hint: str, memory_hint: str) -> str
     if finding.code == FindingCode.MEMORY_LIMIT:
         return f". To allow more memory, {memory_hint}"
     return ""
-
-
-class _CompileTimer(threading.local):
-    """Measures the CPU time that this thread spends compiling or loading kernels."""
-
-    def __init__(self) -> None:
-        self.listener: Callable[[bool], object] = bool  # A no-op.
-        self.depth = 0  # Scopes nest while several workers are compiling.
-        self.accumulated = 0  # Nanoseconds, excluding the current interval.
-        self.started_at = 0
-
-    @property
-    def spent(self) -> Nanos:
-        """The CPU time that this thread has spent compiling so far, in nanoseconds."""
-        return self.accumulated + (time.thread_time_ns() - self.started_at if self.depth else 0)
-
-
-_compile_timer = _CompileTimer()
-
-
-@contextmanager
-def exclude_compile_time(*, notify: bool = True) -> Iterator[None]:
-    """Keep the CPU time of a `with` block that compiles code from counting against budgets.
-
-    If `notify` is true, the callback from `set_compile_listener` is called on entry and on exit.
-    """
-    timer = _compile_timer
-    timer.accumulated, timer.started_at = timer.spent, time.thread_time_ns()
-    timer.depth += 1
-    if notify and timer.depth == 1:
-        timer.listener(True)
-    try:
-        yield
-    finally:
-        timer.accumulated, timer.started_at = timer.spent, time.thread_time_ns()
-        timer.depth -= 1
-        if notify and timer.depth == 0:
-            timer.listener(False)
-
-
-def set_compile_listener(listener: Callable[[bool], object]) -> None:
-    """Call `listener` with True when kernel compilation starts, and with False when it ends.
-
-    Compilation can take half a minute on a slow machine.
-    """
-    _compile_timer.listener = listener
 
 
 def explanation_budget(budget: CheckBudget) -> CheckBudget:

@@ -18,7 +18,6 @@ from weaklink.checker.base.budget import (
     explanation_budget,
     reserve_explanation_time,
 )
-from weaklink.checker.base.jit import may_compile
 from weaklink.checker.base.op_queries import MalformedHistoryError, count_sorted
 from weaklink.checker.base.violation import result_for_invalid_keys
 from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict
@@ -270,13 +269,8 @@ class _KeyDecider:
 
     def iter_decided(self, budget: CheckBudget) -> Iterator[int]:
         """Decide the keys, easy ones first, and yield the index of each after recording it."""
-        if len(self._ops_by_key) > 1 and may_compile(0):
-            from weaklink.checker.linearizability.dispatch.batch import decide_keys_in_batches
-
-            decide_keys_in_batches(self._model, self._ops_by_key, self._record, budget)
-            yield from self.verdicts
         scheduler = self._schedule_pending_keys()
-        if self._jobs > 1 and len(self._ops_by_key) - len(self.verdicts) > 1:
+        if self._jobs > 1 and len(self._ops_by_key) > 1:
             from weaklink.checker.linearizability.dispatch.workers import (
                 SINGLE_PROCESS_TIME_LIMIT,
                 CheckWorkerPool,

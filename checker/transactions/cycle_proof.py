@@ -217,8 +217,8 @@ class _CycleProver:
 
         Only edges numbered below `limit` are used.
         """
-        graph, edges = self._graph, self._graph.edges
-        parent_edge = graph.select_kernel(graph_kernels.breadth_first_search)(
+        edges = self._graph.edges
+        parent_edge = graph_kernels.breadth_first_search(
             *self._out_edges, edges.target, start, end, limit
         )
         path = []

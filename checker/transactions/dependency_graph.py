@@ -7,13 +7,13 @@ return and the next call. These need two edges for each transaction instead of o
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from heapq import heappop, heappush
 from typing import Any
 
 import numpy as np
 from msgspec import Struct
 
-from weaklink.checker.base.jit import Kernel, maybe_compile
 from weaklink.checker.linearizability.encode.operations import FOREVER
 from weaklink.checker.transactions import graph_kernels, isolation_levels
 from weaklink.checker.transactions.graph_kernels import (
@@ -36,7 +36,6 @@ from weaklink.checker.transactions.reads_from import (
 # Edge kinds, numbered after the inferred kinds WRITE_ORDER, ANTI_DEPENDENCY and NO_CONFLICT.
 WITHIN_TXN, READS_FROM, VERSION_ORDER, SESSION, REAL_TIME, GUESS, REFUTED = range(3, 10)
 
-PYTHON_US_PER_ROW = 20  # approximate cost of an uncompiled kernel, in microseconds
 MAX_CHAIN_COVER_ROUNDS = 4  # saturation rounds in which the chain cover is recomputed
 MAX_SESSION_CHAINS = 100  # With more session chains, a smaller chain cover is tried.
 MAX_CLOCK_ENTRIES = 1 << 27  # for each of the two clock arrays; an entry takes 4 bytes
@@ -130,11 +129,6 @@ class DependencyGraph:
             self._add_precedence(writer[rows], reader[rows], READS_FROM, rows)
         self.node_count = self.events_per_txn * self.txn_count + self.time_node_count
         self.base_edge_count = self.edge_count  # the edges that do not depend on write order
-
-    def select_kernel(self, kernel: Kernel) -> Kernel:
-        """Return the function `kernel`, JIT-compiled if the graph is large enough to benefit."""
-        rows = self.txn_count + len(self.reads_from.reads[0]) + len(self.reads_from.writes[0])
-        return maybe_compile(kernel, PYTHON_US_PER_ROW * rows)
 
     def end_event(self, txn: Any) -> Any:
         """Return the graph node for the end of a transaction, or of each one in an array.
@@ -238,13 +232,13 @@ class DependencyGraph:
         ):  # fmt: skip
             self.edge_count = self.base_edge_count
 
-    def _run_edge_kernel(self, kernel: Kernel, *args: Any) -> bool:
+    def _run_edge_kernel(self, kernel: Callable[..., tuple[int, int]], *args: Any) -> bool:
         """Call `kernel`, a function that adds edges, and return whether it finished.
 
         False means that the graph's edge arrays ran out of space. The arrays have then been
         enlarged, and the caller must try again. `has_cycle` is set if the function found a cycle.
         """
-        self.edge_count, status = self.select_kernel(kernel)(*args, self.edges, self.edge_count)
+        self.edge_count, status = kernel(*args, self.edges, self.edge_count)
         self.has_cycle = status == graph_kernels.CYCLE
         if status == graph_kernels.FULL:
             self._grow()
@@ -280,7 +274,7 @@ class DependencyGraph:
                 rows,
             )
 
-    def adjacency(self, endpoints: Column, values: Column) -> Any:
+    def adjacency(self, endpoints: Column, values: Column) -> tuple[Any, Any]:
         """Group the graph's edges by node, in compressed sparse row format.
 
         Edge i belongs to node `endpoints[i]` and carries `values[i]`. For example, passing the
@@ -289,8 +283,8 @@ class DependencyGraph:
         The result is `(offsets, grouped)`. The values of node v are `grouped[offsets[v]:offsets[v +
         1]]`.
         """
-        return self.select_kernel(graph_kernels.build_adjacency)(
-            self.node_count, endpoints, values, self.edge_count
+        return graph_kernels.build_adjacency(
+            self.node_count, endpoints.data, values.data, self.edge_count
         )
 
     def topological_sort(self) -> tuple[Any, Any, Any, int]:
@@ -304,12 +298,10 @@ class DependencyGraph:
         return (
             offsets,
             successors,
-            *self.select_kernel(graph_kernels.topological_sort)(
-                self.node_count, offsets, successors
-            ),
+            *graph_kernels.topological_sort(self.node_count, offsets, successors),
         )
 
-    def predecessors(self) -> Any:
+    def predecessors(self) -> tuple[Any, Any]:
         """Return the predecessor lists of all graph nodes, as `(offsets, nodes)`.
 
         The nodes with an edge to node v are `nodes[offsets[v]:offsets[v + 1]]`.
@@ -371,14 +363,14 @@ class DependencyGraph:
             return False
         if reset:
             self._assign_chains(order)
-        self.select_kernel(graph_kernels.propagate_clocks)(
+        graph_kernels.propagate_clocks(
             order,
             offsets,
             successors,
-            self.last_before,
-            self.first_after,
-            self.before_changed,
-            self.after_changed,
+            self.last_before.data,
+            self.first_after.data,
+            self.before_changed.data,
+            self.after_changed.data,
         )
         return True
 
@@ -394,8 +386,8 @@ class DependencyGraph:
         rows = (txn, key, txn) if rule == NO_CONFLICT else self.reads_from.reads
         while not self._run_edge_kernel(
             graph_kernels.infer_edges, rule, self.events_per_txn, self.semantics.ww_end_to_end,
-            rows, self.writers, (self.chain, self.position), clocks, self.last_before,
-            self.first_after, changed, self.before_changed, self.after_changed,
+            rows, self.writers, (self.chain, self.position), clocks.data, self.last_before.data,
+            self.first_after.data, changed.data, self.before_changed.data, self.after_changed.data,
         ):  # fmt: skip
             pass
         return not self.has_cycle
@@ -422,7 +414,7 @@ class DependencyGraph:
                 self.time_node_count * [0],
             )
             present = order[is_present[order] > 0]
-            cover = self.select_kernel(graph_kernels.greedy_chain_cover)(
+            cover = graph_kernels.greedy_chain_cover(
                 present, self.txn_count, self.events_per_txn, *self.predecessors()
             )
             self.uses_chain_cover = self.level.order == NO_ORDER or cover[2] < count
@@ -443,7 +435,7 @@ class DependencyGraph:
         self.last_before = np.full((self.node_count, self.chain_count), -1, np.int32)
         self.first_after = np.full((self.node_count, self.chain_count), NO_POSITION, np.int32)
         self.last_before[ids, self.chain] = self.first_after[ids, self.chain] = self.position
-        self.before_changed, self.after_changed = np.ones((2, self.node_count), np.uint8)
+        self.before_changed, self.after_changed = np.ones((2, self.node_count), np.int8)
 
 
 def _sort_by_session(reads_from: ReadsFrom) -> Column:

@@ -2,7 +2,7 @@
 
 Events and chains are integers. A *chain* is a sequence of events in which each precedes the next.
 Transaction t starts at event `per_txn * t`, and ends at `per_txn * t + per_txn - 1`. Each function
-is a kernel, which is compiled for long histories (see checker/base/jit.py).
+is a kernel (see checker/base/kernels.py). Arrays must be contiguous; results are NumPy arrays.
 
 The vector clocks are from Mattern, "Virtual time and global states of distributed systems", 1989.
 The WRITE_ORDER rule is from Biswas and Enea, "On the complexity of checking transactional
@@ -15,7 +15,23 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from weaklink.checker.linearizability.encode.arrays import upper_bound
+from weaklink.checker.linearizability.encode.arrays import as_buffer, new_column
+
+try:
+    import cython
+except ImportError:
+    from weaklink.checker.base import cython_fallback as cython  # type: ignore[no-redef]
+
+if cython.compiled:
+    from cython.cimports.weaklink.checker.base.c_types import (
+        Int8Array,
+        Int32Array,
+        Int32Matrix,
+        Int64Array,
+        int64,
+    )
+else:
+    from weaklink.checker.base.c_types import Int8Array, Int32Array, Int32Matrix, Int64Array, int64
 
 WRITE_ORDER, ANTI_DEPENDENCY, NO_CONFLICT = range(3)  # the rules of `infer_edges`
 DONE, FULL, CYCLE = range(3)  # the statuses of `infer_edges`
@@ -67,39 +83,69 @@ class EdgeColumns(NamedTuple):
     cause: Any
 
 
-def _add_edge(edges: Any, count: int, source: int, target: int, kind: int, cause: int) -> int:
-    """Append an edge from `source` to `target`, and return the new number of edges.
+@cython.final
+@cython.cclass
+class _EdgeAppender:
+    """Appends to the `EdgeColumns` of a graph, which hold `count` edges so far."""
 
-    `edges` is an `EdgeColumns` whose arrays hold `count` edges so far. `kind` is the type of the
-    edge. `cause` is an integer that records why the edge exists, such as the index of a read or of
-    a key.
-    """
-    edges.source[count], edges.target[count] = source, target
-    edges.kind[count], edges.cause[count] = kind, cause
-    return count + 1
+    source: Int32Array
+    target: Int32Array
+    kind: Int32Array
+    cause: Int32Array
+    count: int64
+
+    def __init__(self, edges: EdgeColumns, count: int) -> None:
+        self.source, self.target, self.kind, self.cause = [column.data for column in edges]
+        self.count = count
+
+    @cython.cfunc
+    @cython.inline
+    def is_full(self) -> bool:
+        return self.count == len(self.source)
+
+    @cython.cfunc
+    def append(self, source: int64, target: int64, kind: int64, cause: int64) -> None:
+        self.source[self.count], self.target[self.count] = source, target
+        self.kind[self.count], self.cause[self.count] = kind, cause
+        self.count += 1
 
 
-def build_adjacency(node_count: int, source: Any, value: Any, count: int) -> tuple[Any, Any]:
+@cython.cfunc
+@cython.inline
+def _upper_bound(column: Int64Array, low: int64, high: int64, limit: int64) -> int64:
+    """Return the first index in [low, high) at which a sorted column exceeds `limit`, or `high`."""
+    while low < high:
+        middle = (low + high) >> 1
+        if column[middle] <= limit:
+            low = middle + 1
+        else:
+            high = middle
+    return low
+
+
+def build_adjacency(
+    node_count: int64, source: Int32Array, value: Int32Array, count: int64
+) -> tuple[Any, Any]:
     """Group the values of the first `count` edges by `source`, in compressed sparse row format.
 
     Returns:
         `(offsets, values)`. Node v has `values[offsets[v]:offsets[v + 1]]`, in edge order.
     """
-    offsets = np.zeros(node_count + 1, np.int32)
+    offsets: Int32Array = new_column(node_count + 1, "i")
     for e in range(count):
         offsets[source[e] + 1] += 1
     for v in range(node_count):
         offsets[v + 1] += offsets[v]
-    cursor = offsets.copy()
-    values = np.empty(count, np.int32)
+    cursor: Int32Array = np.array(offsets).data
+    values: Int32Array = new_column(count, "i")
     for e in range(count):
         v = source[e]
         values[cursor[v]] = value[e]
         cursor[v] += 1
-    return offsets, values
+    return np.asarray(offsets), np.asarray(values)
 
 
-def topological_sort(node_count: int, offsets: Any, succs: Any) -> tuple[Any, int]:
+def topological_sort(node_count: int64, offsets: Int32Array, succs: Int32Array) -> tuple[Any, int]:
     """Sort the nodes of a graph topologically (Kahn 1962).
 
     The successors of node v are `succs[offsets[v]:offsets[v + 1]]`.
@@ -108,10 +154,10 @@ def topological_sort(node_count: int, offsets: Any, succs: Any) -> tuple[Any, in
         `(order, count)`. Only `order[:count]` is valid, and `count < node_count` if there is a
             cycle.
     """
-    in_degree = np.zeros(node_count, np.int32)
+    in_degree: Int32Array = new_column(node_count, "i")
     for e in range(offsets[node_count]):
         in_degree[succs[e]] += 1
-    order = np.empty(node_count, np.int32)
+    order: Int32Array = new_column(node_count, "i")
     count = 0
     for v in range(node_count):
         if in_degree[v] == 0:
@@ -127,11 +173,11 @@ def topological_sort(node_count: int, offsets: Any, succs: Any) -> tuple[Any, in
             if in_degree[w] == 0:
                 order[count] = w
                 count += 1
-    return order, count
+    return np.asarray(order), count
 
 
 def greedy_chain_cover(
-    order: Any, txn_count: int, per_txn: int, offsets: Any, preds: Any
+    order: Int32Array, txn_count: int64, per_txn: int64, offsets: Int32Array, preds: Int32Array
 ) -> tuple[Any, Any, int]:
     """Partition the transactions into a small number of totally ordered chains, greedily.
 
@@ -142,9 +188,9 @@ def greedy_chain_cover(
     Returns:
         Each transaction's chain, its position in that chain, and the number of chains.
     """
-    chain = np.zeros(txn_count, np.int32)
-    position = np.zeros(txn_count, np.int32)
-    is_end = np.zeros(txn_count, np.bool_)
+    chain: Int32Array = new_column(txn_count, "i")
+    position: Int32Array = new_column(txn_count, "i")
+    is_end: Int8Array = new_column(txn_count, "b")
     count = 0
     for i in range(len(order)):
         v = order[i]
@@ -166,17 +212,17 @@ def greedy_chain_cover(
             position[t] = position[best] + 1
             is_end[best] = False
         is_end[t] = True
-    return chain, position, count
+    return np.asarray(chain), np.asarray(position), count
 
 
 def propagate_clocks(
-    order: Any,
-    offsets: Any,
-    succs: Any,
-    last_before: Any,
-    first_after: Any,
-    before_changed: Any,
-    after_changed: Any,
+    order: Int32Array,
+    offsets: Int32Array,
+    succs: Int32Array,
+    last_before: Int32Matrix,
+    first_after: Int32Matrix,
+    before_changed: Int8Array,
+    after_changed: Int8Array,
 ) -> None:
     """Propagate changed vector clocks along the edges, in place, given a topological `order`.
 
@@ -185,13 +231,13 @@ def propagate_clocks(
     flagged in `before_changed` or `after_changed` are propagated, and those that change are flagged
     too.
     """
-    width = last_before.shape[1]
+    width: int64 = np.size(last_before, 1)
     for i in range(len(order)):
         v = order[i]
         if before_changed[v]:
             for e in range(offsets[v], offsets[v + 1]):
                 w = succs[e]
-                change = 0
+                change: bool = False
                 for c in range(width):
                     change |= last_before[v, c] > last_before[w, c]
                     last_before[w, c] = max(last_before[w, c], last_before[v, c])
@@ -202,7 +248,7 @@ def propagate_clocks(
         for e in range(offsets[v], offsets[v + 1]):
             w = succs[e]
             if after_changed[w]:
-                change = 0
+                change = False
                 for c in range(width):
                     change |= first_after[w, c] < first_after[v, c]
                     first_after[v, c] = min(first_after[v, c], first_after[w, c])
@@ -211,20 +257,20 @@ def propagate_clocks(
 
 
 def infer_edges(
-    rule: int,
-    per_txn: int,
-    end_to_end: int,
+    rule: int64,
+    per_txn: int64,
+    end_to_end: int64,
     reads: Any,
-    writers: Any,
+    writers: WriterIndex,
     position: Any,
-    clocks: Any,
-    last_before: Any,
-    first_after: Any,
-    changed: Any,
-    before_changed: Any,
-    after_changed: Any,
-    edges: Any,
-    count: int,
+    clocks: Int32Matrix,
+    last_before: Int32Matrix,
+    first_after: Int32Matrix,
+    changed: Int8Array,
+    before_changed: Int8Array,
+    after_changed: Int8Array,
+    edges: EdgeColumns,
+    count: int64,
 ) -> tuple[int, int]:
     """Add the edges that one inference rule forces, unless they are already implied.
 
@@ -255,66 +301,78 @@ def infer_edges(
         The new number of edges, and a status: DONE, FULL if `edges` has no capacity left, or CYCLE
             if the last edge closes a cycle.
     """
-    reader, key, read_writer = reads
-    event_chain, event_position = position
-    width = last_before.shape[1]
+    reader: Int64Array = as_buffer(reads[0])
+    key: Int64Array = as_buffer(reads[1])
+    read_writer: Int64Array = as_buffer(reads[2])
+    event_chain: Int64Array = as_buffer(position[0])
+    event_position: Int64Array = as_buffer(position[1])
+    writer_txn: Int64Array = as_buffer(writers.txn)
+    writer_position: Int64Array = as_buffer(writers.position)
+    first_group: Int64Array = as_buffer(writers.first_group)
+    group_chain: Int64Array = as_buffer(writers.chain)
+    group_begin: Int64Array = as_buffer(writers.begin)
+    added: _EdgeAppender = _EdgeAppender(edges, count)
+    is_anti_dependency: bool = rule == ANTI_DEPENDENCY
+    is_write_order: bool = rule == WRITE_ORDER
+    width: int64 = np.size(last_before, 1)
     end_offset = per_txn - 1
     for i in range(len(reader)):
         r, x, t1 = reader[i], key[i], read_writer[i]
-        event = per_txn * t1 + end_offset if rule != WRITE_ORDER and t1 >= 0 else per_txn * r
+        event = per_txn * t1 + end_offset if not is_write_order and t1 >= 0 else per_txn * r
         if not changed[event]:
             continue
-        for g in range(writers.first_group[x], writers.first_group[x + 1]):
-            c = writers.chain[g]
-            begin, end = writers.begin[g], writers.begin[g + 1]
-            if rule == ANTI_DEPENDENCY:  # Find the chain's first writer after W1.
+        for g in range(first_group[x], first_group[x + 1]):
+            c = group_chain[g]
+            begin, end = group_begin[g], group_begin[g + 1]
+            if is_anti_dependency:  # Find the chain's first writer after W1.
                 limit = (
                     first_after[event, c] - 1 - (end_offset if end_to_end else 0) if t1 >= 0 else -1
                 )
-                j = upper_bound(writers.position, begin, end, limit // per_txn)
-                if j < end and writers.txn[j] == t1:
+                j = _upper_bound(writer_position, begin, end, limit // per_txn)
+                if j < end and writer_txn[j] == t1:
                     j += 1
-                if j == end or writers.txn[j] == r:
+                if j == end or writer_txn[j] == r:
                     continue
-                a, b = per_txn * r, per_txn * writers.txn[j] + end_offset
+                a, b = per_txn * r, per_txn * writer_txn[j] + end_offset
             else:  # Find the last writer that had ended or, for NO_CONFLICT, started.
-                limit = clocks[event, c] - (end_offset if rule == WRITE_ORDER else 0)
-                j = upper_bound(writers.position, begin, end, limit // per_txn) - 1
-                if j >= begin and writers.txn[j] == r:
+                limit = clocks[event, c] - (end_offset if is_write_order else 0)
+                j = _upper_bound(writer_position, begin, end, limit // per_txn) - 1
+                if j >= begin and writer_txn[j] == r:
                     j -= 1
-                if j < begin or writers.txn[j] == t1:
+                if j < begin or writer_txn[j] == t1:
                     continue
                 a, b = (
-                    per_txn * writers.txn[j] + end_offset,
+                    per_txn * writer_txn[j] + end_offset,
                     per_txn * t1 + (end_offset if end_to_end else 0),
                 )
             if b >= 0 and last_before[b, event_chain[a]] >= event_position[a]:
                 continue
-            if count == len(edges.source):
-                return count, FULL
+            if added.is_full():
+                return added.count, FULL
             # R saw the initial value, so it precedes every writer, yet it follows this one.
             if b < 0:
-                return _add_edge(edges, count, per_txn * r, a, ANTI_DEPENDENCY, i), CYCLE
-            count = _add_edge(edges, count, a, b, rule, x if rule == NO_CONFLICT else i)
+                added.append(per_txn * r, a, ANTI_DEPENDENCY, i)
+                return added.count, CYCLE
+            added.append(a, b, rule, i if is_write_order or is_anti_dependency else x)
             if last_before[a, event_chain[b]] >= event_position[b]:
-                return count, CYCLE
+                return added.count, CYCLE
             for d in range(width):
                 last_before[b, d] = max(last_before[b, d], last_before[a, d])
                 first_after[a, d] = min(first_after[a, d], first_after[b, d])
             before_changed[b] = 1
             after_changed[a] = 1
-    return count, DONE
+    return added.count, DONE
 
 
 def schedule_events(
     preferred: Any,
-    node_count: int,
-    per_txn: int,
-    key_count: int,
-    no_conflict: int,
-    offsets: Any,
-    preds: Any,
-    versions: Any,
+    node_count: int64,
+    per_txn: int64,
+    key_count: int64,
+    no_conflict: int64,
+    offsets: Int32Array,
+    preds: Int32Array,
+    versions: VersionIndex,
 ) -> tuple[Any, int, int, int]:
     """Order the starts and ends of transactions so that every read sees the right version.
 
@@ -336,25 +394,31 @@ def schedule_events(
             and `b` are the last two writers on the wait cycle whose order (`a` before `b`) was not
             forced. Otherwise, or if there is no such pair, both are -1.
     """
-    txn_count = len(versions.first_write) - 1
-    events, reader = per_txn * txn_count, versions.reader
-    cursor = offsets.copy()  # each event's next predecessor to check
-    unread = versions.first_reader.copy()  # each version's next reader to check
-    writer = np.full(key_count, -1, np.int32)
-    version = np.arange(key_count)
-    open_writer = np.full(key_count, -1, np.int32)  # the running writer of each key
-    is_done = np.zeros(node_count, np.bool_)
-    on_stack = np.zeros(node_count, np.bool_)
-    order = np.empty(node_count, np.int32)
+    first_write: Int64Array = as_buffer(versions.first_write)
+    write_key: Int64Array = as_buffer(versions.key)
+    first_reader: Int64Array = as_buffer(versions.first_reader)
+    reader: Int64Array = as_buffer(versions.reader)
+    candidates: Int32Array = as_buffer(preferred, "i")
+    events = per_txn * (len(first_write) - 1)
+    cursor: Int32Array = np.array(offsets).data  # each event's next predecessor to check
+    unread: Int64Array = as_buffer(
+        versions.first_reader.copy()
+    )  # each version's next reader to check
+    writer: Int32Array = new_column(key_count, "i", -1)
+    version: Int64Array = as_buffer(np.arange(key_count))
+    open_writer: Int32Array = new_column(key_count, "i", -1)  # the running writer of each key
+    is_done: Int8Array = new_column(node_count, "b")
+    on_stack: Int8Array = new_column(node_count, "b")
+    order: Int32Array = new_column(node_count, "i")
     count = 0
-    stack = np.empty(node_count + 1, np.int32)
+    stack: Int32Array = new_column(node_count + 1, "i")
     # For each stack entry, the writer whose unforced earlier position makes it wait, or -1.
-    unforced = np.empty(node_count + 1, np.int32)
-    for i in range(len(preferred)):
-        if is_done[preferred[i]]:
+    unforced: Int32Array = new_column(node_count + 1, "i")
+    for i in range(len(candidates)):
+        if is_done[candidates[i]]:
             continue
         top = 0
-        stack[0] = preferred[i]
+        stack[0] = candidates[i]
         on_stack[stack[0]] = True
         while top >= 0:
             v = stack[top]
@@ -365,17 +429,17 @@ def schedule_events(
             other = -1
             if v < events and blocker < 0:
                 if no_conflict and v % per_txn == 0:
-                    for w in range(versions.first_write[t], versions.first_write[t + 1]):
-                        u = open_writer[versions.key[w]]
+                    for w in range(first_write[t], first_write[t + 1]):
+                        u = open_writer[write_key[w]]
                         if u >= 0:
                             blocker = per_txn * u + per_txn - 1
                             other = u
                             break
                 if blocker < 0 and v % per_txn == per_txn - 1:
-                    for w in range(versions.first_write[t], versions.first_write[t + 1]):
-                        x = versions.key[w]
+                    for w in range(first_write[t], first_write[t + 1]):
+                        x = write_key[w]
                         g = version[x]
-                        end = versions.first_reader[g + 1]
+                        end = first_reader[g + 1]
                         while unread[g] < end and is_done[per_txn * reader[unread[g]]]:
                             unread[g] += 1
                         j = unread[g]
@@ -396,8 +460,8 @@ def schedule_events(
                 count += 1
                 top -= 1
                 if v < events:
-                    for w in range(versions.first_write[t], versions.first_write[t + 1]):
-                        x = versions.key[w]
+                    for w in range(first_write[t], first_write[t + 1]):
+                        x = write_key[w]
                         if v % per_txn == per_txn - 1:
                             writer[x] = t
                             version[x] = key_count + w
@@ -409,18 +473,23 @@ def schedule_events(
             if on_stack[blocker]:
                 while True:
                     if unforced[top] >= 0:
-                        return order, count, unforced[top], stack[top] // per_txn
+                        return np.asarray(order), count, unforced[top], stack[top] // per_txn
                     if stack[top] == blocker:
-                        return order, count, -1, -1
+                        return np.asarray(order), count, -1, -1
                     top -= 1
             top += 1
             stack[top] = blocker
             on_stack[blocker] = True
-    return order, count, -1, -1
+    return np.asarray(order), count, -1, -1
 
 
 def verify_schedule(
-    order: Any, per_txn: int, key_count: int, no_conflict: int, versions: Any, reads: Any
+    order: Int32Array,
+    per_txn: int64,
+    key_count: int64,
+    no_conflict: int64,
+    versions: VersionIndex,
+    reads: Any,
 ) -> bool:
     """Return whether running transactions' starts and ends in `order` explains every read.
 
@@ -434,10 +503,14 @@ def verify_schedule(
         versions: A `VersionIndex` with each transaction's writes.
         reads: The index of each transaction's first read, and each read's key and writer.
     """
-    txn_count = len(versions.first_write) - 1
-    store = np.full(key_count, -1, np.int32)
-    open_writer = np.full(key_count, -1, np.int32)
-    first_read, read_key, read_writer = reads
+    first_write: Int64Array = as_buffer(versions.first_write)
+    write_key: Int64Array = as_buffer(versions.key)
+    first_read: Int64Array = as_buffer(reads[0])
+    read_key: Int64Array = as_buffer(reads[1])
+    read_writer: Int64Array = as_buffer(reads[2])
+    txn_count = len(first_write) - 1
+    store: Int32Array = new_column(key_count, "i", -1)
+    open_writer: Int32Array = new_column(key_count, "i", -1)
     for i in range(len(order)):
         v = order[i]
         if v >= per_txn * txn_count:
@@ -447,8 +520,8 @@ def verify_schedule(
             for j in range(first_read[t], first_read[t + 1]):
                 if store[read_key[j]] != read_writer[j]:
                     return False
-        for w in range(versions.first_write[t], versions.first_write[t + 1]):
-            x = versions.key[w]
+        for w in range(first_write[t], first_write[t + 1]):
+            x = write_key[w]
             if v % per_txn == 0 and no_conflict:
                 if open_writer[x] >= 0:
                     return False
@@ -460,14 +533,14 @@ def verify_schedule(
 
 
 def check_psi_commit_order(
-    order: Any,
-    key_count: int,
-    offsets: Any,
-    preds: Any,
-    versions: Any,
+    order: Int32Array,
+    key_count: int64,
+    offsets: Int32Array,
+    preds: Int32Array,
+    versions: VersionIndex,
     reads: Any,
     positions: Any,
-    width: int,
+    width: int64,
 ) -> tuple[int, int, int]:
     """Check whether committing in `order` explains every read under parallel snapshot isolation.
 
@@ -488,28 +561,36 @@ def check_psi_commit_order(
         `(-1, -1, -1)` on success. Otherwise `(reader, a, b)`: the transaction with a stale read,
             and two writers whose unforced order should be swapped (-1 if there is no such pair).
     """
-    txn_count = len(versions.first_write) - 1
-    chain, position = positions
-    first_read, _, read_writer = reads
-    clock = np.full((len(chain), width), -1, np.int32)
-    writer = np.full(key_count, -1, np.int32)
-    version = np.arange(key_count)  # each key's newest version
+    first_write: Int64Array = as_buffer(versions.first_write)
+    write_key: Int64Array = as_buffer(versions.key)
+    read_version: Int64Array = as_buffer(versions.read_version)
+    first_read: Int64Array = as_buffer(reads[0])
+    read_writer: Int64Array = as_buffer(reads[2])
+    chain: Int64Array = as_buffer(positions[0])
+    position: Int64Array = as_buffer(positions[1])
+    txn_count = len(first_write) - 1
+    clock: Int32Matrix = np.full((len(chain), width), -1, np.int32).data
+    writer: Int32Array = new_column(key_count, "i", -1)
+    version: Int64Array = as_buffer(np.arange(key_count))  # each key's newest version
     # The writer that overwrote each version.
-    next_writer = np.full(key_count + len(versions.key), -1, np.int32)
-    prev_writer = np.full(len(versions.key), -1, np.int32)  # the writer that each write overwrote
+    next_writer: Int32Array = new_column(key_count + len(write_key), "i", -1)
+    prev_writer: Int32Array = new_column(
+        len(write_key), "i", -1
+    )  # the writer that each write overwrote
     for i in range(len(order)):
         t = order[i]
         for e in range(offsets[t], offsets[t + 1]):
             for c in range(width):
                 clock[t, c] = max(clock[t, c], clock[preds[e], c])
         if t < txn_count:
-            for w in range(versions.first_write[t], versions.first_write[t + 1]):
-                u = prev_writer[w] = writer[versions.key[w]]
+            for w in range(first_write[t], first_write[t + 1]):
+                u = writer[write_key[w]]
+                prev_writer[w] = u
                 if u >= 0:
                     for c in range(width):
                         clock[t, c] = max(clock[t, c], clock[u, c])
             for j in range(first_read[t], first_read[t + 1]):
-                t1, t2 = read_writer[j], next_writer[versions.read_version[j]]
+                t1, t2 = read_writer[j], next_writer[read_version[j]]
                 if t2 < 0 or clock[t, chain[t2]] < position[t2]:
                     continue
                 v = t  # Walk back toward t2 along edges, until only an unforced order remains.
@@ -519,14 +600,14 @@ def check_psi_commit_order(
                         if clock[preds[e], chain[t2]] >= position[t2]:
                             pred = preds[e]
                     if pred < 0:
-                        for w in range(versions.first_write[v], versions.first_write[v + 1]):
+                        for w in range(first_write[v], first_write[v + 1]):
                             u = prev_writer[w]
                             if u >= 0 and clock[u, chain[t2]] >= position[t2]:
                                 return t, u, v
                     v = pred
                 return t, t1, t2 if t1 >= 0 else -1
-            for w in range(versions.first_write[t], versions.first_write[t + 1]):
-                x = versions.key[w]
+            for w in range(first_write[t], first_write[t + 1]):
+                x = write_key[w]
                 next_writer[version[x]] = t
                 writer[x], version[x] = t, key_count + w
         clock[t, chain[t]] = max(clock[t, chain[t]], position[t])
@@ -534,15 +615,15 @@ def check_psi_commit_order(
 
 
 def infer_direct_visibility(
-    is_atomic: int,
-    by_session: int,
-    by_time: int,
+    is_atomic: int64,
+    by_session: int64,
+    by_time: int64,
     times: Any,
-    versions: Any,
+    versions: VersionIndex,
     reads: Any,
-    writers: Any,
-    edges: Any,
-    count: int,
+    writers: WriterIndex,
+    edges: EdgeColumns,
+    count: int64,
 ) -> tuple[int, int]:
     """Order writer W2 before W1 wherever a reader saw W2 but read W1's value of a shared key.
 
@@ -561,56 +642,78 @@ def infer_direct_visibility(
     Returns:
         The new number of edges and a status, as for `infer_edges`.
     """
-    chain, position, call, returned = times  # `returned` is indexed by the rows of `writers`.
-    first_read, read_key, read_writer = reads
+    chain: Int64Array = as_buffer(times[0])
+    position: Int64Array = as_buffer(times[1])
+    call: Int64Array = as_buffer(times[2])
+    returned: Int64Array = as_buffer(times[3])  # by row of `writers`
+    first_write: Int64Array = as_buffer(versions.first_write)
+    write_key: Int64Array = as_buffer(versions.key)
+    first_read: Int64Array = as_buffer(reads[0])
+    read_key: Int64Array = as_buffer(reads[1])
+    read_writer: Int64Array = as_buffer(reads[2])
+    writer_txn: Int64Array = as_buffer(writers.txn)
+    writer_position: Int64Array = as_buffer(writers.position)
+    first_group: Int64Array = as_buffer(writers.first_group)
+    group_chain: Int64Array = as_buffer(writers.chain)
+    group_begin: Int64Array = as_buffer(writers.begin)
+    added: _EdgeAppender = _EdgeAppender(edges, count)
+    write_order: int64 = WRITE_ORDER
     for r in range(len(first_read) - 1):
         for i in range(first_read[r], first_read[r + 1]):
             x, t1 = read_key[i], read_writer[i]
             others = (first_read[r + 1] if is_atomic else i) - first_read[r]
-            groups = writers.first_group[x + 1] - writers.first_group[x]
+            groups = first_group[x + 1] - first_group[x]
             for j in range(others + (groups if by_session else 0)):
                 if j < others:
                     t2 = read_writer[first_read[r] + j]
                     if t2 < 0 or t2 == t1:
                         continue
-                    begin, end = versions.first_write[t2], versions.first_write[t2 + 1]
-                    w = upper_bound(versions.key, begin, end, x) - 1
-                    if w < begin or versions.key[w] != x:
+                    begin, end = first_write[t2], first_write[t2 + 1]
+                    w = _upper_bound(write_key, begin, end, x) - 1
+                    if w < begin or write_key[w] != x:
                         continue
                 else:
-                    g = writers.first_group[x] + j - others
-                    begin, end, w = writers.begin[g], writers.begin[g + 1], -1
-                    if writers.chain[g] == chain[r]:
-                        w = upper_bound(writers.position, begin, end, position[r] - 1) - 1
+                    g = first_group[x] + j - others
+                    begin, end, w = group_begin[g], group_begin[g + 1], -1
+                    if group_chain[g] == chain[r]:
+                        w = _upper_bound(writer_position, begin, end, position[r] - 1) - 1
                     elif by_time:
-                        w = upper_bound(returned, begin, end, call[r] - 1) - 1
-                    if w < begin or writers.txn[w] == t1:
+                        w = _upper_bound(returned, begin, end, call[r] - 1) - 1
+                    if w < begin or writer_txn[w] == t1:
                         continue
-                    t2 = writers.txn[w]
-                if count == len(edges.source):
-                    return count, FULL
+                    t2 = writer_txn[w]
+                if added.is_full():
+                    return added.count, FULL
                 if t1 < 0:
-                    return _add_edge(edges, count, r, t2, ANTI_DEPENDENCY, i), CYCLE
-                count = _add_edge(edges, count, t2, t1, WRITE_ORDER, i)
-    return count, DONE
+                    added.append(r, t2, ANTI_DEPENDENCY, i)
+                    return added.count, CYCLE
+                added.append(t2, t1, write_order, i)
+    return added.count, DONE
 
 
 def breadth_first_search(
-    offsets: Any, out_edges: Any, target: Any, start: int, end: int, limit: int
+    offsets: Int32Array,
+    out_edges: Int32Array,
+    target: Int32Array,
+    start: int64,
+    end: int64,
+    limit: int64,
 ) -> Any:
     """Search from event `start` until `end` is reached, using only edges numbered below `limit`.
 
     `offsets` and `out_edges` list the edges that leave each event, and `target` has each edge's
     target. Returns an array with the edge by which each event was reached, or -1.
     """
-    parent_edge = np.full(len(offsets), -1, np.int32)
-    queue = [start]
-    i = 0
-    while i < len(queue) and parent_edge[end] < 0:
+    parent_edge: Int32Array = new_column(len(offsets), "i", -1)
+    queue: Int32Array = new_column(len(offsets), "i")
+    queue[0], i, count = start, 0, 1
+    while i < count and parent_edge[end] < 0:
         v = queue[i]
         i += 1
-        for e in out_edges[offsets[v] : offsets[v + 1]]:
+        for j in range(offsets[v], offsets[v + 1]):
+            e = out_edges[j]
             if e < limit and parent_edge[target[e]] < 0 and target[e] != start:
                 parent_edge[target[e]] = e
-                queue.append(int(target[e]))
-    return parent_edge
+                queue[count] = target[e]
+                count += 1
+    return np.asarray(parent_edge)

@@ -413,7 +413,7 @@ class _WriteOrderSearch:
         if self._is_psi:  # Ignore the writes: any topological order is a candidate.
             versions = versions._replace(first_write=np.zeros_like(versions.first_write))
         predecessors = graph.predecessors()
-        order, count, a, b = graph.select_kernel(graph_kernels.schedule_events)(
+        order, count, a, b = graph_kernels.schedule_events(
             self._preferred_order, graph.node_count, graph.events_per_txn, reads_from.key_count,
             NO_CONFLICT in graph.semantics.rules, *predecessors, versions,
         )  # fmt: skip
@@ -421,7 +421,7 @@ class _WriteOrderSearch:
             return a, b
         order = order[:count]
         if self._is_psi:
-            reader, a, b = graph.select_kernel(graph_kernels.check_psi_commit_order)(
+            reader, a, b = graph_kernels.check_psi_commit_order(
                 order, reads_from.key_count, *predecessors, reads_from.versions, graph.reads,
                 (graph.chain, graph.position), graph.chain_count,
             )  # fmt: skip
@@ -437,7 +437,7 @@ class _WriteOrderSearch:
         position[order] = np.arange(len(order))
         source, target = (position[column[: graph.edge_count]] for column in graph.edges[:2])
         reads_from, no_conflict = graph.reads_from, NO_CONFLICT in graph.semantics.rules
-        return bool(np.all(source < target)) and graph.select_kernel(graph_kernels.verify_schedule)(
+        return bool(np.all(source < target)) and graph_kernels.verify_schedule(
             order,
             graph.events_per_txn,
             reads_from.key_count,

@@ -9,7 +9,6 @@ import os
 import signal
 import sys
 from collections.abc import Sequence
-from functools import cache
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -28,6 +27,8 @@ from weaklink.harness.cli.renames import translate_arguments
 
 # These errors come from the machine, so they are not reported as bugs in Weaklink.
 RESOURCE_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+# The commands whose speed depends on the checker's kernels.
+CHECKING_COMMANDS = ("chaos", "check", "demo", "fuzz", "maelstrom", "mutate", "run", "shrink")
 
 
 def run_app(command: click.Command, program_name: str, arguments: Sequence[str] | None) -> int:
@@ -76,13 +77,13 @@ def _invoke_command(
             print(warning, file=sys.stderr)
         # Calling the command directly would turn Ctrl-C into an exit code and discard its notes.
         with command.make_context(program_name, argv) as context:
-            from weaklink.checker.base.budget import set_compile_listener
             from weaklink.harness.cli.terminal import print_plan_warnings
 
-            set_compile_listener(_announce_compilation)
             with print_plan_warnings():
                 result = command.invoke(context)
         sys.stdout.flush()
+        if context.invoked_subcommand in CHECKING_COMMANDS:
+            _note_uncompiled_kernels()
         return result if isinstance(result, int) else 0
     except click.exceptions.Exit as exit_request:
         return exit_request.exit_code
@@ -141,11 +142,14 @@ def _check_stdio_and_cwd() -> None:
         raise UserError("the working directory no longer exists: change to another one") from None
 
 
-@cache
-def _announce_compilation(is_compiling: bool) -> None:
-    """Tell the user, once, that Numba is compiling the checker, which can take up to 30 s."""
-    if is_compiling and sys.stderr.isatty() and not is_quiet():
-        _print_error("compiling the checker (first use only) ...", 0)
+def _note_uncompiled_kernels() -> None:
+    """Tell the user if the checker runs as plain Python, unless the user has asked for that."""
+    from weaklink.checker.base import kernels
+
+    if kernels.is_compilation_disabled() or is_quiet():
+        return
+    if reason := kernels.explain_uncompiled_kernels():
+        _print_error(f"note: {kernels.SLOWDOWN}, because {reason}.", 0)
 
 
 def _print_error(message: str, exit_code: int) -> int:

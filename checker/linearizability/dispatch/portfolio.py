@@ -1,8 +1,8 @@
 """Select and run the algorithms that decide one key.
 
-A specialized monitor is used if one applies. Otherwise two Python searches are interleaved, because
-each is fast where the other is slow. The compiled search replaces them once the JIT threshold is
-reached (checker/base/jit.py), provided that the key's states fit in a table.
+A specialized monitor is used if one applies. Otherwise the compiled search is used, provided that
+the kernels are compiled (checker/base/kernels.py) and the key's states fit in a table. Failing
+that, two Python searches are interleaved, because each is fast where the other is slow.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from contextlib import closing
 
 from msgspec import Struct
 
-from weaklink.checker.base.jit import may_compile, should_compile
+from weaklink.checker.base.kernels import are_kernels_compiled
 from weaklink.checker.linearizability.encode.operations import (
     Operation,
     OperationTable,
@@ -38,11 +38,14 @@ from weaklink.checker.linearizability.search.state_table import MAX_TABLE_ENTRIE
 from weaklink.checker.models.base import Model, as_model
 from weaklink.checker.models.collections import StackModel
 
-JIT_ALGORITHM = "frontier-jit"  # The name of the compiled search in results.
+NATIVE_ALGORITHM = "frontier-native"  # The name of the compiled search in results.
 
-# Estimated costs in plain Python: searching one operation of an easy key, one turn of both
-# searches, and computing one entry of a model's transition table.
-OP_COST_US, TURN_COST_US, TABLE_ENTRY_COST_US = 24, 10_000, 3
+# The compiled search needs NumPy. Importing that takes longer than the Python searches need for
+# most keys that end within this many events of the history's start, so they get a few turns first.
+SHORT_HISTORY_EVENTS, SHORT_HISTORY_TURNS = 500, 3
+# A transition table with this many entries for each operation costs less than a Python search.
+TABLE_ENTRIES_PER_OP = 8
+TURNS_BEFORE_FULL_TABLE = 15  # The largest table costs about as much as this many turns.
 
 
 class KeyVerdict(Struct, frozen=True):
@@ -110,54 +113,52 @@ def _search_generic(
 ) -> KeyDecision:
     """Search for a linearization under any model, yielding between slices of work.
 
-    The search starts in plain Python, and switches to compiled code once building the model's
-    transition table costs less than continuing. For a long history with repeated operations, it
-    switches immediately.
+    The compiled search needs the model's full transition table. It is tried first with a table that
+    is cheap to build. If there is none, the Python searches run for a while, and then it is tried
+    with the largest table allowed.
     """
-    spent_us = OP_COST_US * len(ops)
-    max_entries = spent_us // TABLE_ENTRY_COST_US if 2 * len(ops.classes) <= len(ops) else 0
-    if _should_use_compiled_search(spent_us) and (
-        search := _start_compiled_search(model, ops, meter, progress, max_entries)
-    ):
-        return (yield from search)
+    with closing(_search_in_python(model, ops, meter, progress)) as python_turns:
+        for turn_count, max_entries in _plan_table_attempts(ops):
+            for _ in range(turn_count):
+                if verdict := _run_slice(python_turns):
+                    return verdict
+                yield
+            if search := _start_compiled_search(model, ops, meter, progress, max_entries):
+                break
+        else:
+            return (yield from python_turns)
+    return (yield from search)
+
+
+def _plan_table_attempts(ops: OperationTable) -> list[tuple[int, int]]:
+    """Return the attempts to start the compiled search on a key.
+
+    Each is the number of turns that the Python searches get before it, and the limit on the size of
+    its table. There are none if the kernels are not compiled, because the Python searches are then
+    faster.
+    """
+    if not are_kernels_compiled():
+        return []
+    op_ids = ops.columns[3]
+    is_short = len(ops) == 0 or op_ids[-1] < SHORT_HISTORY_EVENTS
+    has_repeated_ops = 2 * len(ops.classes) <= len(ops)
+    cheap_entries = TABLE_ENTRIES_PER_OP * len(ops) if has_repeated_ops else 0
+    attempts = [(SHORT_HISTORY_TURNS if is_short else 0, cheap_entries)]
+    if cheap_entries < MAX_TABLE_ENTRIES:
+        attempts.append((TURNS_BEFORE_FULL_TABLE, MAX_TABLE_ENTRIES))
+    return attempts
+
+
+def _search_in_python(
+    model: Model, ops: OperationTable, meter: MemoryMeter, progress: SearchProgress
+) -> KeyDecision:
+    """Interleave the two Python searches. The key is not indexed until their first turn."""
     scan = EventScan(model, ops)
     searches = {
         "frontier": frontier_search(scan, progress),
         "depth-first": depth_first_search(scan, progress),
     }
-    with closing(_interleave_searches(searches, ops, meter)) as turns:
-        # A search that has stalled for n turns tends to stall for n more.
-        stalled_turns = 0
-        while (
-            not _should_use_compiled_search(TURN_COST_US * stalled_turns)
-            or spent_us < TABLE_ENTRY_COST_US * MAX_TABLE_ENTRIES
-        ):
-            proved = progress.proved_rank
-            if verdict := _run_slice(turns):
-                return verdict
-            stalled_turns = 1 if progress.proved_rank > proved else stalled_turns + 1
-            spent_us += TURN_COST_US
-            yield
-        if not (search := _start_compiled_search(model, ops, meter, progress, MAX_TABLE_ENTRIES)):
-            return (yield from turns)
-    return (yield from search)
-
-
-def _should_use_compiled_search(work_us: int) -> bool:
-    """Return whether to switch from the Python search to the Numba-compiled search.
-
-    Loading or compiling the Numba code takes time, which only a long search recovers. The function
-    `layout_kernel` stands in for all of that code, because every compiled search runs it first.
-
-    Args:
-        work_us: The estimated time that the Python search still needs, in microseconds. It is added
-            to a running total, so repeated calls can change the answer.
-    """
-    if not may_compile(work_us):
-        return False
-    from weaklink.checker.linearizability.search.native.tables import layout_kernel
-
-    return should_compile(layout_kernel, work_us)
+    return (yield from _interleave_searches(searches, ops, meter))
 
 
 def _start_compiled_search(
@@ -167,7 +168,7 @@ def _start_compiled_search(
     progress: SearchProgress,
     max_entries: int,
 ) -> KeyDecision | None:
-    """Start the Numba-compiled linearizability search on one key's operations.
+    """Start the compiled linearizability search on one key's operations.
 
     Returns None if the model's transition table would have more than `max_entries` entries.
     """
@@ -177,7 +178,7 @@ def _start_compiled_search(
     if (tables := tabulate_steps(model, ops, max_entries)) is None:
         return None
     return _interleave_searches(
-        {JIT_ALGORITHM: beam_search(model, tables, meter, progress)}, ops, meter
+        {NATIVE_ALGORITHM: beam_search(model, tables, meter, progress)}, ops, meter
     )
 
 

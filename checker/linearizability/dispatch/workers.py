@@ -29,12 +29,10 @@ from msgspec.structs import replace
 from weaklink.checker.base.budget import (
     LimitExceeded,
     TimeBudget,
-    exclude_compile_time,
     format_size,
     memory_limit_reached,
     resume_budget,
     run_within_limits,
-    set_compile_listener,
 )
 from weaklink.checker.base.subprocesses import running_worker
 from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict
@@ -90,7 +88,6 @@ class CheckWorkerMessage(Struct, frozen=True):
         undecided: In the final message, the progress on the remaining keys.
         stop_reason: In the final message, why keys remain.
         error: Why the worker could not run its job.
-        is_compiling: Whether the worker is compiling a kernel until its next message.
     """
 
     verdicts: dict[int, KeyVerdict]
@@ -98,7 +95,6 @@ class CheckWorkerMessage(Struct, frozen=True):
     undecided: dict[int, KeyProgress] = {}
     stop_reason: Finding | None = None
     error: str | None = None
-    is_compiling: bool = False
 
 
 class CheckWorkerPool:
@@ -173,7 +169,6 @@ class CheckWorkerPool:
     ) -> Iterator[int]:
         """Yield decided keys until all workers finish, or the budget and grace period expire."""
         pipes: dict[Any, Any] = {_open_connection(worker.stdout): worker for worker in workers}
-        compile_scopes = {pipe: ExitStack() for pipe in pipes}  # These notify the compile listener.
         waited_s = 0.0
         while pipes and waited_s < GRACE_PERIOD_S:
             ready: list[Any] = wait(pipes, POLL_INTERVAL_S)
@@ -185,9 +180,6 @@ class CheckWorkerPool:
                     text = f"a worker process exited unexpectedly ({status})"
                     reason = FindingCode.WORKER_CRASHED.finding(text, exit_status=status)
                     message = CheckWorkerMessage({}, True, stop_reason=reason)
-                compile_scopes[pipe].close()
-                if message.is_compiling:
-                    compile_scopes[pipe].enter_context(exclude_compile_time())
                 self._handle_message(message)
                 yield from message.verdicts
                 if message.is_last:
@@ -248,9 +240,6 @@ def main() -> None:
     """Run a worker process: read keys from stdin, check them, and write verdicts to stdout."""
     send = _open_connection(sys.stdout).send
     sys.stdout = sys.stderr  # Output from a custom model must not corrupt the messages.
-    set_compile_listener(
-        lambda is_compiling: send(CheckWorkerMessage({}, is_compiling=is_compiling))
-    )
     try:
         job = pickle.load(sys.stdin.buffer)
         key_jobs = make_key_jobs(job.model, job.ops_by_key)

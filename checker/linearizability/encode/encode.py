@@ -15,7 +15,7 @@ from typing import Any
 from msgspec import UNSET
 
 from weaklink.checker.base.op_queries import MalformedHistoryError
-from weaklink.checker.linearizability.encode import partition
+from weaklink.checker.linearizability.encode import op_semantics, partition
 from weaklink.checker.linearizability.encode.op_classes import (
     COL_F,
     COL_KEY,
@@ -23,18 +23,14 @@ from weaklink.checker.linearizability.encode.op_classes import (
     InternedObjects,
     identify_value,
 )
+from weaklink.checker.linearizability.encode.op_semantics import OpSemantics
 from weaklink.checker.linearizability.encode.operations import (
     ClientEvent,
     EncodedHistory,
     OperationTable,
     find_sequential_ties,
 )
-from weaklink.checker.linearizability.encode.partition import (
-    TYPE_INFO,
-    TYPE_INVOKE,
-    OperationsByKey,
-    OpSemantics,
-)
+from weaklink.checker.linearizability.encode.partition import OperationsByKey
 from weaklink.checker.models.base import (
     PRECONDITION_FAILED,
     READ_OPS,
@@ -55,7 +51,9 @@ from weaklink.harness.history.integer_encoding import (
     decode_value,
     encode_events,
 )
-from weaklink.harness.history.op import Op
+from weaklink.harness.history.op import INFO, INVOKE, OP_TYPES, Op
+
+TYPE_INVOKE, TYPE_INFO = OP_TYPES.index(INVOKE), OP_TYPES.index(INFO)
 
 
 def encode_history(
@@ -203,13 +201,13 @@ def _result_mode(model: Model, f: str) -> int:
     ARG_PREDICTS_RESULT is for reads, whose argument may state the expected result.
     """
     if f in model.ignored_result_ops:
-        return partition.RESULT_IGNORED
+        return op_semantics.RESULT_IGNORED
     return (
-        partition.RESULT_ANY
+        op_semantics.RESULT_ANY
         if f not in model.echo_ops
-        else partition.ARG_PREDICTS_RESULT
+        else op_semantics.ARG_PREDICTS_RESULT
         if f in READ_OPS
-        else partition.RESULT_ECHOES_ARG
+        else op_semantics.RESULT_ECHOES_ARG
     )
 
 

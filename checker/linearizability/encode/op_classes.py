@@ -10,7 +10,7 @@ from collections.abc import Hashable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, overload
 
-from weaklink.checker.linearizability.encode.arrays import IntColumn, as_array, as_list
+from weaklink.checker.linearizability.encode.arrays import IntColumn, as_list
 from weaklink.checker.models.base import UNKNOWN, OpClass, freeze, strict_key
 from weaklink.harness.history.integer_encoding import (
     ABSENT,
@@ -63,6 +63,11 @@ class InternedObjects(tuple[Any, ...]):
                 return np.frombuffer(joined.encode("utf-8", "surrogatepass"), np.uint8)
         return None
 
+    @cached_property
+    def string_offsets(self) -> Any:
+        """The offset after each separator in `packed_strings`, which must not be None."""
+        return (self.packed_strings == self.packed_strings[0]).nonzero()[0] + 1
+
 
 class OpClassTable(Sequence[OpClass]):
     """A sequence of `(f, argument, result)` tuples that are decoded on demand.
@@ -81,11 +86,6 @@ class OpClassTable(Sequence[OpClass]):
         """
         self.names, self.rows, self.objects = names, rows, objects
         self._decoded: list[OpClass] | None = None
-
-    @property
-    def columns(self) -> Any:
-        """The table as an int64 array with one row per field and one column per table entry."""
-        return as_array(self.rows, "int64").reshape(-1, CLASS_ROW_WIDTH).T
 
     def column(self, column_index: int) -> list[int]:
         """Return one column of the table, such as COL_F."""

@@ -2,7 +2,7 @@
 
 A string is *distinguishable* if it is a prefix of a string that some operation observes. Appending
 to any other string never yields a distinguishable one, so all others are equivalent and are
-*merged* into OTHER_STATE (see the proof in checker/linearizability/search/native/string_states.py).
+*merged* into OTHER_STATE (see the proof in checker/linearizability/search/native/table_kernels.py).
 This leaves few states, whereas appends alone would create arbitrarily many.
 
 An optional operation that leads only to the merged state can be dropped if only appends and blind

@@ -68,113 +68,47 @@ group of failures to the last cut before the next.
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from weaklink.checker.linearizability.encode import operations, register_values
+from weaklink.checker.linearizability.encode.arrays import new_column
+from weaklink.checker.linearizability.monitors import block_table
 
-from weaklink.checker.linearizability.encode.arrays import IntColumn, KernelBackend
-from weaklink.checker.linearizability.encode.operations import (
-    CAS,
-    FAILED_CAS,
-    FOREVER,
-    NO_OP,
-    WRITE,
-)
-from weaklink.checker.linearizability.encode.register_values import (
-    INITIAL_VALUE_ID,
-    RegisterColumns,
-)
-from weaklink.checker.linearizability.monitors.register_zones import (
-    NEEDED,
-    OPTIONAL,
-    BlockTable,
-    count_called_by,
-)
+try:
+    import cython
+except ImportError:
+    from weaklink.checker.base import cython_fallback as cython  # type: ignore[no-redef]
+
+if cython.compiled:
+    from cython.cimports.weaklink.checker.base.c_types import Int64Array, int64
+else:
+    from weaklink.checker.base.c_types import Int64Array, int64
 
 MAX_CONFIGS = 2000  # limit on the size of the frontier
-MAX_COMPARISONS = 20_000_000  # total dominance checks: about one second of compiled code
+# Total dominance checks. The sweep cannot be interrupted, so it must take about a second at most.
+MAX_COMPARISONS = 20_000_000 if cython.compiled else 1_000_000
 PLACED, GAVE_UP = -1, -2
+
 # The moves of a configuration: stay, advance along its chain, or switch to another block.
-STAY, ADVANCE, SWITCH_BLOCK = range(3)
+STAY = cython.declare(int64, 0)
+ADVANCE = cython.declare(int64, 1)
+SWITCH_BLOCK = cython.declare(int64, 2)
+
+FOREVER = cython.declare(int64, operations.FOREVER)
+WRITE = cython.declare(int64, operations.WRITE)
+CAS = cython.declare(int64, operations.CAS)
+FAILED_CAS = cython.declare(int64, operations.FAILED_CAS)
+NO_OP = cython.declare(int64, operations.NO_OP)
+INITIAL_VALUE_ID = cython.declare(int64, register_values.INITIAL_VALUE_ID)
+NEEDED = cython.declare(int64, block_table.NEEDED)
+OPTIONAL = cython.declare(int64, block_table.OPTIONAL)
 
 
-class ValueBlock(NamedTuple):
-    """A write and the chain of compare-and-sets that follows it.
-
-    Attributes:
-        head: The block's first value.
-        start: The latest rank at which it can start.
-        end: The earliest rank at which it can end.
-        plain_after: The rank after which it is a plain write, or FOREVER if it never is.
-    """
-
-    head: int
-    start: int
-    end: int
-    plain_after: int
-
-
-class ValueEpoch(NamedTuple):
-    """A value with its block, its writer's `call`, and its `BlockTable` and `SweepEvents` data."""
-
-    value: int
-    block: ValueBlock
-    call: int
-    state: int
-    position: int
-    successor: int
-    prior_call: int
-    min_ret: int
-    max_call: int
-    last_fail_ret: int
-    last_fail_call: int
-
-
-class SweepConfig(NamedTuple):
-    """A configuration of the search.
-
-    `plain_used` counts the consumed plain writes. The other consumed blocks are
-    `consumed[low:high]`, in a list that all configurations share.
-    """
-
-    epoch: ValueEpoch
-    epoch_start: int
-    block_start: int
-    plain_used: int
-    low: int
-    high: int
-
-
-SweepFrontier = list[SweepConfig]  # all configurations at one time
-Moves = list[tuple[ValueEpoch, int]]  # (target epoch, kind of move)
-
-
-class SweepEvents(NamedTuple):
-    """The precomputed events of a sweep. -1 means none.
-
-    Attributes:
-        op: By rank, the operation that returns there, if it forces an epoch to have started or is a
-            relevant failure.
-        max_block_end: By rank + 1, the greatest `end` of the blocks that must have started by then.
-        last_fail_ret: By value, the last return of a failure on it.
-        last_fail_call: By value, the last call of a failure on it.
-        first_cas: By value, the first indeterminate compare-and-set that may follow it, identified
-            by the value that it writes.
-        next_cas: By written value, the next such compare-and-set with the same expected value.
-    """
-
-    op: IntColumn
-    max_block_end: IntColumn
-    last_fail_ret: IntColumn
-    last_fail_call: IntColumn
-    first_cas: IntColumn
-    next_cas: IntColumn
-
-
-def place_failed_cas(ops: RegisterColumns, end: int, blocks: BlockTable) -> int:
+def place_failed_cas(
+    ops: register_values.RegisterColumns, end: int, blocks: block_table.BlockTable
+) -> int:
     """Check that each failed compare-and-set on a register had a reason to fail.
 
     A failure is legal if the register could have held a value other than the expected one at some
-    point during the operation. The cost of the search is unpredictable, so `sweep` runs in Python
-    with a growing budget until compiling it pays off.
+    point during the operation.
 
     Args:
         ops: The register's operations.
@@ -185,501 +119,408 @@ def place_failed_cas(ops: RegisterColumns, end: int, blocks: BlockTable) -> int:
         PLACED if all failures are legal, or GAVE_UP if the search is too expensive. Otherwise, the
             number of the event at which the history becomes non-linearizable.
     """
-    rank_count, value_count = len(blocks.zone), len(blocks.state)
-    budget = rank_count
-    while True:
-        speed = KernelBackend(sweep, 2 * budget)
-        budget = MAX_COMPARISONS if speed.is_compiled else min(budget, MAX_COMPARISONS)
-        ops, blocks = (
-            RegisterColumns(*map(speed.convert, ops)),
-            BlockTable(*map(speed.convert, blocks)),
-        )
-        events = SweepEvents(*map(speed.empty, [*2 * [rank_count], *4 * [value_count]]))
-        outcome: int = speed.run(sweep, ops, end, blocks, events, budget)
-        if outcome != GAVE_UP or budget == MAX_COMPARISONS:
-            return outcome
-        budget *= 8
+    return _Sweep(ops, blocks).run(end)
 
 
-def sweep(
-    ops: RegisterColumns, end: int, blocks: BlockTable, events: SweepEvents, budget: int
-) -> int:
-    """Search for an order of a register's writes that explains every failed compare-and-set.
+@cython.final
+@cython.cclass
+class _SweepConfig:
+    """A configuration of the search. Values are identified by ID, and blocks by their first value.
 
-    Args:
-        ops: The register's operations.
-        end: The number of the last event to consider.
-        blocks: The writes and their compare-and-set chains, from `check_zones`.
-        events: Scratch tables, which this function initializes.
-        budget: The maximum number of comparisons between candidate orders.
-
-    Returns:
-        PLACED if there is such an order; otherwise the event number at which no order remains; or
-            GAVE_UP if `budget` or MAX_CONFIGS is exceeded.
+    Attributes:
+        value: The value of the current epoch.
+        block: The current block.
+        epoch_start: The rank at which the epoch started.
+        block_start: The rank at which the block started.
+        plain_used: The number of consumed plain writes.
+        consumed: The other consumed blocks.
     """
-    spans = _prepare_events(ops, end, blocks, events)
-    epoch = _make_epoch(INITIAL_VALUE_ID, INITIAL_VALUE_ID, ops, blocks, events)
-    frontier, consumed = [SweepConfig(epoch, -1, -1, 0, 0, 0)], [epoch.block]
-    new_front, moves = frontier[:0], [(epoch, STAY)]
-    ready, plain, call_count = consumed[:0], consumed[:0], 0
-    for cut, last in spans:
-        for now in range(max(cut, 0), last + 1):
-            i = events.op[now]
-            if i < 0:
-                continue
-            value = ops.new[i] if ops.new[i] >= 0 else ops.old[i]
-            epoch = _make_epoch(value, blocks.block[value], ops, blocks, events)
-            fail_call = ops.call[i] if ops.kind[i] == FAILED_CAS else -1
-            if now != cut and not _must_move(frontier, consumed, epoch, fail_call):
-                continue
-            if fail_call >= 0:
-                call_count = _update_ready_blocks(
-                    ready, plain, call_count, now, ops, blocks, events
-                )
-            stale = len(consumed)
-            new_front.clear()
-            for config in frontier:
-                moves.clear()
-                if now == cut:
-                    moves.append((epoch, SWITCH_BLOCK))
-                elif fail_call < 0:
-                    _add_start_moves(moves, config, consumed, epoch, now)
-                elif config.epoch.value != value or config.epoch_start > fail_call:
-                    moves.append((config.epoch, STAY))
-                elif config.epoch.max_call < now:
-                    _add_chain_moves(moves, config.epoch, now, ops, blocks, events)
-                    for head in _candidate_blocks(config, consumed, ready, plain, now):
-                        other = _make_epoch(head, head, ops, blocks, events)
-                        moves.append((other, SWITCH_BLOCK))
-                for target, move in moves:
-                    budget -= len(new_front)
-                    _insert_config(
-                        _apply_move(config, target, move, consumed, now), new_front, consumed, now
-                    )
-                if len(new_front) >= MAX_CONFIGS or budget < 0:
-                    return GAVE_UP
-            if len(new_front) == 0:
-                return now
-            frontier, new_front = new_front, frontier
-            if stale > 32:  # Drop the entries of earlier frontiers. Doing so at every step is slow.
-                del consumed[:stale]
-                for k, (current, epoch_start, block_start, plain_used, low, high) in enumerate(
-                    frontier
-                ):
-                    frontier[k] = SweepConfig(
-                        current, epoch_start, block_start, plain_used, low - stale, high - stale
-                    )
-    return PLACED
 
+    value: int64
+    block: int64
+    epoch_start: int64
+    block_start: int64
+    plain_used: int64
+    consumed: list[int]
 
-def _make_epoch(
-    value: int, head: int, ops: RegisterColumns, blocks: BlockTable, events: SweepEvents
-) -> ValueEpoch:
-    """Return bounds on the period in which the register held one value.
-
-    `value` is the value's ID. Each value derives from one write, through zero or more
-    compare-and-sets. `head` is the ID of the value that this write stored. The bounds are looked up
-    in the precomputed tables `ops`, `blocks` and `events`.
-    """
-    call = ops.call[blocks.writer[value]]  # meaningless, but unused, for the initial value
-    return ValueEpoch(
-        value,
-        _make_block(head, blocks, events),
-        call,
-        blocks.state[value],
-        blocks.position[value],
-        blocks.successor[value],
-        blocks.prior_call[value],
-        blocks.min_ret[value],
-        blocks.max_call[value],
-        events.last_fail_ret[value],
-        events.last_fail_call[value],
-    )
-
-
-def _make_block(head: int, blocks: BlockTable, events: SweepEvents) -> ValueBlock:
-    """Return the time bounds of a write and the compare-and-sets that build on it.
-
-    Such a group of operations is called a block. `head` is the ID of the value that the write
-    stored. The bounds are looked up in the precomputed tables `blocks` and `events`.
-    """
-    is_optional = (blocks.state[head] == OPTIONAL) & (events.first_cas[head] < 0)
-    last_fail_call = events.last_fail_call[head]
-    return ValueBlock(
-        head, blocks.start[head], blocks.end[head], last_fail_call if is_optional else FOREVER
-    )
-
-
-# Preprocessing: find the events, and the spans of time that must be searched.
-
-
-def _prepare_events(
-    ops: RegisterColumns, end: int, blocks: BlockTable, events: SweepEvents
-) -> list[tuple[int, int]]:
-    """Fill the lookup tables in `events`, and return the history ranges to search.
-
-    The search looks for an order of a register's writes that explains every failed compare-and-set.
-    Each part is a range `(first, last)` of event numbers that contains a failure that could be
-    illegal.
-
-    A range starts and ends at points where the latest write is known for certain. It may also start
-    at the beginning of the history (-1), or stop at `end`, the last event to consider.
-    """
-    call, ret, kind, old, new = ops
-    _init_events(blocks, events)
-    spans = [(-1, -1)]
-    cut = start = -1  # the last cut, and the latest start of the blocks called so far
-    last_block = INITIAL_VALUE_ID  # the block with that start
-    last_fail_ret = -1  # the last return of a relevant failure
-    for i in range(count_called_by(call, end)):
-        if call[i] > start > cut and blocks.end[last_block] > start:
-            _add_span(spans, cut, start, last_fail_ret)
-            cut = start
-        value = new[i] if new[i] >= 0 else old[i]
-        if kind[i] == FAILED_CAS:
-            writer = blocks.writer[value]
-            is_written = value == INITIAL_VALUE_ID or 0 <= writer < i
-            if (
-                is_written
-                and ret[i] <= end
-                and _can_conflict(value, call[i], ret[i], blocks, events.max_block_end)
-            ):
-                last_fail_ret = max(last_fail_ret, ret[i])
-                events.op[ret[i]] = i
-                events.last_fail_ret[value] = max(events.last_fail_ret[value], ret[i])
-                events.last_fail_call[value] = call[i]
-        elif new[i] >= 0 and blocks.state[value] == OPTIONAL:
-            _add_optional_block(value, call[i], blocks)
-            if kind[i] == CAS:
-                blocks.position[value] = FOREVER  # It belongs to the block of its expected value.
-                events.next_cas[value], events.first_cas[old[i]] = events.first_cas[old[i]], value
-        elif kind[i] != NO_OP:
-            if ret[i] == blocks.min_ret[value] < FOREVER:
-                events.op[ret[i]] = i
-            if kind[i] == WRITE and blocks.start[value] > start:
-                start, last_block = blocks.start[value], value
-    _add_span(spans, cut, end, last_fail_ret)
-    return spans
-
-
-def _init_events(blocks: BlockTable, events: SweepEvents) -> None:
-    """Initialize `events`, the lookup tables for checking failed compare-and-sets.
-
-    Most columns are filled with -1, which means "none". The column `max_block_end` is computed from
-    the time bounds of the register's writes, which are in `blocks`.
-    """
-    op, max_end = events.op, events.max_block_end
-    for value in range(len(events.first_cas)):
-        events.last_fail_ret[value] = events.last_fail_call[value] = events.first_cas[value] = -1
-    for rank in range(len(max_end)):
-        op[rank] = max_end[rank] = -1
-    for block in blocks.heads:
-        if block < 0:
-            break
-        max_end[blocks.start[block] + 1] = blocks.end[block]
-    for rank in range(1, len(max_end)):
-        max_end[rank] = max_end[rank] if max_end[rank] > max_end[rank - 1] else max_end[rank - 1]
-
-
-def _add_span(spans: list[tuple[int, int]], cut: int, last: int, last_fail_ret: int) -> None:
-    """Append the event range `(cut, last)` to `spans` if the range needs a search.
-
-    A range needs a search if a failed compare-and-set returned within it. `last_fail_ret` is the
-    event number of the latest such return so far. If the previous range in `spans` ends at `cut`,
-    the two ranges are merged.
-    """
-    if last_fail_ret > cut:
-        start = spans.pop()[0] if spans[-1][1] == cut else cut
-        spans.append((start, last))
-
-
-def _add_optional_block(value: int, call: int, blocks: BlockTable) -> None:
-    """Record a write that may or may not have taken effect, and that no operation saw.
-
-    The write stores the value with ID `value`, and was called at event number `call`. The table
-    `blocks` groups each write with the compare-and-sets that build on it. This write gets a new
-    group, with no deadline by which it must take effect.
-    """
-    blocks.block[value], blocks.position[value], blocks.prior_call[value] = value, 0, -1
-    blocks.start[value] = FOREVER
-    blocks.max_call[value] = blocks.end[value] = call
-
-
-def _can_conflict(
-    value: int, call: int, ret: int, blocks: BlockTable, max_block_end: IntColumn
-) -> bool:
-    """Return whether the register could have held `value` throughout a failed compare-and-set.
-
-    That operation expected `value` and ran from event `call` to event `ret`. If the answer is
-    False, its failure is legal under every order of the writes.
-
-    The value's writer must have been called before the failure. Another value must be current at
-    some point if the next value of the chain, or a later block, must start by `ret`, or if another
-    block is observed both before and after such a point. Blocks never overlap, so it suffices to
-    check the last one that starts before a given rank.
-
-    The code uses `|` because `or` makes Numba emit reference counting.
-    """
-    successor, block = blocks.successor[value], blocks.block[value]
-    f, s = blocks.start[block], blocks.end[block]
-    is_followed = (successor >= 0) & (blocks.min_ret[successor] < ret) | (
-        max_block_end[ret] > max(f, s)
-    )
-    return not is_followed | (blocks.zone[(f if f < s else ret) + 1] > call)
-
-
-# The moves of a configuration.
-
-
-def _must_move(
-    frontier: SweepFrontier, consumed: list[ValueBlock], epoch: ValueEpoch, fail_call: int
-) -> bool:
-    """Return whether any candidate order of a register's writes must be extended now.
-
-    The search calls this when an operation returns, and skips that return if the result is False.
-
-    Args:
-        frontier: The candidate orders.
-        consumed: Shared storage for the writes that each candidate has already used.
-        epoch: Describes the register value that the returning operation concerns.
-        fail_call: For a failed compare-and-set, the event number of its call. The register must
-            have held a different value at some point since then. For any other operation this is
-            -1, and the value must have been written by now.
-    """
-    for config in frontier:
-        if fail_call >= 0:
-            must_move = config.epoch.value == epoch.value and config.epoch_start <= fail_call
-        elif epoch.block.head == config.epoch.block.head:
-            must_move = epoch.position > config.epoch.position
-        else:
-            must_move = epoch.block.start == epoch.min_ret and not _is_consumed(
-                epoch.block, config, consumed
-            )
-        if must_move:
-            return True
-    return False
-
-
-def _add_start_moves(
-    moves: Moves, config: SweepConfig, consumed: list[ValueBlock], epoch: ValueEpoch, now: int
-) -> None:
-    """Append to `moves` each way for a candidate write order to include a given value.
-
-    There are three kinds of move. STAY adds no write, because the value can have been written
-    earlier. ADVANCE reaches the value through compare-and-sets on the current value. SWITCH_BLOCK
-    overwrites the current value.
-
-    Args:
-        moves: Receives `(resulting value, kind of move)` pairs.
-        config: One candidate order of a register's writes.
-        consumed: Shared storage for the writes that each candidate order has already used.
-        epoch: Describes the value that must have been written.
-        now: The event number by which the value must have been written.
-    """
-    can_start = epoch.call < now and epoch.prior_call < now
-    if epoch.block.head == config.epoch.block.head:
-        if epoch.position <= config.epoch.position:
-            moves.append((config.epoch, STAY))
-        elif can_start:
-            moves.append((epoch, ADVANCE))
-    elif epoch.block.start < now or _is_consumed(epoch.block, config, consumed):
-        moves.append((config.epoch, STAY))
-    else:
-        if epoch.block.end < config.block_start:
-            moves.append((config.epoch, STAY))
-        if can_start and config.epoch.block.end < now:
-            moves.append((epoch, SWITCH_BLOCK))
-
-
-def _add_chain_moves(
-    moves: Moves,
-    current: ValueEpoch,
-    now: int,
-    ops: RegisterColumns,
-    blocks: BlockTable,
-    events: SweepEvents,
-) -> None:
-    """Append to `moves` each compare-and-set that could replace the register's value.
-
-    The current value is `current.value`. Only operations called before event number `now` count. If
-    a compare-and-set is known to have replaced the value, it is the only candidate. Otherwise the
-    candidates are the compare-and-sets that expect the value and have an unknown outcome.
-
-    Candidates are interchangeable if no later operation depends on the value that they write, so
-    only one of those is added.
-    """
-    value, has_plain = (
-        current.successor if current.successor >= 0 else events.first_cas[current.value],
-        False,
-    )
-    while value >= 0:
-        epoch = _make_epoch(value, current.block.head, ops, blocks, events)
-        is_plain = _make_block(value, blocks, events).plain_after < now
-        if epoch.call < now and not (is_plain and has_plain):
-            moves.append((epoch, ADVANCE))
-            has_plain = has_plain or is_plain
-        value = -1 if current.successor >= 0 else events.next_cas[value]
-
-
-def _candidate_blocks(
-    config: SweepConfig,
-    consumed: list[ValueBlock],
-    ready: list[ValueBlock],
-    plain: list[ValueBlock],
-    now: int,
-) -> list[int]:
-    """Return the IDs of values whose writes could overwrite the register by event `now`.
-
-    Args:
-        config: A candidate order of the register's writes. Writes that it has used are excluded.
-        consumed: Stores the writes that each candidate order has used.
-        ready: Writes that have been called and whose value still matters.
-        plain: Indeterminate writes whose value no longer matters. At most one is returned.
-        now: The current event number.
-    """
-    current, is_last = config.epoch.block, config.epoch.successor < 0
-    heads = [
-        b.head
-        for b in ready
-        if is_last and b.head != current.head and not _is_consumed(b, config, consumed)
-    ]
-    used = config.plain_used + (current.plain_after < now)
-    for k in range(config.low, config.high):
-        used += consumed[k].plain_after < now
-    if is_last and used < len(plain):
-        heads.append(plain[-1].head)
-    return heads
-
-
-def _update_ready_blocks(
-    ready: list[ValueBlock],
-    plain: list[ValueBlock],
-    call_count: int,
-    now: int,
-    ops: RegisterColumns,
-    blocks: BlockTable,
-    events: SweepEvents,
-) -> int:
-    """Update the lists `ready` and `plain` of writes that could take effect by `now`.
-
-    Args:
-        ready: The writes that have been called, can still take effect, and are not in `plain`.
-        plain: The writes with an unknown outcome on whose value no later operation depends. These
-            are interchangeable.
-        call_count: How many operations are already processed: 0, or the previous call's result.
-        now: The current event number.
-        ops: The register's operations, sorted by call.
-        blocks: The time bounds of the writes.
-        events: The search's lookup tables.
-
-    Returns:
-        The number of operations that were called before `now`.
-    """
-    while call_count < len(ops.call) and ops.call[call_count] < now:
-        if ops.kind[call_count] == WRITE and blocks.start[ops.new[call_count]] > now:
-            ready.append(_make_block(ops.new[call_count], blocks, events))
-        call_count += 1
-    plain.extend([block for block in ready if block.plain_after < now])
-    ready[:] = [block for block in ready if block.plain_after >= now and block.start > now]
-    return call_count
-
-
-def _is_consumed(block: ValueBlock, config: SweepConfig, consumed: list[ValueBlock]) -> bool:
-    """Return whether the candidate write order `config` has already used the write `block`.
-
-    The writes that it has used are `consumed[config.low:config.high]`.
-    """
-    found = False
-    for k in range(config.low, config.high):
-        found |= consumed[k].head == block.head
-    return found
-
-
-def _apply_move(
-    config: SweepConfig, target: ValueEpoch, move: int, consumed: list[ValueBlock], now: int
-) -> SweepConfig:
-    """Apply one search move to a candidate order of writes, and return the new order.
-
-    Args:
-        config: The candidate order before the move.
-        target: Describes the register's value after the move.
-        move: STAY keeps the current value, ADVANCE applies compare-and-sets, and SWITCH_BLOCK
-            applies another write.
-        consumed: Shared storage for the writes that each candidate has used. The new candidate's
-            writes are appended, except those that no longer matter.
-        now: The current event number.
-    """
-    used, low = config.plain_used, len(consumed)
-    for k in range(config.low, config.high + (move == SWITCH_BLOCK)):
-        block = consumed[k] if k < config.high else config.epoch.block
-        if block.plain_after < now:
-            used += 1
-        elif block.start > now:
-            consumed.append(block)
-    epoch_start, block_start = (
-        config.epoch_start if move == STAY else now,
-        now if move == SWITCH_BLOCK else config.block_start,
-    )
-    return SweepConfig(target, epoch_start, block_start, used, low, len(consumed))
-
-
-# Dominance pruning.
-
-
-def _insert_config(
-    new: SweepConfig, frontier: SweepFrontier, consumed: list[ValueBlock], now: int
-) -> None:
-    """Add the search state `new` to `frontier`, unless an existing one makes it redundant.
-
-    Existing states that `new` makes redundant are removed. `consumed` stores the writes that each
-    state has used, and `now` is the current event number.
-    """
-    for config in frontier:
-        if _dominates(config, new, consumed, now):
-            return
-    count = 0
-    for config in frontier:
-        if not _dominates(new, config, consumed, now):
-            frontier[count] = config
-            count += 1
-    del frontier[count:]
-    frontier.append(new)
-
-
-def _dominates(a: SweepConfig, b: SweepConfig, consumed: list[ValueBlock], now: int) -> bool:
-    """Return whether search state `a` allows every future that `b` does, making `b` redundant.
-
-    `consumed` stores the writes that each state has used, and `now` is the current event number.
-    """
-    block_a, block_b = a.epoch.block, b.epoch.block
-    used_a, used_b = (
-        a.plain_used + (block_a.plain_after < now),
-        b.plain_used + (block_b.plain_after < now),
-    )
-    if used_a > used_b:
+    @cython.cfunc
+    @cython.inline
+    def has_consumed(self, block: int64) -> bool:
+        other: int64
+        for other in self.consumed:
+            if other == block:
+                return True
         return False
-    for k in range(a.low, a.high):
-        if consumed[k].head != block_b.head and not _is_consumed(consumed[k], b, consumed):
-            return False
-    if block_a.head == block_b.head:
-        if a.epoch.value == b.epoch.value:
-            return a.block_start >= b.block_start and a.epoch_start >= b.epoch_start
+
+
+@cython.final
+@cython.cclass
+class _Sweep:
+    """The search for an order of a register's writes that explains every failed compare-and-set."""
+
+    # The RegisterColumns.
+    call: Int64Array
+    ret: Int64Array
+    kind: Int64Array
+    old: Int64Array
+    new: Int64Array
+
+    # The BlockTable. `_add_optional_block` extends it.
+    state: Int64Array
+    writer: Int64Array
+    block: Int64Array
+    position: Int64Array
+    successor: Int64Array
+    min_ret: Int64Array
+    max_call: Int64Array
+    prior_call: Int64Array
+    start: Int64Array
+    end: Int64Array
+    heads: Int64Array
+    zone: Int64Array
+
+    # The precomputed events. -1 means none.
+    # By rank, the operation that returns there, if it forces an epoch to have started or is a
+    # relevant failure.
+    event_op: Int64Array
+    max_block_end: Int64Array  # by rank + 1, the greatest `end` of the blocks started by then
+    last_fail_ret: Int64Array  # by value, the last return of a failure on it
+    last_fail_call: Int64Array  # by value, the last call of a failure on it
+    # By value, the first indeterminate compare-and-set that may follow it, identified by the value
+    # that it writes. By written value, the next one with the same expected value.
+    first_cas: Int64Array
+    next_cas: Int64Array
+
+    now: int64  # the rank of the current event
+    frontier: list[_SweepConfig]
+    next_frontier: list[_SweepConfig]
+    comparisons_left: int64
+    call_count: int64  # the operations that `_update_ready_blocks` has seen
+    ready: list[int]  # the blocks that have been called, can still start, and are not plain
+    plain: list[int]  # the plain writes
+
+    def __init__(
+        self, ops: register_values.RegisterColumns, blocks: block_table.BlockTable
+    ) -> None:
+        self.call, self.ret, self.kind, self.old, self.new = ops
+        self.state, self.writer, self.block = blocks.state, blocks.writer, blocks.block
+        self.position, self.successor = blocks.position, blocks.successor
+        self.min_ret, self.max_call = blocks.min_ret, blocks.max_call
+        self.prior_call, self.start, self.end = blocks.prior_call, blocks.start, blocks.end
+        self.heads, self.zone = blocks.heads, blocks.zone
+        by_rank, by_value = (
+            new_column(len(self.zone), "q", -1),
+            new_column(len(self.state), "q", -1),
+        )
+        self.event_op, self.max_block_end = by_rank, by_rank[:]
+        self.last_fail_ret, self.last_fail_call = by_value, by_value[:]
+        self.first_cas, self.next_cas = by_value[:], by_value[:]
+        self.comparisons_left, self.call_count = MAX_COMPARISONS, 0
+        self.ready, self.plain = [], []
+
+    def run(self, end: int64) -> int:
+        """Sweep over the events up to number `end`, and return as `place_failed_cas` does."""
+        config: _SweepConfig = _SweepConfig()
+        config.value = config.block = INITIAL_VALUE_ID
+        config.epoch_start = config.block_start = -1
+        config.plain_used, config.consumed = 0, []
+        self.frontier = [config]
+        cut: int64
+        last: int64
+        for cut, last in self._prepare_events(end):
+            for now in range(max(cut, 0), last + 1):
+                i, self.now = self.event_op[now], now
+                if i < 0:
+                    continue
+                value = self.new[i] if self.new[i] >= 0 else self.old[i]
+                fail_call = self.call[i] if self.kind[i] == FAILED_CAS else -1
+                if now != cut and not self._must_move(value, fail_call):
+                    continue
+                if fail_call >= 0:
+                    self._update_ready_blocks()
+                self.next_frontier = []
+                for config in self.frontier:
+                    if now == cut:
+                        self._move(config, value, SWITCH_BLOCK)
+                    elif fail_call < 0:
+                        self._start_epoch(config, value)
+                    elif config.value != value or config.epoch_start > fail_call:
+                        self._move(config, config.value, STAY)
+                    elif self.max_call[value] < now:
+                        self._advance_chain(config)
+                        if self.successor[value] < 0:
+                            self._overwrite(config)
+                    if len(self.next_frontier) >= MAX_CONFIGS or self.comparisons_left < 0:
+                        return GAVE_UP
+                if not self.next_frontier:
+                    return now
+                self.frontier = self.next_frontier
+        return PLACED
+
+    @cython.cfunc
+    @cython.inline
+    def _is_plain(self, value: int64) -> bool:
+        """Return whether the write of `value` is plain now: optional, and of no further concern."""
         return (
-            a.block_start >= b.block_start
-            and a.epoch.state == NEEDED
-            and a.epoch.position < b.epoch.position
+            self.state[value] == OPTIONAL
+            and self.first_cas[value] < 0
+            and self.last_fail_call[value] < self.now
         )
-    can_start = (
-        block_a.start > now
-        and block_a.plain_after >= now
-        and not _is_consumed(block_a, b, consumed)
-    )
-    if can_start or block_a.end > now:
+
+    # Preprocessing: find the events, and the spans of time that must be searched.
+
+    @cython.cfunc
+    def _prepare_events(self, end: int64) -> list[tuple[int, int]]:
+        """Fill the tables of events, and return the ranges `(first, last)` of ranks to search.
+
+        Each range contains a failure that could be illegal. It starts and ends at a cut, or else
+        starts at the beginning of the history (-1), or stops at `end`.
+        """
+        self._compute_max_block_ends()
+        spans: list[tuple[int, int]] = []
+        cut: int64 = -1  # the last cut
+        start: int64 = -1  # the latest start of the blocks called so far
+        last_block = INITIAL_VALUE_ID  # the block with that start
+        last_fail_ret: int64 = -1  # the last return of a relevant failure
+        for i in range(len(self.call)):
+            call, ret, kind = self.call[i], self.ret[i], self.kind[i]
+            if call > end:
+                break
+            if call > start > cut and self.end[last_block] > start:
+                if last_fail_ret > cut:
+                    _add_span(spans, cut, start)
+                cut = start
+            value = self.new[i] if self.new[i] >= 0 else self.old[i]
+            if kind == FAILED_CAS:
+                is_written: bool = value == INITIAL_VALUE_ID or 0 <= self.writer[value] < i
+                if is_written and ret <= end and self._can_conflict(value, call, ret):
+                    last_fail_ret = max(last_fail_ret, ret)
+                    self.event_op[ret] = i
+                    self.last_fail_ret[value] = max(self.last_fail_ret[value], ret)
+                    self.last_fail_call[value] = call
+            elif self.new[i] >= 0 and self.state[value] == OPTIONAL:
+                self._add_optional_block(value, call)
+                if kind == CAS:
+                    self.position[value] = FOREVER  # It belongs to the block of its expected value.
+                    self.next_cas[value] = self.first_cas[self.old[i]]
+                    self.first_cas[self.old[i]] = value
+            elif kind != NO_OP:
+                if ret == self.min_ret[value] and ret < FOREVER:
+                    self.event_op[ret] = i
+                if kind == WRITE and self.start[value] > start:
+                    start, last_block = self.start[value], value
+        if last_fail_ret > cut:
+            _add_span(spans, cut, end)
+        return spans
+
+    @cython.cfunc
+    def _compute_max_block_ends(self) -> None:
+        for i in range(len(self.heads)):
+            block = self.heads[i]
+            if block < 0:
+                break
+            self.max_block_end[self.start[block] + 1] = self.end[block]
+        for rank in range(1, len(self.max_block_end)):
+            self.max_block_end[rank] = max(self.max_block_end[rank], self.max_block_end[rank - 1])
+
+    @cython.cfunc
+    def _add_optional_block(self, value: int64, call: int64) -> None:
+        """Give an indeterminate write that no operation saw its own block, with no deadline."""
+        self.block[value], self.position[value], self.prior_call[value] = value, 0, -1
+        self.start[value] = FOREVER
+        self.max_call[value] = self.end[value] = call
+
+    @cython.cfunc
+    def _can_conflict(self, value: int64, call: int64, ret: int64) -> bool:
+        """Return whether the register could have held `value` throughout a failed compare-and-set.
+
+        That operation expected `value` and ran from event `call` to event `ret`. If the answer is
+        False, its failure is legal under every order of the writes.
+
+        The value's writer must have been called before the failure. Another value must be current
+        at some point if the next value of the chain, or a later block, must start by `ret`, or if
+        another block is observed both before and after such a point. Blocks never overlap, so it
+        suffices to check the last one that starts before a given rank.
+        """
+        successor, block = self.successor[value], self.block[value]
+        f, s = self.start[block], self.end[block]
+        return not (
+            (successor >= 0 and self.min_ret[successor] < ret)
+            or self.max_block_end[ret] > max(f, s)
+            or self.zone[(f if f < s else ret) + 1] > call
+        )
+
+    # The moves of a configuration. Each adds its result to `next_frontier`.
+
+    @cython.cfunc
+    def _must_move(self, value: int64, fail_call: int64) -> bool:
+        """Return whether the operation that returns now forces any configuration to change.
+
+        For a failed compare-and-set, `fail_call` is the rank of its call, and the register must
+        have held another value than `value` since then. For any other operation `fail_call` is -1,
+        and `value` must have been written by now.
+        """
+        block = self.block[value]
+        config: _SweepConfig
+        for config in self.frontier:
+            if fail_call >= 0:
+                if config.value == value and config.epoch_start <= fail_call:
+                    return True
+            elif block == config.block:
+                if self.position[value] > self.position[config.value]:
+                    return True
+            elif self.start[block] == self.min_ret[value] and not config.has_consumed(block):
+                return True
         return False
-    can_follow = (
-        used_a < used_b if block_b.plain_after < now else not _is_consumed(block_b, a, consumed)
-    )
-    if can_follow and block_b.start > now:
-        return True
-    has_failed_cas = a.epoch.last_fail_ret > now and a.epoch.last_fail_call > a.epoch_start
-    return a.epoch.successor < 0 and not has_failed_cas and a.block_start >= b.block_start
+
+    @cython.cfunc
+    def _start_epoch(self, config: _SweepConfig, value: int64) -> None:
+        """Make each move after which `value` has been written.
+
+        STAY adds no write, because the value can have been written earlier. ADVANCE reaches it
+        through compare-and-sets on the current value. SWITCH_BLOCK overwrites the current value.
+        """
+        now, block, writer = self.now, self.block[value], self.writer[value]
+        can_start: bool = writer >= 0 and self.call[writer] < now and self.prior_call[value] < now
+        if block == config.block:
+            if self.position[value] <= self.position[config.value]:
+                self._move(config, config.value, STAY)
+            elif can_start:
+                self._move(config, value, ADVANCE)
+        elif self.start[block] < now or config.has_consumed(block):
+            self._move(config, config.value, STAY)
+        else:
+            if self.end[block] < config.block_start:
+                self._move(config, config.value, STAY)
+            if can_start and self.end[config.block] < now:
+                self._move(config, value, SWITCH_BLOCK)
+
+    @cython.cfunc
+    def _advance_chain(self, config: _SweepConfig) -> None:
+        """Apply each compare-and-set that has been called and could replace the current value.
+
+        If one is known to have replaced the value, it is the only candidate. Otherwise the
+        candidates are those that expect the value and have an unknown outcome. Candidates whose
+        values are plain are interchangeable, so only one of those is tried.
+        """
+        successor = self.successor[config.value]
+        has_plain: bool = False
+        value = successor if successor >= 0 else self.first_cas[config.value]
+        while value >= 0:
+            is_plain: bool = self._is_plain(value)
+            if self.call[self.writer[value]] < self.now and not (is_plain and has_plain):
+                self._move(config, value, ADVANCE)
+                has_plain = has_plain or is_plain
+            value = -1 if successor >= 0 else self.next_cas[value]
+
+    @cython.cfunc
+    def _overwrite(self, config: _SweepConfig) -> None:
+        """Switch to each ready block that is not consumed, and to a plain write if one is left."""
+        block: int64
+        for block in self.ready:
+            if block != config.block and not config.has_consumed(block):
+                self._move(config, block, SWITCH_BLOCK)
+        used = config.plain_used + self._is_plain(config.block)
+        for block in config.consumed:
+            used += self._is_plain(block)
+        if used < len(self.plain):
+            self._move(config, self.plain[len(self.plain) - 1], SWITCH_BLOCK)
+
+    @cython.cfunc
+    def _update_ready_blocks(self) -> None:
+        """Update `ready` and `plain` with the writes that were called before now."""
+        blocks, self.ready = self.ready, []
+        while self.call_count < len(self.call) and self.call[self.call_count] < self.now:
+            value = self.new[self.call_count]
+            if self.kind[self.call_count] == WRITE and self.start[value] > self.now:
+                blocks.append(value)
+            self.call_count += 1
+        block: int64
+        for block in blocks:
+            if self._is_plain(block):
+                self.plain.append(block)
+            elif self.start[block] > self.now:
+                self.ready.append(block)
+
+    @cython.cfunc
+    def _move(self, config: _SweepConfig, value: int64, move: int64) -> None:
+        """Apply a move after which the register holds `value`.
+
+        The result forgets the consumed blocks that can no longer start.
+        """
+        new: _SweepConfig = _SweepConfig.__new__(_SweepConfig)
+        new.value, new.block = value, self.block[value] if move == SWITCH_BLOCK else config.block
+        new.epoch_start = config.epoch_start if move == STAY else self.now
+        new.block_start = self.now if move == SWITCH_BLOCK else config.block_start
+        new.plain_used, new.consumed = config.plain_used, []
+        block: int64
+        for block in config.consumed:
+            self._consume(new, block)
+        if move == SWITCH_BLOCK:
+            self._consume(new, config.block)
+        self._insert(new)
+
+    @cython.cfunc
+    @cython.inline
+    def _consume(self, config: _SweepConfig, block: int64) -> None:
+        if self._is_plain(block):
+            config.plain_used += 1
+        elif self.start[block] > self.now:
+            config.consumed.append(block)
+
+    # Dominance pruning.
+
+    @cython.cfunc
+    def _insert(self, new: _SweepConfig) -> None:
+        """Add `new` to `next_frontier` unless it is redundant, and drop those that it dominates."""
+        self.comparisons_left -= len(self.next_frontier)
+        config: _SweepConfig
+        for config in self.next_frontier:
+            if self._dominates(config, new):
+                return
+        kept = []
+        for config in self.next_frontier:
+            if not self._dominates(new, config):
+                kept.append(config)  # noqa: PERF401  # A comprehension would lose the C type.
+        kept.append(new)
+        self.next_frontier = kept
+
+    @cython.cfunc
+    def _dominates(self, a: _SweepConfig, b: _SweepConfig) -> bool:
+        """Return whether `a` allows every future that `b` does, which makes `b` redundant."""
+        now = self.now
+        is_a_plain, is_b_plain = self._is_plain(a.block), self._is_plain(b.block)
+        used_a, used_b = a.plain_used + is_a_plain, b.plain_used + is_b_plain
+        if used_a > used_b:
+            return False
+        block: int64
+        for block in a.consumed:
+            if block != b.block and not b.has_consumed(block):
+                return False
+        if a.block == b.block:
+            if a.value == b.value:
+                return a.block_start >= b.block_start and a.epoch_start >= b.epoch_start
+            return (
+                a.block_start >= b.block_start
+                and self.state[a.value] == NEEDED
+                and self.position[a.value] < self.position[b.value]
+            )
+        can_start: bool = (
+            self.start[a.block] > now and not is_a_plain and not b.has_consumed(a.block)
+        )
+        if can_start or self.end[a.block] > now:
+            return False
+        can_follow: bool = used_a < used_b if is_b_plain else not a.has_consumed(b.block)
+        if can_follow and self.start[b.block] > now:
+            return True
+        has_failed_cas: bool = (
+            self.last_fail_ret[a.value] > now and self.last_fail_call[a.value] > a.epoch_start
+        )
+        return self.successor[a.value] < 0 and not has_failed_cas and a.block_start >= b.block_start
+
+
+@cython.cfunc
+def _add_span(spans: list[tuple[int, int]], cut: int64, last: int64) -> None:
+    """Append the range `(cut, last)` to `spans`, or extend the last range if that ends at `cut`."""
+    is_adjacent: bool = len(spans) > 0 and spans[len(spans) - 1][1] == cut
+    spans.append((spans.pop()[0] if is_adjacent else cut, last))

@@ -16,7 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.checker.base.minimize import minimize_subset
-from weaklink.checker.linearizability.encode.arrays import KernelBackend, as_list
+from weaklink.checker.linearizability.encode.arrays import as_list
 from weaklink.checker.linearizability.encode.operations import (
     CAS,
     FAILED_CAS,
@@ -39,13 +39,14 @@ from weaklink.checker.linearizability.monitors.bad_prefix import (
     PrefixSearch,
     find_shortest_bad_prefix,
 )
-from weaklink.checker.linearizability.monitors.register_zones import (
+from weaklink.checker.linearizability.monitors.block_table import (
     NEEDED,
     OPTIONAL,
     UNWRITTEN,
     BlockTable,
-    ZoneViolation,
+    allocate_block_table,
 )
+from weaklink.checker.linearizability.monitors.register_zones import ZoneViolation
 from weaklink.checker.models.base import Model
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 
@@ -57,7 +58,6 @@ ORDER_WITHIN_BLOCK = "order within a block"
 ORDER_BETWEEN_BLOCKS = "order between blocks"
 SPURIOUS_CAS_FAILURE = "spurious cas failure"
 
-PYTHON_US_PER_OP = 2  # approximate cost of the uncompiled zone check, in microseconds
 # Most open operations return within this many ranks.
 RETURN_WINDOW_RANKS = 63
 MAX_FAILED_CAS_SCANNED = 50  # failures for which all other blocks are scanned
@@ -153,15 +153,10 @@ def _run_zone_check(
         The operations as integer columns, `end` in the event numbering of those columns, the table
             of writes and compare-and-set chains, and the violation found, if any.
     """
-    speed = KernelBackend(register_zones.check_zones, PYTHON_US_PER_OP * len(values.ops))
-    ops = RegisterColumns(
-        *map(speed.convert, (values.call, values.ret, values.kind, values.old, values.new))
-    )
-    blocks = BlockTable(
-        *map(speed.empty, register_zones.block_table_sizes(values.value_count, len(values.ranks)))
-    )
+    ops = RegisterColumns(values.call, values.ret, values.kind, values.old, values.new)
+    blocks = allocate_block_table(values.value_count, len(values.ranks))
     last = bisect_right(values.ranks, end) - 1
-    return ops, last, blocks, speed.run(register_zones.check_zones, ops, last, blocks)
+    return ops, last, blocks, register_zones.check_zones(ops, last, blocks)
 
 
 def _check_prefix(values: UniqueValueRegister, end: int) -> int | range | None:

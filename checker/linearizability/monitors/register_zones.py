@@ -28,24 +28,33 @@ and indeterminate operations is specific to Weaklink.
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from bisect import bisect_right
 
-from weaklink.checker.linearizability.encode.arrays import IntColumn, upper_bound
-from weaklink.checker.linearizability.encode.operations import (
-    CAS,
-    FAILED_CAS,
-    FOREVER,
-    IMPOSSIBLE_FAILURE,
-    NO_OP,
-    READ,
-)
-from weaklink.checker.linearizability.encode.register_values import (
-    INITIAL_VALUE_ID,
-    RegisterColumns,
-)
+from weaklink.checker.linearizability.encode import operations, register_values
+from weaklink.checker.linearizability.encode.register_values import RegisterColumns
+from weaklink.checker.linearizability.monitors import block_table
+from weaklink.checker.linearizability.monitors.block_table import BlockTable
 
-# states of a value; OPTIONAL may or may not have been written
-UNWRITTEN, NEEDED, OPTIONAL = range(3)
+try:
+    import cython
+except ImportError:
+    from weaklink.checker.base import cython_fallback as cython  # type: ignore[no-redef]
+
+if cython.compiled:
+    from cython.cimports.weaklink.checker.base.c_types import Int64Array, int64
+else:
+    from weaklink.checker.base.c_types import Int64Array, int64
+
+FOREVER = cython.declare(int64, operations.FOREVER)
+READ = cython.declare(int64, operations.READ)
+CAS = cython.declare(int64, operations.CAS)
+IMPOSSIBLE_FAILURE = cython.declare(int64, operations.IMPOSSIBLE_FAILURE)
+FAILED_CAS = cython.declare(int64, operations.FAILED_CAS)
+NO_OP = cython.declare(int64, operations.NO_OP)
+INITIAL_VALUE_ID = cython.declare(int64, register_values.INITIAL_VALUE_ID)
+UNWRITTEN = cython.declare(int64, block_table.UNWRITTEN)
+NEEDED = cython.declare(int64, block_table.NEEDED)
+OPTIONAL = cython.declare(int64, block_table.OPTIONAL)
 
 # (kind, rank, a, b). All conflicting operations have returned by `rank`, so that prefix is not
 # linearizable either. The meaning of `a` and `b` depends on the kind.
@@ -59,50 +68,7 @@ CAS_CYCLE = 5
 ORDER_BETWEEN_BLOCKS = 6  # a, b: the latest call (s) of each block
 
 
-class BlockTable(NamedTuple):
-    """The output of `check_zones`. A block is identified by its first value, and -1 means none.
-
-    Attributes:
-        state: By value: UNWRITTEN, NEEDED or OPTIONAL.
-        writer: By value, the operation that wrote it.
-        witness: By value, the operation that makes its indeterminate writer needed.
-        block: By value, its block.
-        position: By value, its index in the block's chain.
-        successor: By value, the next value in the chain.
-        min_ret: By value, the earliest return of its operations. It is written by then.
-        max_call: By value, the latest call of its operations. It is not replaced before then.
-        prior_call: By value, the latest call among the earlier values in the chain.
-        start: By block, its earliest return (f).
-        end: By block, its latest call (s).
-        heads: The blocks in call order, terminated by -1.
-        zone: By rank + 1, the s of the last forward zone that starts before that rank.
-    """
-
-    state: IntColumn
-    writer: IntColumn
-    witness: IntColumn
-    block: IntColumn
-    position: IntColumn
-    successor: IntColumn
-    min_ret: IntColumn
-    max_call: IntColumn
-    prior_call: IntColumn
-    start: IntColumn
-    end: IntColumn
-    heads: IntColumn
-    zone: IntColumn
-
-
-def block_table_sizes(value_count: int, rank_count: int) -> list[int]:
-    """Return the length to allocate for each array of a `BlockTable`, in field order.
-
-    A `BlockTable` is the working memory of the register check. `value_count` is the number of
-    distinct register values, and `rank_count` is the number of call and return events.
-    """
-    return [*11 * [value_count], value_count + 1, rank_count + 2]
-
-
-def check_zones(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
+def check_zones(ops: RegisterColumns, end: int64, blocks: BlockTable) -> ZoneViolation:
     """Check in linear time whether a register with unique written values is linearizable.
 
     Returns `(kind, rank, a, b)` for the first violation (see ZoneViolation); `kind` is NO_VIOLATION
@@ -111,13 +77,18 @@ def check_zones(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViola
     Operations that return after event number `end` are indeterminate. Failed compare-and-sets that
     do not report the value they saw are ignored.
     """
-    state, writer, successor, block = blocks.state, blocks.writer, blocks.successor, blocks.block
-    min_ret, max_call, new = blocks.min_ret, blocks.max_call, ops.new
+    new: Int64Array = ops.new
+    state: Int64Array = blocks.state
+    writer: Int64Array = blocks.writer
+    successor: Int64Array = blocks.successor
+    block: Int64Array = blocks.block
+    min_ret: Int64Array = blocks.min_ret
+    max_call: Int64Array = blocks.max_call
     for value in range(len(state)):
         state[value], min_ret[value] = UNWRITTEN, FOREVER
         writer[value] = successor[value] = block[value] = max_call[value] = -1
     state[INITIAL_VALUE_ID], min_ret[INITIAL_VALUE_ID] = NEEDED, -1
-    call_count = count_called_by(ops.call, end)
+    call_count: int64 = bisect_right(ops.call, end)
     for i in range(call_count):
         if new[i] >= 0:
             state[new[i]], writer[new[i]] = OPTIONAL, i
@@ -131,16 +102,9 @@ def check_zones(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViola
     return violation
 
 
-def count_called_by(calls: IntColumn, rank: int) -> int:
-    """Count the operations that were called at or before event number `rank`.
-
-    `calls` has the event number of each operation's call, in ascending order.
-    """
-    return upper_bound(calls, 0, len(calls), rank)
-
-
+@cython.cfunc
 def _mark_needed(
-    ops: RegisterColumns, call_count: int, end: int, blocks: BlockTable
+    ops: RegisterColumns, call_count: int64, end: int64, blocks: BlockTable
 ) -> ZoneViolation:
     """Mark in `blocks` the register values whose writes must have taken effect.
 
@@ -151,8 +115,16 @@ def _mark_needed(
     Returns a violation if an observed value was never written, or if a compare-and-set failed
     although it saw its expected value. Otherwise, returns a NO_VIOLATION result.
     """
-    call, ret, kind, old, new = ops
-    state, min_ret, max_call = blocks.state, blocks.min_ret, blocks.max_call
+    call: Int64Array = ops.call
+    ret: Int64Array = ops.ret
+    kind: Int64Array = ops.kind
+    old: Int64Array = ops.old
+    new: Int64Array = ops.new
+    state: Int64Array = blocks.state
+    writer: Int64Array = blocks.writer
+    witness_of: Int64Array = blocks.witness
+    min_ret: Int64Array = blocks.min_ret
+    max_call: Int64Array = blocks.max_call
     for i in range(call_count):
         if ret[i] > end or kind[i] == FAILED_CAS or kind[i] == NO_OP:
             continue
@@ -169,14 +141,15 @@ def _mark_needed(
         while value >= 0 and state[value] != NEEDED:
             if state[value] == UNWRITTEN:
                 return PHANTOM, ret[i], i, -1
-            state[value], blocks.witness[value] = NEEDED, witness
-            witness = blocks.writer[value]
+            state[value], witness_of[value] = NEEDED, witness
+            witness = writer[value]
             value = old[witness]
     return NO_VIOLATION, end, -1, -1
 
 
+@cython.cfunc
 def _link_chains(
-    ops: RegisterColumns, call_count: int, end: int, blocks: BlockTable
+    ops: RegisterColumns, call_count: int64, end: int64, blocks: BlockTable
 ) -> ZoneViolation:
     """Arrange a register's values into chains of successive compare-and-sets.
 
@@ -187,13 +160,14 @@ def _link_chains(
     Returns a violation if two compare-and-sets replaced the same value, and otherwise a
     NO_VIOLATION result.
     """
-    call, _, kind, old, new = ops
-    state, successor, max_call, heads = (
-        blocks.state,
-        blocks.successor,
-        blocks.max_call,
-        blocks.heads,
-    )
+    call: Int64Array = ops.call
+    kind: Int64Array = ops.kind
+    old: Int64Array = ops.old
+    new: Int64Array = ops.new
+    state: Int64Array = blocks.state
+    successor: Int64Array = blocks.successor
+    max_call: Int64Array = blocks.max_call
+    heads: Int64Array = blocks.heads
     heads[0], count = INITIAL_VALUE_ID, 1
     for i in range(call_count):
         value = new[i]
@@ -208,13 +182,14 @@ def _link_chains(
             successor[old[i]] = value
         else:
             other = successor[old[i]]
-            rank = max(blocks.min_ret[value], blocks.min_ret[other])
+            rank: int64 = max(blocks.min_ret[value], blocks.min_ret[other])
             return DOUBLE_CAS, min(rank, end), blocks.writer[other], i
     heads[count] = -1
     return NO_VIOLATION, end, -1, -1
 
 
-def _check_within_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
+@cython.cfunc
+def _check_within_blocks(ops: RegisterColumns, end: int64, blocks: BlockTable) -> ZoneViolation:
     """Check that each chain of compare-and-sets is consistent with real-time order.
 
     In a chain, each operation replaced the value that the previous one wrote. Returns a violation
@@ -223,32 +198,40 @@ def _check_within_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> 
 
     Only events up to number `end` count. Each chain's time bounds are stored in `blocks`.
     """
-    min_ret, max_call = blocks.min_ret, blocks.max_call
-    for head in blocks.heads:
+    call: Int64Array = ops.call
+    state: Int64Array = blocks.state
+    writer: Int64Array = blocks.writer
+    block: Int64Array = blocks.block
+    position_of: Int64Array = blocks.position
+    successor: Int64Array = blocks.successor
+    min_ret: Int64Array = blocks.min_ret
+    max_call: Int64Array = blocks.max_call
+    prior_call_of: Int64Array = blocks.prior_call
+    start_of: Int64Array = blocks.start
+    end_of: Int64Array = blocks.end
+    heads: Int64Array = blocks.heads
+    for i in range(len(heads)):
+        head = heads[i]
         if head < 0:
             break
         value, position, start, prior_call = head, 0, FOREVER, -1
         while value >= 0:
-            blocks.block[value], blocks.position[value], blocks.prior_call[value] = (
-                head,
-                position,
-                prior_call,
-            )
-            if value != INITIAL_VALUE_ID and min_ret[value] < ops.call[blocks.writer[value]]:
+            block[value], position_of[value], prior_call_of[value] = head, position, prior_call
+            if value != INITIAL_VALUE_ID and min_ret[value] < call[writer[value]]:
                 return ORDER_WITHIN_BLOCK, min_ret[value], value, -1
             if min_ret[value] < prior_call:
                 return ORDER_WITHIN_BLOCK, _return_rank(ops, prior_call, end), value, -1
-            start = min_ret[value] if min_ret[value] < start else start
-            prior_call = max_call[value] if max_call[value] > prior_call else prior_call
-            value, position = blocks.successor[value], position + 1
-        blocks.start[head], blocks.end[head] = start, prior_call
+            start, prior_call = min(start, min_ret[value]), max(prior_call, max_call[value])
+            value, position = successor[value], position + 1
+        start_of[head], end_of[head] = start, prior_call
     for value in range(len(min_ret)):
-        if blocks.block[value] < 0 and blocks.state[value] == NEEDED:
+        if block[value] < 0 and state[value] == NEEDED:
             return CAS_CYCLE, end, -1, -1
     return NO_VIOLATION, end, -1, -1
 
 
-def _check_between_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) -> ZoneViolation:
+@cython.cfunc
+def _check_between_blocks(ops: RegisterColumns, end: int64, blocks: BlockTable) -> ZoneViolation:
     """Look for two register writes that would each have to precede the other.
 
     `blocks` groups each write with the reads and compare-and-sets that depend on it. One group must
@@ -258,10 +241,14 @@ def _check_between_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) ->
     Only events up to number `end` count. Returns the violation, or a NO_VIOLATION result if there
     is no such pair.
     """
-    zone, f, s = blocks.zone, blocks.start, blocks.end
+    zone: Int64Array = blocks.zone
+    heads: Int64Array = blocks.heads
+    f: Int64Array = blocks.start
+    s: Int64Array = blocks.end
     for i in range(len(zone)):
         zone[i] = -1
-    for b in blocks.heads:
+    for i in range(len(heads)):
+        b = heads[i]
         if b < 0:
             break
         if f[b] < s[b]:
@@ -274,7 +261,8 @@ def _check_between_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) ->
                 rank = max(_return_rank(ops, last_end, end), _return_rank(ops, zone_end, end))
                 return ORDER_BETWEEN_BLOCKS, rank, last_end, zone_end
             last_end = zone_end
-    for b in blocks.heads:
+    for i in range(len(heads)):
+        b = heads[i]
         if b < 0:
             break
         outer_end = zone[s[b] + 1]
@@ -284,9 +272,11 @@ def _check_between_blocks(ops: RegisterColumns, end: int, blocks: BlockTable) ->
     return NO_VIOLATION, end, -1, -1
 
 
-def _return_rank(ops: RegisterColumns, call: int, end: int) -> int:
+@cython.cfunc
+def _return_rank(ops: RegisterColumns, call: int64, end: int64) -> int64:
     """Return the event number at which an operation returned, but at most `end`.
 
     The operation is identified by `call`, the event number of its invocation.
     """
-    return min(ops.ret[count_called_by(ops.call, call) - 1], end)
+    rank: int64 = ops.ret[bisect_right(ops.call, call) - 1]
+    return min(rank, end)

@@ -322,7 +322,7 @@ def drop_unobservable(
     keeps such updates, which may explain why the value differed. Dropping one class can make
     another unobservable, hence the loop.
 
-    The function runs on a `StateTable` and lists, and also as compiled code on arrays.
+    The function runs on a `StateTable` and lists, and also on arrays.
 
     Args:
         kinds: The kind of each class, such as OBSERVER (read-only) or BLIND.

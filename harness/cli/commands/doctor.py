@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from weaklink.checker.base import kernels
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_OK
 from weaklink.harness.base.options import convert_options
@@ -47,6 +48,8 @@ def report_host_capabilities(
                 echo(str(error), err=True)
             continue
         features = host_capabilities.evaluate_features(probes, is_controller=host == LOCAL_HOST)
+        if host == LOCAL_HOST:
+            features.append(_describe_kernels())
         if as_json:
             echo_json({"host": host, "able": features, "seen": probes})
         else:
@@ -55,6 +58,18 @@ def report_host_capabilities(
                 + host_capabilities.format_feature_table(host, probes, features)
             )
     return exit_code
+
+
+def _describe_kernels() -> host_capabilities.FeatureStatus:
+    """Return whether the checker's kernels are compiled, as a row of the report."""
+    reason = kernels.explain_uncompiled_kernels()
+    return host_capabilities.FeatureStatus(
+        "Checker",
+        "compiled kernels",
+        available=reason is None,
+        detail=reason or "",
+        fallback=f"plain Python; {kernels.SLOWDOWN}" if reason else "",
+    )
 
 
 def probe_remote_host(address: str, ssh_options: SshOptions) -> Mapping[str, list[str]]:

@@ -64,7 +64,7 @@ CANCEL_POLL_INTERVAL_S = 1.0  # How often a worker checks whether its task was c
 # Dask's state for a task that is still running but whose result is no longer wanted.
 CANCELLED_STATE = "cancelled"
 # The versions of these packages can affect histories and verdicts.
-VERSION_SENSITIVE_PACKAGES = ("python", "msgspec", "numpy", "numba")
+VERSION_SENSITIVE_PACKAGES = ("python", "msgspec", "numpy")
 SUBPROCESS_CODE = "from weaklink.harness.cli.executors.remote_task import main; main()"
 
 for name in (__name__, unpack_archive.__module__):  # Workers cannot import these modules.

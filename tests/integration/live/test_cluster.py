@@ -88,7 +88,7 @@ def test_node_process_imports_no_heavy_library() -> None:
         check=True,
         timeout=60,
     )
-    heavy = {"numpy", "matplotlib", "networkx", "numba", "paramiko", "jinja2"}
+    heavy = {"numpy", "matplotlib", "networkx", "paramiko", "jinja2"}
     assert not heavy & set(process.stdout.split())
 
 

@@ -20,7 +20,6 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import Operation, as_op_table, take_prefix
-from weaklink.checker.linearizability.monitors import register
 from weaklink.checker.linearizability.monitors.bad_prefix import UNDECIDED
 from weaklink.checker.linearizability.monitors.registry import MONITORS
 from weaklink.checker.linearizability.search.common import (
@@ -162,7 +161,7 @@ def _run_searches(
             for suffix, bits in (("", native_depth_first.MAX_OPEN_OPS), (", without a dive", 0)):
                 with mock.patch.object(native_depth_first, "MAX_OPEN_OPS", bits):
                     verdict = run_compiled_search(model, steps)
-                verdicts[f"frontier-jit, by {source}{suffix}"] = verdict
+                verdicts[f"frontier-native, by {source}{suffix}"] = verdict
     if thorough and (is_small or model.name not in SLOW_MODELS):
         verdicts["frontier, bare model"] = run_search(frontier_search, MinimalModel(model), ops)
     return verdicts
@@ -206,21 +205,12 @@ def _finish_search(search: Any) -> AlgorithmVerdict:
 
 
 def _run_monitors(model: Any, ops: Sequence[Operation]) -> dict[str, AlgorithmVerdict]:
-    """Run the applicable monitors, and the register monitor also in compiled form."""
     verdicts = {}
-
-    def run_monitor(name: str, coroutine: Any) -> None:
-        end = run_to_completion(coroutine)
-        if end != UNDECIDED:
-            verdicts[name] = AlgorithmVerdict(end is None, -1 if end is None else end)
-
     for name, monitor in MONITORS.items():
         if monitor.is_applicable(model, ops):
-            with mock.patch("weaklink.checker.base.jit.COMPILE_MODE", "never"):
-                run_monitor(name, monitor.find_first_violation(model, ops))
-    if register.is_applicable(model, ops):
-        with mock.patch("weaklink.checker.base.jit.COMPILE_MODE", "always"):
-            run_monitor("unique values, kernel", register.find_first_violation(model, ops))
+            end = run_to_completion(monitor.find_first_violation(model, ops))
+            if end != UNDECIDED:
+                verdicts[name] = AlgorithmVerdict(end is None, -1 if end is None else end)
     return verdicts
 
 

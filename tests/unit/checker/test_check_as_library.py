@@ -105,7 +105,7 @@ def test_a_small_check_imports_no_driver_and_nothing_heavy(project: Path) -> Non
 import sys, test_store
 for late, verdict in ((False, "valid"), (True, "invalid")):
     test_store.test_store(late, verdict)
-heavy = {"numpy", "numba", "networkx", "matplotlib", "click", "rich"} & set(sys.modules)
+heavy = {"numpy", "networkx", "matplotlib", "click", "rich"} & set(sys.modules)
 print(sorted(heavy), sorted(n for n in sys.modules if n.startswith(
     ("weaklink.harness.drivers.sim", "weaklink.harness.drivers.live", "weaklink.harness.runner.run",
      "weaklink.harness.runner.build", "weaklink.harness.cli", "weaklink.workloads",

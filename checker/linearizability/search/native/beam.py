@@ -28,18 +28,20 @@ from weaklink.checker.linearizability.search.common import (
     ResumableSearch,
     SearchProgress,
 )
-from weaklink.checker.linearizability.search.native import depth_first
+from weaklink.checker.linearizability.search.native import depth_first, depth_first_kernel
 from weaklink.checker.linearizability.search.native.frontier import (
+    UNLIMITED,
+    FrontierCheckpoint,
+    NativeFrontierSearch,
+    SearchPacer,
+)
+from weaklink.checker.linearizability.search.native.frontier_kernel import (
     DONE,
     EXHAUSTED,
     FULL,
     MAX_CHECKPOINTS_PER_RUN,
     MERGE,
     TRUNCATE,
-    UNLIMITED,
-    FrontierCheckpoint,
-    NativeFrontierSearch,
-    SearchPacer,
 )
 from weaklink.checker.linearizability.search.native.tables import (
     MAY,
@@ -78,11 +80,11 @@ def beam_search(
     dfs = None
     if steps.tables.bits <= depth_first.MAX_OPEN_OPS:
         dfs = depth_first.NativeDepthFirstSearch(steps.tables)
-        while (status := dfs.run_slice()) == depth_first.PAUSED:
+        while (status := dfs.run_slice()) == depth_first_kernel.PAUSED:
             yield 0
         progress.record_reached(steps, dfs.step)
-        if status in (depth_first.DONE, depth_first.REFUTED):
-            return None if status == depth_first.DONE else steps.return_rank(dfs.step)
+        if status in (depth_first_kernel.DONE, depth_first_kernel.REFUTED):
+            return None if status == depth_first_kernel.DONE else steps.return_rank(dfs.step)
         progress.record_explored(steps, dfs.step, dfs.explored)
     step = yield from _BeamSearch(model, steps, meter, progress).run(dfs)
     return None if step < 0 else steps.return_rank(step)

@@ -6,31 +6,27 @@ NumPy and evaluates the model lazily.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
 
-from weaklink.checker.base.jit import compile_kernel, maybe_compile
-from weaklink.checker.linearizability.encode.arrays import as_array
-from weaklink.checker.linearizability.encode.operations import (
-    CAS,
-    FAILED_CAS,
-    FOREVER,
-    IMPOSSIBLE_FAILURE,
-    NO_OP,
-    WRITE,
-    OperationTable,
-)
+from weaklink.checker.linearizability.encode.arrays import as_array, as_buffer
+from weaklink.checker.linearizability.encode.op_classes import OpClassTable, build_class_table
+from weaklink.checker.linearizability.encode.operations import OperationTable
 from weaklink.checker.linearizability.encode.register_values import get_class_info
-from weaklink.checker.linearizability.search.common import drop_unobservable
-from weaklink.checker.linearizability.search.native.string_states import build_string_table
+from weaklink.checker.linearizability.search.native.table_kernels import (
+    StringTableBuilder,
+    build_register_table,
+    lay_out_steps,
+    select_relevant_ops,
+)
 from weaklink.checker.linearizability.search.state_table import (
-    ILLEGAL,
     MAX_TABLE_ENTRIES,
     StateArrays,
     StateTable,
 )
-from weaklink.checker.models.base import BLIND, OBSERVER, UPDATE, Model
+from weaklink.checker.models.base import Model, OpClass
 from weaklink.checker.models.kv import KvAppendModel
 from weaklink.checker.models.register import CasRegisterModel, RegisterModel
 
@@ -75,8 +71,23 @@ class TabulatedSteps:
         `states` is the model's transition table for those operations.
         """
         call, ret, ranks = ops.dense_ranks()
-        columns = as_array(call), as_array(ret), as_array(ops.columns[2], "int32")
-        self.tables, self._kept = compile_kernel(layout_kernel)(*columns, len(ranks), states)
+        call, ret, class_of = as_buffer(call), as_buffer(ret), as_buffer(ops.columns[2], "i")
+        self._kept = select_relevant_ops(ret, class_of, states)
+        slot, order, returns, called, bits = lay_out_steps(
+            call, ret, memoryview(self._kept), len(ranks)
+        )
+        must = np.full(len(order), MUST, np.int32)
+        must[order >= len(returns)] = MAY
+        self.tables = SearchTables(
+            as_array(class_of, "int32")[self._kept],
+            slot,
+            order,
+            must,
+            returns,
+            called,
+            *states,
+            bits,
+        )
         self.ops, self.step_count = ops, len(self.tables.returns)
 
     def return_rank(self, k: int) -> int:
@@ -123,14 +134,9 @@ def build_state_table(
         return build_string_table(classes, MAX_TABLE_ENTRIES)
     if type(model) in (RegisterModel, CasRegisterModel):
         numbers = get_class_info(model, ops)
-        entries = numbers.written_count * len(classes)
-        if entries > MAX_TABLE_ENTRIES:
+        if numbers.written_count * len(classes) > MAX_TABLE_ENTRIES:
             return None
-        columns = map(as_array, (numbers.kind, numbers.old, numbers.new))
-        states: StateArrays = maybe_compile(_register_table_kernel, entries)(
-            *columns, numbers.written_count
-        )
-        return states
+        return build_register_table(numbers.kind, numbers.old, numbers.new, numbers.written_count)
     max_entries = min(max_model_calls, MAX_TABLE_ENTRIES)
     if len(classes) > max_entries or not (table := StateTable(model, classes)).expand_all(
         max_entries, max_entries
@@ -149,105 +155,13 @@ def open_ops_at(tables: SearchTables, k: int, called: int) -> Any:
     return ops[np.argsort(tables.order[ops])]
 
 
-def _register_table_kernel(kind: Any, old: Any, new: Any, value_count: int) -> StateArrays:
-    """Build a register's transition table, with a row per value and a column per operation.
+def build_string_table(classes: Sequence[OpClass], max_entries: int) -> StateArrays | None:
+    """Build the transition table of a string key for the distinct operations in `classes`.
 
-    For each distinct operation, `kind` is its type (READ, WRITE, CAS and so on), `old` the value
-    that it reads or expects, and `new` the value that it writes. Unreachable values get a row too.
+    Returns None if it would have more than `max_entries` entries, or if the values are not all
+    strings.
     """
-    kinds, targets = np.empty(len(kind), np.int32), np.empty(len(kind), np.int32)
-    table = np.empty((value_count, len(kind)), np.int32)
-    for c in range(len(kind)):
-        is_cas = kind[c] == CAS and old[c] != new[c]
-        kinds[c] = BLIND if kind[c] == WRITE else UPDATE if is_cas else OBSERVER
-        targets[c] = new[c]
-        for state in range(value_count):
-            if kind[c] == WRITE or kind[c] == NO_OP:
-                is_legal = True
-            elif kind[c] == FAILED_CAS:
-                is_legal = state != old[c]
-            else:
-                is_legal = state == old[c] and kind[c] != IMPOSSIBLE_FAILURE
-            table[state, c] = ILLEGAL if not is_legal else state if new[c] < 0 else new[c]
-    return StateArrays(kinds, targets, table)
-
-
-def layout_kernel(
-    call: Any, ret: Any, class_of: Any, event_count: int, states: StateArrays
-) -> tuple[SearchTables, Any]:
-    """Build a key's `SearchTables`, dropping operations that cannot affect the verdict.
-
-    Args:
-        call: For each operation, the event number of its call.
-        ret: For each operation, the event number of its return, or FOREVER.
-        class_of: For each operation, its column in the transition table.
-        event_count: An exclusive upper bound on the event numbers.
-        states: The transition table.
-
-    Returns:
-        The tables, and the original index of each operation in them.
-    """
-    kinds, size = states.kinds, len(call)
-    completed, indeterminate = np.zeros(len(kinds), np.int32), np.zeros(len(kinds), np.int32)
-    for i in range(size):
-        completed[class_of[i]] |= ret[i] != FOREVER
-        indeterminate[class_of[i]] |= ret[i] == FOREVER
-    drop_unobservable(
-        kinds,
-        states.target_states,
-        states.next,
-        completed,
-        indeterminate,
-        np.empty(len(kinds), np.int32),
-    )
-    kept, op_class, must = (
-        np.empty(size, np.int32),
-        np.empty(size, np.int32),
-        np.empty(size, np.int32),
-    )
-    # The 1-based operation that returns at each rank, or 0.
-    op_at_rank = np.zeros(event_count, np.int32)
-    n = 0
-    for i in range(size):
-        if ret[i] != FOREVER or indeterminate[class_of[i]]:
-            kept[n], op_class[n], must[n] = i, class_of[i], MAY if ret[i] == FOREVER else MUST
-            n += 1
-            if ret[i] != FOREVER:
-                op_at_rank[ret[i]] = n
-    slot, order, free = np.empty(n, np.int32), np.empty(n, np.int32), np.empty(n, np.int32)
-    returns, called = np.empty(n + 1, np.int32), np.empty(n, np.int32)
-    k = op = open_count = bits = 0
-    for rank in range(event_count):
-        returns[k] = op_at_rank[rank] - 1
-        k += op_at_rank[rank] > 0
-    for step in range(k):
-        returning = returns[step]
-        rank = ret[kept[returning]]
-        while op < n and call[kept[op]] < rank:
-            # free[open_count:bits] are the unused slots.
-            slot[op] = free[open_count] if open_count < bits else bits
-            open_count += must[op] == MUST
-            bits = max(bits, open_count)
-            op += 1
-        open_count -= 1
-        called[step], order[returning], free[open_count] = op, step, slot[returning]
-    returns, called = returns[:k], called[:k]
-    for op in range(n):
-        if must[op] == MAY:
-            slot[op], order[op] = bits, k
-            bits += 1
-            k += 1
-    table = states.next
-    tables = SearchTables(
-        op_class[:n],
-        slot,
-        order,
-        must[:n],
-        returns,
-        called,
-        kinds,
-        states.target_states,
-        table,
-        bits,
-    )
-    return tables, kept
+    encoded = classes if isinstance(classes, OpClassTable) else build_class_table(classes)
+    if encoded.objects.packed_strings is None or 2 * len(encoded) > max_entries:
+        return None
+    return StringTableBuilder(encoded, max(1, max_entries // max(1, len(encoded)))).build()

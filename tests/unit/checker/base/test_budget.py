@@ -16,7 +16,6 @@ from weaklink.checker.base.budget import (
     TimeBudget,
     UnlimitedBudget,
     default_budget,
-    exclude_compile_time,
     memory_limit_reached,
     resume_budget,
 )
@@ -32,15 +31,6 @@ def expired_limit(budget: CheckBudget) -> tuple[str, dict[str, Any]]:
     limit = budget.exceeded_limit()
     assert limit is not None
     return limit.code, limit.details
-
-
-def test_compilation_in_progress_is_not_charged() -> None:
-    budget = default_budget()
-    with exclude_compile_time():
-        _burn_cpu(100 * MS)
-        assert budget.spent < 50 * MS
-    _burn_cpu(50 * MS)
-    assert budget.spent >= 50 * MS
 
 
 def _burn_cpu(duration_ns: int) -> None:

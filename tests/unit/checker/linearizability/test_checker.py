@@ -25,7 +25,6 @@ from weaklink import (
     RegisterModel,
     check,
 )
-from weaklink.checker.base import budget as budgets
 from weaklink.checker.base.budget import TimeBudget, UnlimitedBudget
 from weaklink.harness.base.errors import UserError
 from weaklink.harness.contracts.checker import Verdict
@@ -465,14 +464,7 @@ def hard_and_easy_history() -> History:
     return build_history([(r[0], r[1], r[2], r[3], r[4], r[5]) for r in rows], *easy)
 
 
-def test_time_limit_gives_unknown_with_progress_and_hard_operations(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    class FrozenCompileTimer:  # Keeps real compile time off the fake clock.
-        spent = 0
-        depth = 1
-
-    monkeypatch.setattr(budgets, "_compile_timer", FrozenCompileTimer)
+def test_time_limit_gives_unknown_with_progress_and_hard_operations() -> None:
     history = hard_and_easy_history()
     ticks = iter(range(10**9))
     budget = TimeBudget(lambda: next(ticks), 20)
@@ -546,7 +538,7 @@ def test_importing_the_checker_imports_nothing_heavy() -> None:
     code = (
         "import sys, weaklink; from weaklink import check, CasRegisterModel\n"
         "check([], CasRegisterModel)\n"
-        "heavy = {'numpy', 'networkx', 'matplotlib', 'numba'} & set(sys.modules)\n"
+        "heavy = {'numpy', 'networkx', 'matplotlib'} & set(sys.modules)\n"
         "sys.exit(repr(heavy) if heavy else 0)"
     )
     completed = subprocess.run(

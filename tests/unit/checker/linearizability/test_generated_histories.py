@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import random
 from itertools import product
-from unittest import mock
 
 import pytest
 from msgspec.structs import replace
 
+from tests.conftest import NEEDS_COMPILED_KERNELS
 from tests.support.generators.registers import (
     DOUBLE_CAS,
     REORDERED_READS,
@@ -63,8 +63,7 @@ def test_verdict_of_generated_history_matches_its_certificate(seeds: Seeds) -> N
         assert result.verdict == (Verdict.INVALID if shape.bad else Verdict.VALID), shape
 
 
-# Interpreted kernels would give up on the checks that minimization needs.
-@mock.patch("weaklink.checker.base.jit.COMPILE_MODE", "always")
+@NEEDS_COMPILED_KERNELS
 def test_stale_read_among_hundreds_is_explained_by_three_operations() -> None:
     generated = generate_register_history(Shape(3_000, 200, values=5, bad=STALE_READ))
     (anomaly,) = (

@@ -64,7 +64,7 @@ def test_every_algorithm_agrees_with_brute_force(name: str, seeds: Seeds) -> Non
         invalid_count += not agreement.valid
         algorithms |= set(agreement.verdicts)
     assert 0.1 < invalid_count / seeds.case_count < 0.8
-    assert algorithms > {"frontier", "depth-first", "frontier-jit, by steps"}
+    assert algorithms > {"frontier", "depth-first", "frontier-native, by steps"}
 
 
 def format_disagreement(model: Any, history: History, disagreement: str) -> str:

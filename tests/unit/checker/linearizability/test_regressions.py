@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
@@ -82,24 +78,6 @@ def test_terminal_escapes_in_node_names_are_sanitized(capsys: pytest.CaptureFixt
     code, text = run_check(capsys, "terminal-escapes.jsonl", "--model", "register")
     assert code == 1 and "n\ufffd]0;PWNED\ufffd" in text
     assert text.replace("\n", "").isprintable()
-
-
-@pytest.mark.real  # Compiles for half a minute.
-def test_compile_time_does_not_count_towards_time_limit(
-    tmp_path: Path,
-) -> None:
-    command = [
-        sys.executable,
-        "-m",
-        "weaklink.harness.cli.main",
-        "check",
-        str(HISTORIES_DIR / "cold-two-keys.edn"),
-    ]
-    flags = ["--model", "kv-append", "--timeout", "10s"]
-    completed = subprocess.run(
-        [*command, *flags], env={**os.environ, "NUMBA_CACHE_DIR": str(tmp_path)}
-    )
-    assert completed.returncode == 0
 
 
 def test_the_anomaly_that_rules_a_level_out_is_named(capsys: pytest.CaptureFixture[str]) -> None:

@@ -15,7 +15,6 @@ from tests.support.oracles import isolation_levels
 from tests.support.oracles.isolation_levels import OracleTransaction, to_reads_from
 from tests.support.oracles.transaction_proofs import RegisterProofVerifier, check_and_verify
 from tests.support.seeds import Seeds
-from weaklink.checker.base import jit
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.transactions import solver
 from weaklink.checker.transactions.isolation_levels import (
@@ -133,21 +132,6 @@ def test_expired_budget_makes_search_unknown() -> None:
     verdict = check_level(observed, parse_level("serializable"), ExpiredBudget())
     assert verdict.verdict == Verdict.UNKNOWN
     assert verdict.cause.code == FindingCode.TIME_LIMIT
-
-
-def test_jit_and_plain_python_give_same_results(
-    monkeypatch: pytest.MonkeyPatch, seeds: Seeds
-) -> None:
-    for seed in seeds(10):
-        observed = to_reads_from(isolation_levels.generate_txns(seed, 12))
-        for isolation in LEVELS:
-            results = []
-            for mode in ("never", "always"):
-                monkeypatch.setattr(jit, "COMPILE_MODE", mode)
-                verdict = check_level(observed, isolation, UnlimitedBudget())
-                order = None if verdict.order is None else verdict.order.tolist()
-                results.append((verdict.verdict, order, verdict.proof))
-            assert results[0] == results[1], isolation.name
 
 
 def test_verdicts_do_not_depend_on_how_transactions_are_numbered(seeds: Seeds) -> None:

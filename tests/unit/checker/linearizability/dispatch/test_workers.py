@@ -13,12 +13,10 @@ import pytest
 
 from tests.support.builders.histories import build_history, ok_op
 from tests.unit.checker.linearizability.test_checker import hard_and_easy_history, hard_history
-from weaklink import CasRegisterModel, check
+from weaklink import CasRegisterModel
 from weaklink.checker.base.budget import (
     UnlimitedBudget,
     default_budget,
-    exclude_compile_time,
-    set_compile_listener,
 )
 from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict
 from weaklink.checker.linearizability.dispatch.scheduler import KeyProgress
@@ -35,12 +33,15 @@ class UnimportableModel(CasRegisterModel):
     """A model that a test moves to `__main__`, where workers cannot import it."""
 
 
-class CompilingModel(CasRegisterModel):
-    """A model that reports compilation whenever it creates an initial state."""
+class GreedyModel(CasRegisterModel):
+    """A model that allocates 32 MB at its first compare-and-set."""
 
-    def initial(self) -> Any:
-        with exclude_compile_time():
-            return super().initial()
+    ballast = b""
+
+    def step(self, state: Any, f: str, value: Any, result: Any) -> Any:
+        if f == "cas" and not self.ballast:
+            self.ballast = b"x" * (32 << 20)
+        return super().step(state, f, value, result)
 
 
 class StallingModel(CasRegisterModel):
@@ -88,16 +89,11 @@ def test_workers_decide_each_key_correctly() -> None:
 
 
 def test_workers_stop_at_memory_limit_and_report_progress() -> None:
-    history = hard_and_easy_history()
-    # Compilation uses memory, so do it first.
-    check(history, CasRegisterModel(), time_limit="100ms")
-    encoded = encode_history(history, CasRegisterModel(), "key")
-    verdicts, workers = run_workers(
-        CasRegisterModel(), encoded, default_budget(60 * SECOND), 128 << 20
-    )
+    encoded = encode_history(hard_and_easy_history(), CasRegisterModel(), "key")
+    verdicts, workers = run_workers(GreedyModel(), encoded, default_budget(10 * SECOND), 32 << 20)
     assert sorted(encoded.keys[key_index] for key_index in verdicts) == [0, 1, 2]
     assert workers.stop_reason is not None and workers.stop_reason.code == FindingCode.MEMORY_LIMIT
-    assert workers.stop_reason.details == {"limit_bytes": 128 << 20}
+    assert workers.stop_reason.details == {"limit_bytes": 32 << 20}
     (progress,) = workers.undecided.values()
     assert progress.proved_rank > 0 and progress.hard_op_ids
 
@@ -122,17 +118,6 @@ def test_caller_is_charged_for_the_workers_cpu_time_but_not_their_idle_time() ->
     assert (len(verdicts), workers.stop_reason) == (5, None)
     assert own_time() < budget.spent - 20 * MS  # Starting the workers takes far more than that.
     assert budget.spent - own_time() <= children_time() - children_before + 50 * MS
-
-
-def test_worker_compile_time_is_not_charged_to_caller() -> None:
-    compile_events: list[bool] = []
-    set_compile_listener(compile_events.append)
-    try:
-        verdicts, _ = run_workers(CompilingModel(), encode_five_keys(), UnlimitedBudget())
-    finally:
-        set_compile_listener(bool)
-    assert len(verdicts) == 5
-    assert compile_events and compile_events == [True, False] * (len(compile_events) // 2)
 
 
 def test_unpicklable_model_is_reported() -> None:

@@ -1,4 +1,4 @@
-"""Encoded operations match the history, in both JIT modes and however it was loaded."""
+"""Encoded operations match the history, however it was loaded."""
 
 from __future__ import annotations
 
@@ -45,8 +45,6 @@ from weaklink.harness.history.formats.jsonl_columnar import read_columns
 from weaklink.harness.history.history import Call, History, encode_jsonl_line as line
 from weaklink.harness.history.integer_encoding import object_code
 from weaklink.harness.history.op import FAIL, INFO, INVOKE, NEMESIS, OK, Op
-
-pytestmark = pytest.mark.usefixtures("jit_mode")
 
 VALUES: tuple[Any, ...] = (0, 1, 1.0, True, None, "a", [1], [True], [[1], {"b": 1}], {"b": [2]})
 

@@ -20,8 +20,6 @@ from weaklink.checker.linearizability.monitors import register
 from weaklink.checker.linearizability.search.common import run_to_completion
 from weaklink.checker.linearizability.search.frontier import frontier_search
 
-pytestmark = pytest.mark.usefixtures("jit_mode")
-
 
 def random_unique_ops(seed: str, max_ops: int = 8) -> list[Operation]:
     ops = UniqueRegisterGenerator(random.Random(seed)).generate(max_ops)

@@ -125,7 +125,7 @@ def test_hard_histories_need_no_compilation() -> None:
     ]
     code = f"import sys; from weaklink import check; {'; '.join(checks)}; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
-    assert "weaklink.checker.linearizability.search.lazy_insert" in loaded and "numba" not in loaded
+    assert "weaklink.checker.linearizability.search.lazy_insert" in loaded and "numpy" not in loaded
 
 
 def test_stacks_that_differ_at_the_bottom_are_merged() -> None:

@@ -22,11 +22,8 @@ from weaklink.checker.linearizability.search.native.beam import (
     project_onto_blocks,
     state_partitions,
 )
-from weaklink.checker.linearizability.search.native.frontier import (
-    EXHAUSTED,
-    MERGE,
-    NativeFrontierSearch,
-)
+from weaklink.checker.linearizability.search.native.frontier import NativeFrontierSearch
+from weaklink.checker.linearizability.search.native.frontier_kernel import EXHAUSTED, MERGE
 from weaklink.checker.linearizability.search.native.tables import tabulate_steps
 
 

@@ -13,13 +13,9 @@ from tests.support.seeds import Seeds
 from weaklink import MODELS, CasRegisterModel
 from weaklink.checker.linearizability.encode.encode import encode_history
 from weaklink.checker.linearizability.encode.operations import as_op_table, take_prefix
-from weaklink.checker.linearizability.search.native import depth_first
-from weaklink.checker.linearizability.search.native.frontier import (
-    DONE,
-    TRUNCATE,
-    UNLIMITED,
-    NativeFrontierSearch,
-)
+from weaklink.checker.linearizability.search.native import depth_first, depth_first_kernel
+from weaklink.checker.linearizability.search.native.frontier import UNLIMITED, NativeFrontierSearch
+from weaklink.checker.linearizability.search.native.frontier_kernel import DONE, TRUNCATE
 from weaklink.checker.linearizability.search.native.tables import tabulate_steps
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import INVOKE, OK, Op
@@ -31,7 +27,7 @@ def test_depth_first_search_agrees_with_brute_force(
 ) -> None:
     monkeypatch.setattr(depth_first, "CHOICES_PER_SLICE", 2)
     base_model = MODELS[name]()
-    outcomes = {depth_first.DONE: 0, depth_first.REFUTED: 0}
+    outcomes = {depth_first_kernel.DONE: 0, depth_first_kernel.REFUTED: 0}
     for seed in seeds(100):
         rng = random.Random(f"dive/{name}/{seed}")
         history = linearizability.SmallHistoryGenerator(rng, base_model, name).generate()
@@ -41,13 +37,15 @@ def test_depth_first_search_agrees_with_brute_force(
         if steps is None:
             continue
         dfs = depth_first.NativeDepthFirstSearch(steps.tables)
-        while (end := dfs.run_slice()) == depth_first.PAUSED:
+        while (end := dfs.run_slice()) == depth_first_kernel.PAUSED:
             pass
         outcomes[end] += 1
         context = str(history.ops)
-        assert linearizability.is_linearizable(model, history) == (end == depth_first.DONE), context
-        assert (dfs.step == steps.step_count) == (end == depth_first.DONE)
-        if end == depth_first.REFUTED:
+        assert linearizability.is_linearizable(model, history) == (
+            end == depth_first_kernel.DONE
+        ), context
+        assert (dfs.step == steps.step_count) == (end == depth_first_kernel.DONE)
+        if end == depth_first_kernel.REFUTED:
             ops = as_op_table(per_key[0])
             assert dfs.step == 0 or are_ops_linearizable(
                 model, take_prefix(ops, steps.return_rank(dfs.step - 1))
@@ -78,7 +76,7 @@ def test_beam_search_resumes_where_depth_first_search_gave_up(
         steps = tabulate_steps(CasRegisterModel(), ops)
         assert steps is not None
         dfs = depth_first.NativeDepthFirstSearch(steps.tables)
-        if dfs.run_slice() != depth_first.GAVE_UP:
+        if dfs.run_slice() != depth_first_kernel.GAVE_UP:
             continue
         for checkpoint in dfs.checkpoints():
             search = NativeFrontierSearch(steps.tables)
@@ -118,7 +116,7 @@ def test_no_checkpoint_at_step_with_discarded_choices(
     )
     assert steps is not None
     dfs = depth_first.NativeDepthFirstSearch(steps.tables)
-    assert dfs.run_slice() == depth_first.GAVE_UP
+    assert dfs.run_slice() == depth_first_kernel.GAVE_UP
     for checkpoint in dfs.checkpoints():
         search = NativeFrontierSearch(steps.tables)
         search.restore(checkpoint)

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import random
-from collections import Counter
 from typing import Any
 
 import numpy as np
 import pytest
 
+from tests.conftest import NEEDS_COMPILED_KERNELS
 from tests.support.oracles.algorithm_agreement import run_compiled_search
 from tests.support.seeds import Seeds
-from weaklink.checker.base import jit
 from weaklink.checker.linearizability.dispatch.portfolio import decide_bounded
 from weaklink.checker.linearizability.encode.operations import FOREVER, Operation, as_op_table
 from weaklink.checker.linearizability.search.common import (
@@ -27,13 +26,15 @@ from weaklink.checker.linearizability.search.native.beam import (
 )
 from weaklink.checker.linearizability.search.native.frontier import (
     CONFIGS_PER_SLICE,
+    UNLIMITED,
+    NativeFrontierSearch,
+)
+from weaklink.checker.linearizability.search.native.frontier_kernel import (
     DONE,
     EXHAUSTED,
     MERGE,
     PAUSED,
     TRUNCATE,
-    UNLIMITED,
-    NativeFrontierSearch,
 )
 from weaklink.checker.linearizability.search.native.tables import TabulatedSteps, tabulate_steps
 from weaklink.checker.models.base import UNKNOWN, Model
@@ -307,16 +308,9 @@ def test_kernel_handles_more_than_64_pending_operations() -> None:
         assert run_kernel_search(ops, CONFIGS_PER_SLICE) == run_python_search(ops)
 
 
-def test_hard_history_is_decided_by_the_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With a cold cache, the kernel takes over well before Python uses up the compile cost."""
-    for name, value in {
-        "COMPILE_MODE": "",
-        "_interpreted_us": Counter(),
-        "_loaded_kernels": set(),
-    }.items():
-        monkeypatch.setattr(jit, name, value)
-    monkeypatch.setattr(jit, "_is_cached", lambda _: False)
+@NEEDS_COMPILED_KERNELS
+def test_hard_history_is_decided_by_the_kernel() -> None:
     ops = random_register_ops(random.Random(3), 2_000, 30)
     found, slices = decide_bounded(CasRegisterModel(), ops, 2_000)
-    assert found is not None and found.algorithm == "frontier-jit"
+    assert found is not None and found.algorithm == "frontier-native"
     assert found.valid and slices < 300

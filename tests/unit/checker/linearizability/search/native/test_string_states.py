@@ -9,23 +9,19 @@ import pytest
 
 from tests.support.seeds import Seeds
 from weaklink import KvAppendModel
-from weaklink.checker.base import jit
 from weaklink.checker.base.op_queries import MalformedHistoryError
 from weaklink.checker.linearizability.encode.encode import encode_history
-from weaklink.checker.linearizability.search.native.string_states import MERGED, build_string_table
-from weaklink.checker.linearizability.search.native.tables import build_state_table
+from weaklink.checker.linearizability.search.native.table_kernels import MERGED_STATE
+from weaklink.checker.linearizability.search.native.tables import (
+    build_state_table,
+    build_string_table,
+)
 from weaklink.checker.linearizability.search.state_table import ILLEGAL
 from weaklink.checker.models.base import BLIND, OBSERVER, UNKNOWN, OpClass
 from weaklink.harness.history.history import History
 from weaklink.harness.history.op import FAIL, INVOKE, OK, Op
 
 FRAGMENTS = ("a", "b", "ab", "ba", "aab", "")
-
-
-@pytest.fixture(autouse=True, params=["never", "always"])
-def jit_mode(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
-    """Run each test with interpreted kernels and with compiled kernels."""
-    monkeypatch.setattr(jit, "COMPILE_MODE", request.param)
 
 
 def random_string(rng: random.Random) -> str:
@@ -61,7 +57,7 @@ def test_table_agrees_with_model_on_random_sequences(seeds: Seeds) -> None:
                 if after is not None:
                     text, state = after, int(states.next[state, c])
                     legal += 1
-                    merged_count += state == MERGED
+                    merged_count += state == MERGED_STATE
     assert legal > 13 * seeds.case_count
     assert merged_count > 1.3 * seeds.case_count
 

@@ -6,10 +6,7 @@ import random
 from collections.abc import Sequence
 from typing import Any
 
-import pytest
-
 from tests.support.seeds import Seeds
-from weaklink.checker.base import jit
 from weaklink.checker.linearizability.encode.operations import (
     FOREVER,
     Operation,
@@ -127,11 +124,7 @@ def reachable_states(model: Any, states: StateArrays, classes: Sequence[OpClass]
     return found
 
 
-@pytest.mark.parametrize("mode", ["never", "always"])
-def test_register_table_matches_model(
-    mode: str, monkeypatch: pytest.MonkeyPatch, seeds: Seeds
-) -> None:
-    monkeypatch.setattr(jit, "COMPILE_MODE", mode)
+def test_register_table_matches_model(seeds: Seeds) -> None:
     for seed in seeds(200):
         rng = random.Random(f"table/{seed}")
         model = CasRegisterModel(rng.choice((None, 0, True, (1,))))

@@ -1,0 +1,2 @@
+# For mypy, so that it gives the same result whether or not Cython is installed.
+from weaklink.checker.base.cython_fallback import *  # noqa: F403
