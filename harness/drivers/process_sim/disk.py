@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import resource
 import shutil
-import stat
 from pathlib import Path
 
 from weaklink.harness.drivers.live.disks.power_loss import apply_power_loss
@@ -43,8 +42,8 @@ class DurabilityTracker:
         if path and not f"{path}/".startswith(f"{self._root}/"):
             return
         self._snapshot_entries()
-        for name, inode in self._entries.items():
-            if isinstance(inode, int) and path in ("", name):
+        for name in [path] if path else self._entries:
+            if isinstance(inode := self._entries.get(name), int):
                 self._synced_contents[inode] = Path(name).read_bytes()
                 if inode not in self._pinned_fds:
                     self._pinned_fds[inode] = os.open(name, os.O_RDONLY)
@@ -54,16 +53,24 @@ class DurabilityTracker:
 
     def _snapshot_entries(self) -> None:
         """Record all current file and directory names as those that survive a power loss."""
-        self._directories, self._entries = [], {}
-        # os.walk lists links to directories among the subdirectories.
-        for directory, subdirectories, names in os.walk(self._root):
+        previous, self._directories, self._entries = self._entries, [], {}
+        pending = [self._root]
+        while pending:
+            directory = pending.pop()
+            try:
+                entries = list(os.scandir(directory))
+            except OSError:  # The program has removed the root, or made a directory unreadable.
+                continue
             self._directories.append(directory)
-            for name in [os.path.join(directory, name) for name in (*subdirectories, *names)]:
-                status = os.lstat(name)
-                if stat.S_ISREG(status.st_mode):
-                    self._entries[name] = status.st_ino
-                elif stat.S_ISLNK(status.st_mode):
-                    self._entries[name] = os.readlink(name)
+            for entry in entries:
+                if entry.is_file(follow_symlinks=False):
+                    # A listing's inode numbers save a stat, but some file systems omit them.
+                    is_known = previous.get(entry.path) == entry.inode()
+                    self._entries[entry.path] = entry.inode() if is_known else entry.stat().st_ino
+                elif entry.is_symlink():
+                    self._entries[entry.path] = os.readlink(entry.path)
+                elif entry.is_dir():
+                    pending.append(entry.path)
 
     def apply_power_loss(self, torn: bool, tear_fraction: float) -> dict[str, int]:
         """Simulate a power loss by reverting the tracked files to their last synced state.

@@ -64,6 +64,15 @@ def test_nodes_are_named_by_service_and_clients_use_http_service() -> None:
     assert plan.nodes == 7
 
 
+def test_database_is_asked_for_its_final_state_only_if_it_has_the_built_in_tables() -> None:
+    def reports_state(workload: Any) -> bool:
+        plan = shop_plan(system={"services": {"db": "postgres"}}, workload=workload)
+        return build_plan_system(load_plan(plan)).reports_state
+
+    assert reports_state("register")
+    assert not reports_state({"operations": {"look": {"sql": "select 1"}}})
+
+
 def test_services_start_after_those_that_they_depend_on() -> None:
     system = ServicesSystem(1, convert_options(ServicesOptions, {"services": SHOP_SERVICES}))
     assert system.startup_stages() == [
