@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import resource
 import shutil
+from collections.abc import Collection, Iterable
 from pathlib import Path
 
 from weaklink.harness.drivers.live.disks.power_loss import apply_power_loss
@@ -39,10 +40,23 @@ class DurabilityTracker:
 
         An empty `path` means all files. A path outside the tracked directory is ignored.
         """
-        if path and not f"{path}/".startswith(f"{self._root}/"):
-            return
-        self._snapshot_entries()
-        for name in [path] if path else self._entries:
+        if not path or self._contains(path):
+            self._snapshot_entries()
+            self._save_contents([path] if path else self._entries)
+
+    def sync_earlier(self, files: Collection[tuple[str, int]]) -> None:
+        """Apply `sync` to files that may have been renamed since, given as `(path, inode)`."""
+        if any(self._contains(path) for path, _ in files):
+            inodes = {inode for _, inode in files}
+            self._snapshot_entries()
+            self._save_contents(name for name, inode in self._entries.items() if inode in inodes)
+
+    def _contains(self, path: str) -> bool:
+        return f"{path}/".startswith(f"{self._root}/")
+
+    def _save_contents(self, names: Iterable[str]) -> None:
+        """Record the contents of these files as durable, and forget the files that were removed."""
+        for name in names:
             if isinstance(inode := self._entries.get(name), int):
                 self._synced_contents[inode] = Path(name).read_bytes()
                 if inode not in self._pinned_fds:

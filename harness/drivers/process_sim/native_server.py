@@ -494,10 +494,13 @@ class NativeServer(GuestProcess):
     def _record_syncs(self, disk: DurabilityTracker) -> None:
         """Tell `disk` which files the server has synced since the last call."""
         if os.path.exists(list_path := f"{self._shim_dir}/synced"):
-            paths = dict.fromkeys(Path(list_path).read_text().splitlines())
+            lines = [line.split(" ", 1) for line in Path(list_path).read_text().splitlines()]
             os.unlink(list_path)
-            for path in paths if len(paths) < SYNC_ALL_THRESHOLD else ("",):
-                disk.sync(self.view.to_real_path(path))
+            files = {(self.view.to_real_path(path), int(inode)) for inode, path in lines}
+            if len(files) < SYNC_ALL_THRESHOLD:
+                disk.sync_earlier(files)
+            else:
+                disk.sync()
 
     def _clock_offset(self, now: Nanos) -> Nanos:
         """Return the offset that clock faults have applied to the server's wall clock.

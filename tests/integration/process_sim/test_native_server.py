@@ -22,6 +22,7 @@ from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.drivers.live.hosts.capability_probe import search_path
 from weaklink.harness.drivers.process_sim import initial_data
+from weaklink.harness.drivers.process_sim.disk import DurabilityTracker
 from weaklink.harness.drivers.process_sim.host import GuestProcess
 from weaklink.harness.drivers.process_sim.native_server import NativeServer
 from weaklink.harness.drivers.process_sim.simulator import ProcessSimulator
@@ -162,6 +163,21 @@ def test_turn_lasts_until_the_work_that_a_server_delegated_is_done(
         simulator.on_process_exit = lambda _: setattr(simulator, "should_stop", True)
         simulator.run()
     assert log.read_text().split() == ["3000"] * 3
+
+
+@pytest.mark.needs("simulated C code and databases")
+def test_file_that_a_server_syncs_and_then_renames_survives_a_power_failure(tmp_path: Path) -> None:
+    script = "echo kept >new; sync new; mv new synced; echo lost >unsynced"
+    (data_dir := tmp_path / "data").mkdir()
+    with closing(ProcessSimulator(1, ["db"])) as simulator:
+        disk = simulator.hosts["db"].disk = DurabilityTracker(data_dir)
+        command = ["sh", "-c", script]
+        simulator.start("db", command, ENVIRONMENT, cwd=str(data_dir), process_class=NativeServer)
+        simulator.on_process_exit = lambda _: setattr(simulator, "should_stop", True)
+        simulator.run()
+        disk.apply_power_loss(torn=False, tear_fraction=0)
+    contents = {path.name: path.read_text() for path in data_dir.iterdir()}
+    assert contents == {"synced": "kept\n", "unsynced": ""}
 
 
 def make_plan(**fields: Any) -> Plan:

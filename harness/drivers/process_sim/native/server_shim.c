@@ -32,6 +32,7 @@
 #include <sys/prctl.h>
 #include <sys/select.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/un.h>
@@ -379,19 +380,24 @@ FOPEN(fopen)
 FOPEN(fopen64)
 
 /* Files. Written data survives a kill. Synced files are listed for the simulator, which
- * preserves them in a power failure. */
+ * preserves them in a power failure. It reads the list when the server is idle, so each line has
+ * the inode as well as the path: the file may have been renamed by then. */
 
 int fsync(int fd) {
-    char link[40], path[PATH_MAX + 1], list[PATH_MAX + 8];
+    char link[40], line[PATH_MAX + 32], list[PATH_MAX + 8];
+    struct stat status;
     if (!page) return syscall(SYS_fsync, fd);
     if (!page->track_syncs) return 0;
+    if (fstat(fd, &status)) return -1;
+    int start = sprintf(line, "%ju ", (uintmax_t)status.st_ino);
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-    ssize_t size = readlink(link, path, PATH_MAX);
+    ssize_t size = readlink(link, line + start, PATH_MAX);
     snprintf(list, sizeof list, "%s/synced", shim_dir);
     int list_fd = open(list, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
     if (size < 0 || list_fd < 0) return -1;
-    path[size++] = '\n';
-    int failed = write(list_fd, path, size) != size;
+    size += start;
+    line[size++] = '\n';
+    int failed = write(list_fd, line, size) != size;
     close(list_fd);
     return -failed;
 }
