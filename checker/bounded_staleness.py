@@ -189,7 +189,7 @@ class BoundedStalenessChecker(StagedChecker):
         }
         data |= _staleness_stats(checks, history)
         if invalid:
-            budget = explanation_budget(budget)
+            budget = explanation_budget(budget, encoded.op_count)
             anomalies = [
                 make_anomaly(budget)
                 for make_anomaly in [*invalid.values()][:MAX_PLOTTED_VIOLATIONS]

@@ -36,6 +36,7 @@ NO_MEMORY_LIMIT = 1 << 60
 # The search for a small counterexample gets this share of the time limit, or else the minimum.
 EXPLANATION_TIME_SHARE = 1 / 20
 MIN_EXPLANATION_TIME: Nanos = 3 * SECOND
+EXPLANATION_TIME_PER_OP: Nanos = 10_000  # In addition, for the passes over a long history.
 # How far a check may exceed its limits before it is interrupted. Explanations may use half of this.
 TIME_MARGIN: Nanos = 600 * MS
 MEMORY_MARGIN = 128 << 20  # bytes
@@ -105,7 +106,7 @@ class TimeBudget:
         """Return a finding for the time or memory limit that was reached, or None if none was."""
         spent = self.spent
         if spent >= self.limit:
-            return self._time_limit_reached()
+            return time_limit_reached(self.limit)
         if self._wall_clock() >= self.wall_deadline:
             limit = WALL_CLOCK_FACTOR * self.limit + WALL_CLOCK_MARGIN
             message = f"wall-clock time limit of {format_duration(limit)}"
@@ -122,27 +123,22 @@ class TimeBudget:
     def find_overrun(self) -> Finding | None:
         """Return a finding for a limit that is exceeded by more than its margin, or None."""
         if self.spent >= self.limit + TIME_MARGIN:
-            return self._time_limit_reached()
+            return time_limit_reached(self.limit)
         if self._memory_usage and self._memory_ceiling is not None:
             if self._memory_usage() > self._memory_ceiling + MEMORY_MARGIN:
                 return memory_limit_reached(self._memory_limit)
         return None
 
-    def for_explanation(self) -> TimeBudget:
+    def for_explanation(self, op_count: int) -> TimeBudget:
         """Return the part of this budget that a search for a small counterexample may use."""
         spent, part = self.spent, copy(self)
+        share = _explanation_time(self.limit) + op_count * EXPLANATION_TIME_PER_OP
         part.charge(-spent)
-        part.limit = min(
-            _explanation_time(self.limit), max(self.limit - spent, 0) + TIME_MARGIN // 2
-        )
+        part.limit = min(share, max(self.limit - spent, 0) + TIME_MARGIN // 2)
         part._next_memory_poll = MEMORY_POLL_INTERVAL
         if part._memory_ceiling is not None:
             part._memory_ceiling += MEMORY_MARGIN // 2
         return part
-
-    def _time_limit_reached(self) -> Finding:
-        message = f"processor time limit of {format_duration(self.limit)}"
-        return FindingCode.TIME_LIMIT.finding(message, clock="cpu", limit_ns=self.limit)
 
 
 class UnlimitedBudget:
@@ -238,6 +234,12 @@ def run_within_limits(budget: TimeBudget, fn: Callable[[], T]) -> T:
         signal.signal(signal.SIGPROF, old_handler if callable(old_handler) else lambda *_: None)
 
 
+def time_limit_reached(limit: Nanos) -> Finding:
+    """Create the finding for a check that needs more than `limit` nanoseconds of CPU time."""
+    message = f"processor time limit of {format_duration(limit)}"
+    return FindingCode.TIME_LIMIT.finding(message, clock="cpu", limit_ns=limit)
+
+
 def memory_limit_reached(limit_bytes: int) -> Finding:
     """Create the finding for a check that needs more than `limit_bytes` bytes."""
     return FindingCode.MEMORY_LIMIT.finding(
@@ -269,13 +271,13 @@ def format_limit_hint(finding: Finding, time_hint: str, memory_hint: str) -> str
     return ""
 
 
-def explanation_budget(budget: CheckBudget) -> CheckBudget:
-    """Return a short budget for explaining a verdict reached under `budget`.
+def explanation_budget(budget: CheckBudget, op_count: int) -> CheckBudget:
+    """Return a short budget for explaining a verdict on `op_count` operations under `budget`.
 
     A check with a quick verdict thus ends soon, and a verdict that used up its budget still gets a
     moment. Budgets other than TimeBudget are returned unchanged.
     """
-    return budget.for_explanation() if isinstance(budget, TimeBudget) else budget
+    return budget.for_explanation(op_count) if isinstance(budget, TimeBudget) else budget
 
 
 @contextmanager

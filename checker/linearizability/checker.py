@@ -202,7 +202,8 @@ class LinearizabilityChecker(StagedChecker):
         }
         if invalid and self.explain:
             invalid_keys = [(keys[i], ops_by_key[i], verdicts[i]) for i in invalid]
-            yield from _explain_keys(history, model, invalid_keys, data, explanation_budget(budget))
+            budget = explanation_budget(budget, encoded.op_count)
+            yield from _explain_keys(history, model, invalid_keys, data, budget)
         elif invalid:
             yield _make_unexplained_result(history, verdicts[invalid[0]], data)
         elif len(verdicts) < len(ops_by_key):

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from traceback import extract_tb
 from typing import TYPE_CHECKING, Any
 
-from msgspec import Struct
+from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from weaklink.checker.base.budget import (
@@ -95,6 +96,9 @@ MAX_ANOMALIES_SHOWN = 3
 # Appended to the message of a check that reached its time or memory limit.
 LIMIT_HINTS = ("raise --timeout", "raise --memory-limit")
 DEFAULT_MEMORY_LIMIT = "1GB"
+# A larger file is checked in a child process, because parsing it cannot always be interrupted.
+LARGE_FILE_BYTES = 16 << 20
+OnVerdict = Callable[[tuple[int, dict[str, Any] | None]], None]  # See `_supervise`.
 _EXIT_CODES = {Verdict.VALID: EXIT_OK, Verdict.INVALID: EXIT_FAILED, Verdict.UNKNOWN: EXIT_UNKNOWN}
 
 
@@ -362,10 +366,58 @@ def check_files(
     """
     if plot_dir is not None and plot_dir.exists() and not plot_dir.is_dir():
         raise UserError(f"--plot-dir: {plot_dir} is not a directory")
-    exit_codes = [_check_file(file, options, as_json, plot_dir) for file in files]
+    is_user_model = options.model.partition(":")[0] in sys.modules
+    exit_codes = [
+        _supervise(
+            partial(_check_file, file, options, as_json, plot_dir),
+            file,
+            options.model,
+            options.time_limit,
+            as_json=as_json,
+            is_user_model=is_user_model,
+        )
+        for file in files
+    ]
     if not as_json and len(files) > 1:
         echo(f"{len(files)} histories: {_format_verdict_counts(exit_codes)}")
     return combine_run_exit_codes(exit_codes)
+
+
+def _supervise(
+    check: Callable[[OnVerdict], int],
+    name: str,
+    model: str,
+    time_limit: int,
+    *,
+    as_json: bool,
+    is_user_model: bool = False,
+) -> int:
+    """Call `check`, which checks the input `name`, and return its exit code.
+
+    A check that may get stuck in a C function runs in a process that can be killed. It calls its
+    argument with the exit code as soon as that is known, and with the JSON object to print in case
+    it is killed, or None if there is nothing more to print.
+    """
+    is_small_file = os.path.isfile(name) and os.path.getsize(name) < LARGE_FILE_BYTES
+    # A child process cannot write to a replaced `sys.stdout`.
+    if (is_small_file and not is_user_model) or sys.stdout is not sys.__stdout__:
+        return check(lambda _: None)
+    from weaklink.harness.cli.limited_process import call_in_limited_process
+
+    start = time.perf_counter()
+
+    def report_kill(reason: Finding, verdict: tuple[int, dict[str, Any] | None] | None) -> int:
+        if verdict is None:
+            return _report_limit(name, model, reason, start, as_json)
+        exit_code, document = verdict
+        note = describe_omission("the remaining details", reason, *LIMIT_HINTS)
+        if as_json and document is not None:
+            echo_json(document | {"notes": [*document.get("notes", ()), note]})
+        else:
+            echo(f"  Note: {note}", err=as_json)
+        return exit_code
+
+    return call_in_limited_process(check, time_limit, report_kill)
 
 
 def reject_without_model(options: Mapping[str, object]) -> None:
@@ -409,22 +461,26 @@ def check_directories(
         parse_duration_option("--timeout", time_limit),
         _parse_memory_limit(memory_limit),
     )
-    return combine_run_exit_codes(
-        [_check_directory(name, time_limit_ns, memory_bytes, as_json) for name in names]
-    )
+    exit_codes = []
+    for name in names:
+        model = ETCD_MODEL if _is_etcd_report(Path(name)) else ""
+        check = partial(_check_directory, name, model, time_limit_ns, memory_bytes, as_json)
+        exit_codes.append(_supervise(check, name, model, time_limit_ns, as_json=as_json))
+    return combine_run_exit_codes(exit_codes)
 
 
-def _check_directory(name: str, time_limit: int, memory_limit: int, as_json: bool) -> int:
-    """Check a saved run or an etcd report, print the verdict, and return the exit code."""
-    start, is_etcd_report = time.perf_counter(), _is_etcd_report(Path(name))
+def _check_directory(
+    name: str, model: str, time_limit: int, memory_limit: int, as_json: bool, on_verdict: OnVerdict
+) -> int:
+    """Check an etcd report, or a saved run if `model` is "", and return the exit code."""
+    start = time.perf_counter()
     try:
-        if is_etcd_report:
+        if model == ETCD_MODEL:
             return _check_etcd_report(name, time_limit, memory_limit, as_json=as_json)
         from weaklink.harness.cli.commands.report import check_saved_run
 
-        return check_saved_run(name, time_limit, as_json=as_json)
+        return check_saved_run(name, time_limit, on_verdict, as_json=as_json)
     except LimitExceeded as error:
-        model = ETCD_MODEL if is_etcd_report else ""
         return _report_limit(name, model, error.finding, start, as_json)
 
 
@@ -491,7 +547,9 @@ def _check_etcd_report(name: str, time_limit: int, memory_limit: int, *, as_json
     return _EXIT_CODES[result.verdict]
 
 
-def _check_file(file: str, options: CheckOptions, as_json: bool, plot_dir: Path | None) -> int:
+def _check_file(
+    file: str, options: CheckOptions, as_json: bool, plot_dir: Path | None, on_verdict: OnVerdict
+) -> int:
     """Check one history file, print the verdict and then the details, and return the exit code."""
     from weaklink.harness.cli.progress import show_count_progress
 
@@ -524,10 +582,18 @@ def _check_file(file: str, options: CheckOptions, as_json: bool, plot_dir: Path 
         is_hidden = verdict == Verdict.VALID and is_quiet() and not options.show_linearization
         if not (as_json or is_hidden):
             _print_status(report)
+        brief = replace(report, message=check.result.message, findings=check.result.findings)
+        on_verdict(
+            (
+                _EXIT_CODES[verdict],
+                to_builtins(replace(brief, omitted=check.result.omitted), enc_hook=str),
+            )
+        )
         check.explain()
     report = replace(check.complete_report(report), total_ms=_elapsed_ms(start))
     if as_json or not is_hidden:
         _print_details(check, report, as_json)
+    on_verdict((_EXIT_CODES[verdict], None))
     if plot_dir is not None and check.result.anomalies:
         name = sanitize_file_name(Path(file).stem) or "history"
         plot = partial(plot_anomalies, plot_dir, name, history, check.result, check.checker_name)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -104,25 +106,40 @@ def _ensure_report_writable(run_dir: Path) -> None:
         raise UserError(f"{run_dir}: the report cannot be written: {reason}") from error
 
 
-def check_saved_run(name: str, time_limit: Nanos, *, as_json: bool) -> int:
+def check_saved_run(
+    name: str,
+    time_limit: Nanos,
+    on_verdict: Callable[[tuple[int, dict[str, Any]]], None],
+    *,
+    as_json: bool,
+) -> int:
     """Check a saved run according to its plan, print the verdicts, and return the exit code.
 
     `name` is a run directory, or a name such as "latest". `time_limit` applies to reading the run
-    and to all checks together.
+    and to all checks together. `on_verdict` gets the exit code and the result for `--json` as soon
+    as the verdicts are known.
 
     Raises:
         LimitExceeded: If the run is too large to read in that time.
     """
     run_dir = plan_loader.find_run_directory(name)
 
-    def print_status(verdicts: RecheckedRun) -> None:
+    def serialize(checked: RecheckedRun, evidence: RunEvidence) -> dict[str, Any]:
+        plan, driver = checked.run.plan, _saved_driver_kind(checked.run)
+        exit_code = _combine_exit_codes(checked)
+        return serialize_run(plan, driver, run_dir, checked.outcomes, evidence, exit_code)
+
+    def announce(verdicts: RecheckedRun) -> None:
+        if not verdicts.outcomes:
+            return
         exit_code = _combine_exit_codes(verdicts)
-        if verdicts.outcomes and not (exit_code == EXIT_OK and is_quiet()):
+        if not (as_json or (exit_code == EXIT_OK and is_quiet())):
             details = [system_name(verdicts.run.plan)]
             line = format_status_line(exit_code, str(run_dir), details)
             print_status_line(exit_code, line)
+        on_verdict((exit_code, serialize(verdicts, RunEvidence())))
 
-    rechecked = recheck_run(run_dir, time_limit, on_verdict=None if as_json else print_status)
+    rechecked = recheck_run(run_dir, time_limit, on_verdict=announce)
     if not rechecked.outcomes:
         raise UserError(f"{run_dir}: {'; '.join(rechecked.notes)}; check it with --model")
     exit_code = _combine_exit_codes(rechecked)
@@ -137,16 +154,7 @@ def check_saved_run(name: str, time_limit: Nanos, *, as_json: bool) -> int:
         evidence = RunEvidence()
         notes += (describe_omission("the evidence", error.finding, *LIMIT_HINTS),)
     if as_json:
-        echo_json(
-            serialize_run(
-                rechecked.run.plan,
-                _saved_driver_kind(rechecked.run),
-                run_dir,
-                rechecked.outcomes,
-                evidence,
-                exit_code,
-            )
-        )
+        echo_json(serialize(rechecked, evidence))
         return exit_code
     if exit_code == EXIT_OK and is_quiet():
         return exit_code

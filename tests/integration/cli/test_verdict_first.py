@@ -99,6 +99,65 @@ def test_endless_user_model_is_interrupted(capsys: Output) -> None:
     assert read_json(capsys)["findings"][0]["code"] == "time-limit"
 
 
+STUCK_MODELS = """
+import itertools, os, signal
+from weaklink import CasRegisterModel
+
+class StuckInC(CasRegisterModel):
+    def initial(self):
+        sum(itertools.repeat(0))
+
+class KilledWhileExplaining(CasRegisterModel):
+    def format_state(self, state):
+        os.kill(os.getpid(), signal.SIGKILL)
+
+class Interrupted(CasRegisterModel):
+    def initial(self):
+        try:
+            os.kill(os.getppid(), signal.SIGINT)
+            while True:
+                pass
+        finally:
+            open("cleaned-up", "w").close()
+
+class Working(CasRegisterModel):
+    pass
+"""
+
+
+def check_with_user_model(model: str, *options: str) -> subprocess.CompletedProcess[str]:
+    Path("stuck.py").write_text(STUCK_MODELS)
+    command = [*WEAKLINK, "check", "stale.jsonl", "--model", f"stuck:{model}", "--json", *options]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+def test_check_that_is_stuck_in_a_c_function_is_killed() -> None:
+    process = check_with_user_model("StuckInC", "--timeout", "200ms")
+    assert process.returncode == 2
+    assert json.loads(process.stdout)["findings"][0]["code"] == "time-limit"
+
+
+def test_verdict_survives_a_kill_during_the_explanation() -> None:
+    process = check_with_user_model("KilledWhileExplaining")
+    report = json.loads(process.stdout)
+    assert (process.returncode, report["verdict"]) == (1, "invalid")
+    assert report["omitted"] == ["counterexample"] and "left out" in report["notes"][-1]
+
+
+def test_interrupt_lets_the_child_process_clean_up() -> None:
+    process = check_with_user_model("Interrupted")
+    assert (process.returncode, process.stderr) == (130, "stopped\n")
+    assert Path("cleaned-up").exists()
+
+
+def test_error_in_the_child_process_reaches_the_user() -> None:
+    Path("plots").mkdir()
+    Path("plots/stale").symlink_to(Path.cwd())
+    process = check_with_user_model("Working", "--plot-dir", "plots")
+    assert process.returncode == 254 and "plots/stale" in process.stderr
+    assert "Traceback" not in process.stderr
+
+
 def test_interrupted_explanation_keeps_the_verdict(
     hang: Any, monkeypatch: pytest.MonkeyPatch, capsys: Output
 ) -> None:

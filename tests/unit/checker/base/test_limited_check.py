@@ -130,7 +130,7 @@ def test_import_is_not_interrupted(tmp_path: Path, monkeypatch: pytest.MonkeyPat
 def test_explanation_ends_before_the_check_is_interrupted(spent: int, allowed: int) -> None:
     process = FakeProcess()
     process.time = spent
-    budget = explanation_budget(process.budget)
+    budget = explanation_budget(process.budget, 0)
     process.time += allowed - 1
     assert not budget.exceeded_limit()
     process.time += 1
