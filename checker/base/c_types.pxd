@@ -15,6 +15,13 @@ ctypedef const unsigned char[::1] ReadOnlyBytes
 cdef extern from *:
     int64 lowest_set_bit "__builtin_ctzll"(uint64 word)
 
+cdef extern from "Python.h":
+    int PyErr_CheckSignals() except -1
+
+
+cdef inline int poll_signals(int64 iteration) except -1:
+    return PyErr_CheckSignals() if iteration & 255 == 0 else 0
+
 
 cdef inline uint64 bit_at(int64 position) noexcept:
     return 1ULL << (position & 63)

@@ -21,6 +21,10 @@ UInt64Cube: TypeAlias = memoryview
 ReadOnlyBytes: TypeAlias = memoryview
 
 
+def poll_signals(iteration: int64) -> None:
+    """Run pending signal handlers at every 256th iteration of a loop, as the interpreter would."""
+
+
 def bit_at(position: int64) -> uint64:
     """Return the word in which only bit `position % 64` is set."""
     return 1 << (position & 63)

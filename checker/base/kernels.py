@@ -13,6 +13,8 @@ A kernel must behave in the same way in C and in Python:
 - Do not use negative indices. Compiled code checks every index, and rejects negative ones.
 - Wrap a NumPy array in a `memoryview`, whose items are Python integers when run uncompiled.
 - Declare the constants of inner loops with `cython.declare`. Other modules cannot import those.
+- Call `poll_signals` in any loop that takes more than linear time and has no work limit. Signals
+  enforce the time and memory limits, and compiled code does not handle them by itself.
 
 The build hook runs this file on its own, so it imports only the standard library.
 """

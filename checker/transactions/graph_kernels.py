@@ -29,9 +29,17 @@ if cython.compiled:
         Int32Matrix,
         Int64Array,
         int64,
+        poll_signals,
     )
 else:
-    from weaklink.checker.base.c_types import Int8Array, Int32Array, Int32Matrix, Int64Array, int64
+    from weaklink.checker.base.c_types import (
+        Int8Array,
+        Int32Array,
+        Int32Matrix,
+        Int64Array,
+        int64,
+        poll_signals,
+    )
 
 WRITE_ORDER, ANTI_DEPENDENCY, NO_CONFLICT = range(3)  # the rules of `infer_edges`
 DONE, FULL, CYCLE = range(3)  # the statuses of `infer_edges`
@@ -233,6 +241,7 @@ def propagate_clocks(
     """
     width: int64 = np.size(last_before, 1)
     for i in range(len(order)):
+        poll_signals(i)
         v = order[i]
         if before_changed[v]:
             for e in range(offsets[v], offsets[v + 1]):
@@ -244,6 +253,7 @@ def propagate_clocks(
                 if change:
                     before_changed[w] = 1
     for i in range(len(order) - 1, -1, -1):
+        poll_signals(i)
         v = order[i]
         for e in range(offsets[v], offsets[v + 1]):
             w = succs[e]
@@ -317,6 +327,7 @@ def infer_edges(
     width: int64 = np.size(last_before, 1)
     end_offset = per_txn - 1
     for i in range(len(reader)):
+        poll_signals(i)
         r, x, t1 = reader[i], key[i], read_writer[i]
         event = per_txn * t1 + end_offset if not is_write_order and t1 >= 0 else per_txn * r
         if not changed[event]:
@@ -415,6 +426,7 @@ def schedule_events(
     # For each stack entry, the writer whose unforced earlier position makes it wait, or -1.
     unforced: Int32Array = new_column(node_count + 1, "i")
     for i in range(len(candidates)):
+        poll_signals(i)
         if is_done[candidates[i]]:
             continue
         top = 0
@@ -578,6 +590,7 @@ def check_psi_commit_order(
         len(write_key), "i", -1
     )  # the writer that each write overwrote
     for i in range(len(order)):
+        poll_signals(i)
         t = order[i]
         for e in range(offsets[t], offsets[t + 1]):
             for c in range(width):
@@ -660,6 +673,7 @@ def infer_direct_visibility(
     write_order: int64 = WRITE_ORDER
     for r in range(len(first_read) - 1):
         for i in range(first_read[r], first_read[r + 1]):
+            poll_signals(i)
             x, t1 = read_key[i], read_writer[i]
             others = (first_read[r + 1] if is_atomic else i) - first_read[r]
             groups = first_group[x + 1] - first_group[x]

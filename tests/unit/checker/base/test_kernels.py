@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import runpy
 import shutil
+import signal
 import subprocess
 import sys
 from importlib import import_module
@@ -21,7 +22,7 @@ from tests.support.paths import ROOT
 from tests.support.seeds import Seeds
 from weaklink.checker.base import kernels
 from weaklink.checker.base.c_types import mix_hash
-from weaklink.checker.transactions.graph_kernels import build_adjacency
+from weaklink.checker.transactions.graph_kernels import build_adjacency, propagate_clocks
 from weaklink.harness.cli.main import main
 
 UNCOMPILED_TRANSCRIPT_SCRIPT = """
@@ -56,6 +57,26 @@ def test_compiled_kernel_rejects_index_out_of_bounds(node: int) -> None:
     endpoints = np.array([node], np.int32)
     with pytest.raises(IndexError, match="Out of bounds on buffer access"):
         build_adjacency(3, endpoints, endpoints, 1)
+
+
+def test_signal_handler_interrupts_a_long_kernel_call() -> None:
+    """Node 0 is visited very often. Node 2 is visited last, and would flag node 3."""
+
+    def interrupt(*_: object) -> None:
+        raise TimeoutError
+
+    order, offsets = np.array([0] * 1_000_000 + [2], np.int32), np.array([0, 1, 1, 2, 2], np.int32)
+    clocks, changed = np.zeros((2, 4, 10_000), np.int32), np.zeros((2, 4), np.int8)
+    clocks[0, 2] = changed[0, 0] = changed[0, 2] = 1
+    old_handler = signal.signal(signal.SIGVTALRM, interrupt)
+    try:
+        with pytest.raises(TimeoutError):
+            signal.setitimer(signal.ITIMER_VIRTUAL, 0.01)  # CPU time
+            propagate_clocks(order, offsets, np.array([1, 3], np.int32), *clocks, *changed)
+    finally:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        signal.signal(signal.SIGVTALRM, old_handler)
+    assert not changed[0, 3]
 
 
 def test_hash_spreads_small_values_across_many_keys() -> None:
