@@ -231,8 +231,11 @@ def create_jinja_env() -> Environment:
     """
     from jinja2 import Environment, FileSystemLoader
 
+    from weaklink.harness.report.html.template_cache import TemplateCache
+
     env = Environment(
         loader=FileSystemLoader(TEMPLATES_DIR),
+        bytecode_cache=TemplateCache(TEMPLATES_DIR),
         autoescape=True,
         optimized=False,  # Optimizing a template costs more than it saves in a few renderings.
         trim_blocks=True,
