@@ -16,7 +16,7 @@ from weaklink.harness.store.file_ownership import JUNIT_REPORT, check_replaceabl
 from weaklink.harness.store.run_result import RunResult
 
 # Characters that XML 1.0 cannot represent, even when escaped.
-_INVALID_XML_CHARS = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+_INVALID_XML_CHARS = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 
 
 def write_junit_xml(

@@ -72,7 +72,8 @@ HARNESS_FILES = {"data", "data.old", "backup", "node.log", "clock", "disk"}
 CONTROLLER_MODULE = "weaklink.harness.drivers.process_sim.controller"
 # The controller imports these up front instead of lazily, so that its fork server preloads them.
 PRELOADED_PACKAGES = (
-    "weaklink.nemesis",
+    "weaklink.nemesis.custom",
+    "weaklink.checker.run.node_reports",
     "weaklink.systems.external.services",
     "weaklink.harness.runner.driver_options",
 )

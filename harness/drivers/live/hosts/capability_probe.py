@@ -7,7 +7,6 @@ network features are tried in a temporary namespace.
 from __future__ import annotations
 
 import functools
-import importlib.metadata
 import os
 import platform
 import re
@@ -375,6 +374,8 @@ def _library_probe(name: str) -> Callable[[], ProbeResult]:
     """Return a function that reports whether a Python package is installed, and its version."""
 
     def run_probe() -> ProbeResult:
+        import importlib.metadata  # Slow to import, and every run imports this module.
+
         try:
             return True, f"{name} {importlib.metadata.version(name)}"
         except importlib.metadata.PackageNotFoundError:
