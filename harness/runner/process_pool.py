@@ -18,6 +18,7 @@ from typing import Any, Generic, NoReturn, TypeVar
 from weaklink.harness.base import hash_seed
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.interpreter import tune_interpreter
 from weaklink.harness.base.log import LOGGER, is_quiet, log_to_stderr, set_quiet
 from weaklink.harness.drivers.live.hosts import unshare
 from weaklink.harness.history.formatting import strip_control_chars
@@ -200,6 +201,7 @@ def serve_tasks(fn: Callable[[Any], Any], pipe: Any, idle_timeout_s: float | Non
     def stop(*_: object) -> NoReturn:
         raise KeyboardInterrupt
 
+    tune_interpreter()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
         signal.signal(signal.SIGHUP, lambda *_: None)  # Nodes would inherit SIG_IGN.

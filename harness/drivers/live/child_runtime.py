@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import gc
 import os
 import socket
 import sys
@@ -23,6 +22,7 @@ except ImportError:  # The simulator supports only the standard asyncio loop.
     from asyncio import new_event_loop  # type: ignore[assignment]
 
 from weaklink.harness.base.errors import InfrastructureError
+from weaklink.harness.base.interpreter import tune_interpreter
 from weaklink.harness.drivers.live.control_channel import ControlChannel
 
 
@@ -36,7 +36,7 @@ def run_child_process(
             task or None.
         control_fd: The file descriptor of the control pipe.
     """
-    gc.set_threshold(20_000, 20, 20)
+    tune_interpreter()
     loop = new_event_loop()
     loop.set_exception_handler(_on_loop_exception)
     with contextlib.suppress(KeyboardInterrupt):
