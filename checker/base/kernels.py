@@ -42,7 +42,8 @@ SHARED_MODULE = "weaklink.checker.base.cython_shared"
 EXTENSION_MODULES = (*KERNEL_MODULES, SHARED_MODULE)
 SLOWDOWN = "long or highly concurrent histories are checked up to 100 times more slowly"
 
-_CHECKER_DIR = Path(__file__).resolve().parents[1]
+# Links are not resolved, because the simulator preloads only modules below the package's path.
+_CHECKER_DIR = Path(__file__).absolute().parents[1]
 C_TYPES_PATH = _CHECKER_DIR / "base/c_types.pxd"
 EXTENSION_DIR = _CHECKER_DIR / "_compiled"
 

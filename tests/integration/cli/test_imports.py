@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+import weaklink
+from weaklink.checker.base.kernels import EXTENSION_MODULES, extension_path
 from weaklink.harness.drivers.process_sim.driver import CONTROLLER_MODULE, PRELOADED_PACKAGES
 
 LARGE_LIBRARIES = {"numpy", "networkx", "matplotlib", "rich", "pygments", "paramiko"}
@@ -78,3 +80,8 @@ def test_process_imports_only_what_it_needs(
 ) -> None:
     libraries = LARGE_LIBRARIES - {"pygments"} if "pytest" in modules else LARGE_LIBRARIES
     assert list_imports(f"import {modules}", tmp_path) & (unwanted | libraries) == set()
+
+
+def test_compiled_kernels_are_inside_the_package_so_that_fork_servers_preload_them() -> None:
+    package = Path(weaklink.__file__).parent  # In a checkout, its subdirectories are links.
+    assert all(extension_path(module).is_relative_to(package) for module in EXTENSION_MODULES)

@@ -90,8 +90,8 @@ def checker_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Copy the loader and the kernels' sources, and create empty files as their extensions."""
     monkeypatch.delenv("WEAKLINK_NATIVE", raising=False)
     sources = map(kernels.source_path, kernels.KERNEL_MODULES)
-    for path in (Path(kernels.__file__).resolve(), kernels.C_TYPES_PATH, *sources):
-        copy = tmp_path / path.relative_to(ROOT)
+    for path in (Path(kernels.__file__), kernels.C_TYPES_PATH, *sources):
+        copy = tmp_path / path.resolve().relative_to(ROOT)
         copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(path, copy)
     loader = run_loader(tmp_path / "checker")
