@@ -130,18 +130,18 @@ def read_appended(path: str, start: int | None) -> tuple[int, bytes]:
     return start + len(chunk), chunk
 
 
-def stat_files(directory: str, with_metadata: bool) -> dict[str, list[int]]:
-    """Return `[inode, mtime_ns, size]` for each file under `directory`, keyed by relative path.
-
-    Without `with_metadata`, the inode and the modification time are 0.
-    """
+def stat_files(directory: str) -> dict[str, list[int]]:
+    """Return `[inode, mtime_ns, size]` for each file under `directory`, keyed by relative path."""
     stats = {}
     for parent, _, names in os.walk(directory):
         for path in (os.path.join(parent, name) for name in names):
             with suppress(OSError):  # The file has just been deleted.
                 status = os.lstat(path)
-                metadata = [status.st_ino, status.st_mtime_ns] if with_metadata else [0, 0]
-                stats[path[len(directory) + 1 :]] = [*metadata, status.st_size]
+                stats[path[len(directory) + 1 :]] = [
+                    status.st_ino,
+                    status.st_mtime_ns,
+                    status.st_size,
+                ]
     return dict(sorted(stats.items()))
 
 

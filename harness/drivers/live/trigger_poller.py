@@ -17,6 +17,7 @@ from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log_patterns import PatternTimeoutError
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.host import Host, HostCapabilities
+from weaklink.harness.drivers.live.hosts.simulated import call_simulator
 from weaklink.harness.faults.triggers import CREATES, LOGS, WRITES, TriggerSet
 from weaklink.harness.history.node_state import NodeId
 
@@ -54,9 +55,7 @@ async def poll_triggers(
                     asyncio.get_running_loop().call_exception_handler(context)
                     return
             if triggers.has_verb(CREATES, WRITES) and is_active():
-                current = await host.call(
-                    host_files.stat_files, data_dir, capabilities.exposes_file_metadata
-                )
+                current = await _stat_files(host, data_dir, capabilities)
                 for path, stat in current.items() if previous is not None else ():
                     if (old_stat := (previous or {}).get(path)) != stat:
                         triggers.on_file_change(
@@ -68,3 +67,12 @@ async def poll_triggers(
             capabilities.trigger_poll_interval_s
             or max(MIN_POLL_INTERVAL_S, elapsed_s / MAX_DUTY_CYCLE)
         )
+
+
+async def _stat_files(
+    host: Host, directory: str, capabilities: HostCapabilities
+) -> dict[str, list[int]]:
+    """Return the result of `host_files.stat_files`, with only the sizes in a simulation."""
+    if capabilities.exposes_file_metadata:
+        return await host.call(host_files.stat_files, directory)
+    return {path: [0, 0, size] for path, size in call_simulator("file sizes", directory).items()}

@@ -43,6 +43,7 @@ from weaklink.harness.drivers.process_sim.controller_protocol import (
 )
 from weaklink.harness.drivers.process_sim.cpu_affinity import pin_to_one_cpu
 from weaklink.harness.drivers.process_sim.disk import DurabilityTracker
+from weaklink.harness.drivers.process_sim.file_sizes import FileSizeTracker
 from weaklink.harness.drivers.process_sim.guest_acceptor import CONTROLLER_NAME
 from weaklink.harness.drivers.process_sim.host import GuestProcess, guest_environment
 from weaklink.harness.drivers.process_sim.native_server import NativeServer, check_namespaces
@@ -106,7 +107,8 @@ class ProcessSimDriver:
             session = _ControllerSession(
                 simulator, interpreter, on_status, run_spec, config.triggers
             )
-            result = session.drive([*self._plan_modules, *_client_modules(config.system)])
+            with closing(session):
+                result = session.drive([*self._plan_modules, *_client_modules(config.system)])
             simulator.kill_all()
             with suppress(OSError):  # A full disk must not prevent a verdict.
                 (run_dir / CHOICES_FILE).write_bytes(
@@ -219,6 +221,7 @@ class _ControllerSession:
         self._triggers = TriggerSet(triggers, self._on_trigger)
         # By watched node: how many bytes of its log have been read.
         self._log_offsets: dict[str, int | None] = {}
+        self._size_trackers: dict[str, FileSizeTracker] = {}  # By directory.
         self._paused_until: dict[str, Nanos] = {}  # By node: when its pause at a trigger ends.
         for host in simulator.hosts.values():
             host.watch_flags = (
@@ -245,6 +248,7 @@ class _ControllerSession:
             "lead": self._route_port,
             "watch": self._watch_node,
             "changed": self._on_file_changed,
+            "file sizes": self._read_file_sizes,
             "log": _log_for_controller,
         }
 
@@ -292,6 +296,11 @@ class _ControllerSession:
                 *map(self._with_real_log_path, self._result.infrastructure_errors)
             ],
         )
+
+    def close(self) -> None:
+        """Stop watching files."""
+        while self._size_trackers:
+            self._size_trackers.popitem()[1].close()
 
     def _with_real_log_path(self, error: ErrorInfo) -> ErrorInfo:
         """Return `error` with its `log_path` converted to a path outside the simulation.
@@ -529,6 +538,13 @@ class _ControllerSession:
         self._log_offsets[node] = None
         self._on_file_changed(node, "", False)
         return True
+
+    def _read_file_sizes(self, directory: str) -> dict[str, int]:
+        """Return the size of each file under a directory of a node that cannot be watched."""
+        if directory not in self._size_trackers:
+            real_path = self._simulator.view.to_real_path(directory)
+            self._size_trackers[directory] = FileSizeTracker(real_path)
+        return self._size_trackers[directory].read_sizes()
 
     def _on_file_changed(self, node: str, path: str, is_new: bool) -> Nanos:
         """Check whether a node's latest file write should trigger a fault.
