@@ -238,6 +238,17 @@ def test_long_stale_read_is_explained_by_three_operations(capsys: Output) -> Non
     assert required == [("write", 7), ("write", 0), ("read", None)] and anomaly["verified"]
 
 
+def test_stale_read_of_a_common_value_is_explained_without_rechecks(
+    monkeypatch: pytest.MonkeyPatch, capsys: Output
+) -> None:
+    module = "weaklink.checker.linearizability.explain.required_responses"
+    monkeypatch.delattr(f"{module}.ResponseMinimizer._is_sufficient")
+    write_stale_read(Path("stale.jsonl"), 2000, stale_value=3)
+    assert main(CHECK_STALE_READ) == 1
+    out = capsys.readouterr().out
+    assert "may also depend on the responses to other operations" in out and "left out" not in out
+
+
 # These run in a process with a bounded address space, so that a regression cannot exhaust the
 # machine. The limits that they rely on are the defaults of `weaklink check`.
 

@@ -27,6 +27,7 @@ from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.checker.base.op_queries import MalformedHistoryError
 from weaklink.checker.linearizability.checker import choose_partitioning
 from weaklink.checker.linearizability.encode.encode import encode_history
+from weaklink.checker.linearizability.explain.required_responses import ResponseMinimizer
 from weaklink.checker.workloads.counter import CounterBoundsChecker
 from weaklink.checker.workloads.queues import UnorderedQueueChecker
 from weaklink.harness.base.durations import format_duration
@@ -364,3 +365,26 @@ def test_failed_operation_is_cited_as_a_response() -> None:
         MODELS["fifo-queue"](), build_history(failed, keyed_op(2, 3, 1, "dequeue", None, 7))
     )
     assert explained and list(printed_rows(explained)) == [0, 2]
+
+
+@pytest.mark.parametrize("name", ["register", "cas-register"])
+def test_stale_read_is_proved_without_a_recheck(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Apply the shortcut for long histories to short ones, where brute force can verify it."""
+    prove, proofs = ResponseMinimizer._prove_stale_read, []
+
+    def record_proof(minimizer: ResponseMinimizer, completed_ids: set[int]) -> set[int] | None:
+        proofs.append(prove(minimizer, completed_ids))
+        return proofs[-1]
+
+    monkeypatch.setattr(ResponseMinimizer, "_prove_stale_read", record_proof)
+    monkeypatch.setattr(f"{ResponseMinimizer.__module__}.SHORT_HISTORY_OPS", 0)
+    rng, proved_count = Random(name), 0
+    for _ in range(400):
+        model, history = random_small_case(name, rng)
+        proofs.clear()
+        if explain_history(model, history) and proofs and proofs[0]:
+            ends = [history.partner[op_id] for op_id in proofs[0]]
+            responses = {end: history.ops[end] for end in ends}
+            assert is_non_linearizable(model, keep_responses(history, responses)), history.ops
+            proved_count += 1
+    assert proved_count >= 5
