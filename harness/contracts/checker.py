@@ -386,7 +386,8 @@ class StagedChecker(ABC):
 def iter_check_stages(checker: Checker, history: History, budget: CheckBudget) -> CheckStages:
     """Yield the stages of a StagedChecker, or the only result of any other checker."""
     # The stages would bypass the `check` method of a subclass that overrides it.
-    if isinstance(checker, StagedChecker) and type(checker).check is StagedChecker.check:
+    check = getattr(type(checker), "check", None)
+    if isinstance(checker, StagedChecker) and check is StagedChecker.check:
         yield from checker.check_in_stages(history, budget)
     else:
         yield checker.check(history, budget)

@@ -180,8 +180,9 @@ def _run_with_progress(
         with suppress(OSError):  # The run must still be saved. The summary reports the error.
             has_status_line = summary.print_run_status(verdicts, plan)
 
+    display = show_run_progress(plan, f"{plan.name} (seed {plan.seed})")
     with ExitStack() as stack:
-        display = stack.enter_context(show_run_progress(plan, f"{plan.name} (seed {plan.seed})"))
+        stack.enter_context(display)
         outcome = _run_silently(
             overrides,
             runnable,
