@@ -12,6 +12,7 @@ install it.
 from __future__ import annotations
 
 import functools
+import gc
 import os
 import sys
 from collections.abc import Iterable, Iterator
@@ -22,6 +23,9 @@ import pytest
 
 import weaklink
 from weaklink.checker.base.kernels import are_kernels_compiled, explain_uncompiled_kernels
+
+# With the default thresholds, garbage collection takes a fifth of the time to collect the tests.
+gc.set_threshold(50_000, 20, 20)
 
 ROOT = Path(__file__).resolve().parents[1]
 if Path(weaklink.__file__).resolve().parents[2] != ROOT:
@@ -64,6 +68,10 @@ def probe_capabilities() -> dict[str, Any]:
     from weaklink.harness.runner import host_capabilities
 
     return {row.name: row for row in host_capabilities.evaluate_features(probe_host())}
+
+
+def pytest_collection_finish() -> None:
+    gc.freeze()  # Modules and test items are permanent, so the collector can skip them.
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
