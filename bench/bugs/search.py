@@ -23,6 +23,7 @@ from weaklink.harness.contracts.driver_kind import DriverMode
 from weaklink.harness.fuzz import generate_plan
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.run import run_plan
+from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.run_result import RunResult
 
 # Bugs that the first search detects in fewer than QUICK_HIT_TRIALS trials are cheap enough to
@@ -217,7 +218,9 @@ def run_trial(plan: Plan, seed: int, search_index: int, trial_index: int) -> Bug
     """Run a plan once in the simulator, without saving any files."""
     start = time.process_time()
     trial = BugTrial(search_index, trial_index, plan.name, seed, 0.0)
-    result = run_plan(replace(plan, seed=seed, driver=DriverMode.SIM))
+    result = run_plan(
+        replace(plan, seed=seed, driver=DriverMode.SIM), RunOptions(findings_only=True)
+    )
     trial = _add_verdicts(trial, result)
     if trial.failed_check == "invariants" and plan.driver_options.get("invariants") is False:
         # With invariants disabled, this can only be a crash. Use the live driver's name for it.

@@ -372,7 +372,11 @@ def _execute_task(overrides: PlanOverrides, task: MutationTask) -> MutationOutco
     run = run_catching_errors(
         plan,
         RunOptions(
-            results_dir=overrides.results_dir, command=command, retention=Retention.NONE, hook=hook
+            results_dir=overrides.results_dir,
+            command=command,
+            retention=Retention.NONE,
+            hook=hook,
+            findings_only=True,
         ),
     )
     return MutationOutcome(hook.effect if hook else "", replace(run, state_coverage=frozenset()))
