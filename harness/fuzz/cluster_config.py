@@ -28,7 +28,7 @@ MAX_DURATION_ATTEMPTS = 20  # Attempts to sample durations that the system accep
 
 def runnable_or(plan: Plan, fallback: Plan) -> Plan:
     """Return `plan` if it is valid and can run, and `fallback` otherwise."""
-    return fallback if not build.is_runnable(plan) else plan
+    return plan if plan is fallback or build.is_runnable(plan) else fallback
 
 
 def can_resize_cluster(plan: Plan) -> bool:

@@ -500,8 +500,7 @@ def _resolve_argument(arg: str, node_files: Collection[str]) -> str:
     if re.search(r"\s", arg):
         return _SHELL_PATH.sub(lambda match: _resolve_argument(match[0], node_files), arg)
     flag, equals, value = arg.partition("=") if arg.startswith("-") else ("", "", arg)
-    is_installed = "/" not in value and shutil.which(value)
-    if value in node_files or is_installed or not _is_file(value):
+    if value in node_files or not _is_file(value) or ("/" not in value and shutil.which(value)):
         return arg
     return f"{flag}{equals}{Path(value).absolute()}"
 
