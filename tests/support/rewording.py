@@ -9,6 +9,7 @@ scenario. With "reworded", an import hook scrambles the string literals that con
 from __future__ import annotations
 
 import ast
+import gc
 import json
 import os
 import re
@@ -206,6 +207,7 @@ def _summarize(history: Any, results: Any, outcomes: Any, notes: Any) -> dict[st
 
 
 def main() -> None:
+    gc.set_threshold(50_000, 20, 20)  # Syntax trees would trigger many full collections.
     if sys.argv[1] == "reworded":
         install_import_hook()
     if "live" in sys.argv[2:]:

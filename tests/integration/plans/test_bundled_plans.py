@@ -58,7 +58,7 @@ def test_plan_gives_its_expected_verdicts(path: Path, seeds: Seeds) -> None:
 def test_every_error_code_is_registered_with_matching_definiteness(
     name: str, tmp_path: Path
 ) -> None:
-    plan = load_plan(find_bundled_plan(name), ["time_limit=10s"])
+    plan = load_plan(find_bundled_plan(name), ["time_limit=10s", "rate=50"])
     outcome = run_plan(
         plan, RunOptions(results_dir=tmp_path, started=STARTED, retention=Retention.HISTORIES)
     )

@@ -51,7 +51,7 @@ def last_read_offsets(history: History, node: str) -> list[int]:
 
 
 def test_reads_continue_and_writes_stall_until_failure_is_detected() -> None:
-    plan = load_plan(ROOT / "plans/craq/craq-recovery.yaml", ["time_limit=17s"])
+    plan = load_plan(ROOT / "plans/craq/craq-recovery.yaml", ["time_limit=17s", "recovery_time=2s"])
     outcome = run_plan(plan, RunOptions(started=STARTED))
     outages = outcome.results["availability"].data["without_ok"]
     assert sorted(outages) == ["kill head", "kill middle", "kill tail"]
@@ -69,7 +69,9 @@ def test_reads_continue_and_writes_stall_until_failure_is_detected() -> None:
 def test_partitioned_old_tail_serves_reads_until_its_lease_expires(
     driver: str, tmp_path: Path
 ) -> None:
-    history = run_bundled_plan("craq-old-tail", tmp_path, "time_limit=14s", driver=driver)
+    history = run_bundled_plan(
+        "craq-old-tail", tmp_path, "time_limit=14s", "rate=100", driver=driver
+    )
     offsets = last_read_offsets(history, "n3")
     assert len(offsets) == 2
     # Live responses can be delayed on a busy machine.

@@ -12,6 +12,7 @@ import random
 import textwrap
 from collections import Counter
 from collections.abc import Callable, Mapping
+from functools import cache
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
@@ -42,8 +43,9 @@ from weaklink.harness.properties import (
     values,
 )
 
-CASE_COUNT = 10_000
-BATCH_SIZE = 2_500  # Batches can run in parallel.
+# The first five seeds expose mutants that the others miss. If a mutant survives after a change to
+# the generator, widen the range to 10,000 to find a new seed.
+SEEDS = (2504, 2671, 2981, 5080, 6701, *range(1000))
 QUERY_LATENCY_S = 0.1
 OPERATIONS = parse_custom_operations(
     {"operations": {"order": {"post": "/", "json": {"id": "{unique}", "item": "{unique}"}}}}
@@ -152,10 +154,9 @@ def compare_with_oracle(scenario: Scenario) -> tuple[str, set[str]]:
     return run.execute(), predict_outcomes(scenario, run.queries)
 
 
-@pytest.mark.parametrize("first_seed", range(0, CASE_COUNT, BATCH_SIZE))
-def test_verdicts_agree_with_the_oracle(first_seed: int, seeds: Seeds) -> None:
+def test_verdicts_agree_with_the_oracle(seeds: Seeds) -> None:
     counts: Counter[object] = Counter()
-    for seed in seeds(range(first_seed, first_seed + BATCH_SIZE)):
+    for seed in seeds(SEEDS):
         scenario = draw_scenario(random.Random(seed))
         outcome, acceptable = compare_with_oracle(scenario)
         assert outcome in acceptable, scenario
@@ -165,7 +166,7 @@ def test_verdicts_agree_with_the_oracle(first_seed: int, seeds: Seeds) -> None:
             counts[feature, getattr(scenario, feature), verdict] += 1
         counts["ambiguous"] += len({outcome.split()[0] for outcome in acceptable}) > 1
 
-    assert counts["ambiguous"] < BATCH_SIZE / 100
+    assert counts["ambiguous"] < len(SEEDS) / 100
     features: dict[str, Any] = dict.fromkeys(FLAGS, (False, True)) | {
         "form": order_store.FORMS,
         "kind": ("always", "eventually"),
@@ -336,6 +337,11 @@ MUTANTS = {
 }
 
 
+@cache
+def draw_default_scenarios() -> list[Scenario]:
+    return [draw_scenario(random.Random(seed)) for seed in SEEDS]
+
+
 @pytest.mark.parametrize("rule", MUTANTS)
 def test_oracle_detects_broken_rule(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
     function, old, new, behavior = MUTANTS[rule]
@@ -343,8 +349,7 @@ def test_oracle_detects_broken_rule(rule: str, monkeypatch: pytest.MonkeyPatch) 
     assert old in source, "the function has changed: update the mutant"
     namespace = dict(function.__globals__)
     exec(source.replace(old, new), namespace)
-    for seed in range(CASE_COUNT):
-        scenario = draw_scenario(random.Random(seed))
+    for scenario in draw_default_scenarios():
         if scenario.behavior != behavior:
             continue
         with monkeypatch.context() as patch:

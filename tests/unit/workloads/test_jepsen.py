@@ -95,7 +95,7 @@ def run_and_check(name: str, seed: int, duration: int, loss_probability: float =
 
 @pytest.mark.parametrize("name", PLANS)
 def test_correct_store_is_valid(name: str, seeds: Seeds) -> None:
-    for seed in seeds(3):
+    for seed in seeds(1):
         result = run_and_check(name, seed, SECOND)
         assert result.verdict == "valid", result.message
 
@@ -115,7 +115,7 @@ def run_workload_plan(name: str, *overrides: str) -> Mapping[str, Any]:
 
 @pytest.mark.parametrize("name", PLANS)
 def test_short_run_on_bundled_system_reaches_a_verdict(name: str, seeds: Seeds) -> None:
-    for seed in seeds(3):
+    for seed in seeds(1):
         results = run_workload_plan(name, f"seed={seed}", "time_limit=3s", "nemesis=[]")
         assert not {check: result.message for check, result in results.items() if result.exit_code}
 

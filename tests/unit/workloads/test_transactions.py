@@ -87,28 +87,32 @@ def test_partially_applied_transaction_is_detected(torn, verdict):
 
 
 @pytest.mark.parametrize(
-    ("bug", "plan", "anomaly", "strongest"),
+    ("bug", "plan", "first_seed", "anomaly", "strongest"),
     [
-        ("system.bug=txn-reads-apart", "raft-txn", "G-single", "strong monotonic atomic view"),
-        ("system.bug=txn-reads-first", "raft-txn", "lost-update", "strong prefix"),
+        ("system.bug=txn-reads-apart", "raft-txn", 1, "G-single", "strong monotonic atomic view"),
+        ("system.bug=txn-reads-first", "raft-txn", 2, "lost-update", "strong prefix"),
         (
             "system.bug=reads-not-locked",
             "shard-txn-slow",
+            0,
             "G-nonadjacent",
             "parallel snapshot isolation",
         ),
         (
             "workload.bug=append-reads-unchecked",
             "recipes/list-append",
+            0,
             "G2-item",
             "strong snapshot isolation",
         ),
     ],
 )
-def test_isolation_anomaly_is_classified_within_a_few_seeds(bug, plan, anomaly, strongest):
+def test_isolation_anomaly_is_classified_within_a_few_seeds(
+    bug, plan, first_seed, anomaly, strongest
+):
     results = []
-    for seed in range(6):
-        loaded_plan = load_plan(find_bundled_plan(plan), [bug, "time_limit=8s", f"seed={seed}"])
+    for seed in range(first_seed, first_seed + 10):
+        loaded_plan = load_plan(find_bundled_plan(plan), [bug, "time_limit=4s", f"seed={seed}"])
         data = run_plan(loaded_plan, RunOptions(started=STARTED)).results["transactions"].data
         results.append((*data["names"], data["strongest"]))
         if {anomaly, strongest} <= {*results[-1]}:

@@ -60,14 +60,10 @@ def test_services_and_databases_have_settings_too() -> None:
     services = {"db": {"etcd": {}, "replicas": 3}, "api": {**STORE_PROGRAM, "replicas": 3}}
     workload = {"name": "register", "service": "api"}
     plan = make_plan({"services": services}, workload=workload)
-    all_overrides = [generate_plan([plan], seed).overrides for seed in range(1, 20)]
+    plans = [generate_plan([plan], seed) for seed in range(1, 20)]
     for name in ("db snapshot_every", "api --snapshot-every"):
-        assert any(overrides.get(name, 99) <= 30 for overrides in all_overrides)
-    small = next(
-        candidate
-        for seed in range(1, 20)
-        if "api replicas" in (candidate := generate_plan([plan], seed)).overrides
-    )
+        assert any(generated.overrides.get(name, 99) <= 30 for generated in plans)
+    small = next(generated for generated in plans if "api replicas" in generated.overrides)
     assert plan_info.build_plan_system(small).services == {
         "db": ("db1", "db2"),
         "api": ("api1", "api2"),
@@ -140,13 +136,14 @@ def test_generated_plan_does_not_leak_a_secret_next_to_a_setting(
 
 
 def test_fuzzing_varies_size_thresholds_and_leases_of_bundled_systems() -> None:
-    plans = [generate_plan([make_plan("craq", driver="sim")], seed) for seed in range(40)]
+    craq, raft = make_plan("craq", driver="sim"), make_plan("raft", driver="sim")
+    plans = [generate_plan([craq], seed) for seed in range(40)]
     assert sum(plan.nodes == 2 for plan in plans) >= 3
     leases = [
         parse_duration(plan.overrides["lease"]) for plan in plans if "lease" in plan.overrides
     ]
     assert sum(bool(lease % (100 * MS)) for lease in leases) > 5
-    plans = [generate_plan([make_plan("raft", driver="sim")], seed) for seed in range(40)]
+    plans = [generate_plan([raft], seed) for seed in range(40)]
     assert sum(plan.overrides.get("snapshot_every", 99) <= 30 for plan in plans) > 8
 
 

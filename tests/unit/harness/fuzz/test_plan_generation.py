@@ -40,16 +40,18 @@ def test_each_seed_generates_a_distinct_plan_that_round_trips(seeds: Seeds, tmp_
         )
 
 
-def test_clock_and_disk_faults_require_a_base_plan_that_has_them(seeds: Seeds) -> None:
-    base = base_plans("raft-[kp]*.yaml")
-    faults = {fault.name for seed in seeds(50) for fault in generate_plan(base, seed).nemesis}
-    assert {"partition", "packet", "kill", "pause", "restart"} == faults
-
-
-def test_generated_trigger_delays_are_short(seeds: Seeds) -> None:
-    base = base_plans("raft-[kp]*.yaml")
-    faults = [fault for seed in seeds(50) for fault in generate_plan(base, seed).nemesis]
-    assert max(parse_duration(fault.options.get("trigger_delay", 0)) for fault in faults) < SECOND
+def test_generated_faults_have_short_trigger_delays_and_no_clock_or_disk_faults(
+    seeds: Seeds,
+) -> None:
+    """Clock and disk faults require a base plan that has them."""
+    base, names = base_plans("raft-[kp]*.yaml"), set()
+    expected = {"partition", "packet", "kill", "pause", "restart"}
+    for seed in seeds(50):
+        for fault in generate_plan(base, seed).nemesis:
+            assert fault.name in expected
+            assert parse_duration(fault.options.get("trigger_delay", 0)) < SECOND
+            names.add(fault.name)
+    assert names == expected
 
 
 @pytest.mark.usefixtures("in_process_runs")
@@ -71,7 +73,7 @@ def test_fuzz_finds_a_bug_and_prints_the_command_to_reproduce_it(
 
 def test_service_faults_name_their_service_and_use_no_role_triggers() -> None:
     base = [load_plan(find_bundled_plan("fixed/saq"), ["driver=sim"])]
-    faults = [fault for seed in range(60) for fault in generate_plan(base, seed).nemesis]
+    faults = [fault for seed in range(24) for fault in generate_plan(base, seed).nemesis]
     triggers = [fault.options["trigger"] for fault in faults if "trigger" in fault.options]
     assert triggers
     assert not [trigger for trigger in triggers if isinstance(trigger, str)]

@@ -242,12 +242,12 @@ def test_plan_is_unchanged_if_the_final_run_is_larger(
 ) -> None:
     """This can happen with the live driver, whose runs are nondeterministic."""
     monkeypatch.chdir(tmp_path)
-    assert main(["run", "toy-split-brain", "--time-limit", "10s"]) == 0
+    assert main(["run", "toy-split-brain", "--time-limit", "6s"]) == 0
     monkeypatch.setattr(
         shrink,
         "run_catching_errors",
         lambda plan, **kwargs: run_catching_errors(
-            replace(plan, ops=None, time_limit=15 * SECOND), **kwargs
+            replace(plan, ops=None, time_limit=8 * SECOND), **kwargs
         ),
     )
     assert main(["shrink", "latest", "--max-time", "1ms"]) == 0
@@ -263,7 +263,7 @@ def test_shrunk_plan_reproduces_the_failure(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     # The plan expects an anomaly.
-    assert main(["run", "toy-split-brain", "--time-limit", "10s"]) == 0
+    assert main(["run", "toy-split-brain", "--time-limit", "6s"]) == 0
     assert main(["shrink", "latest", "--max-time", "2s"]) == 0
     output = capsys.readouterr().out
     assert ": shrinking the plan for up to 2 s" in output and "DOES NOT fail" not in output

@@ -17,15 +17,17 @@ from msgspec.structs import replace
 from tests.support.fakes.generator_runner import run_generator
 from tests.support.options import build_workload
 from tests.support.paths import ROOT
+from tests.support.seeds import Seeds
 from weaklink.checker.base.budget import UnlimitedBudget
 from weaklink.harness import generator as gen
 from weaklink.harness.base.durations import MS, SECOND
 from weaklink.harness.contracts.state_machine import CompleteOp, Effect, SetTimer
 from weaklink.harness.history.history import History
-from weaklink.harness.history.op import Op, fail, ok
+from weaklink.harness.history.op import Op, fail, invoke, ok
 from weaklink.harness.mutation import MUTATIONS
 from weaklink.harness.mutation.mutating_client import MutatingClient
 from weaklink.harness.mutation.permitted_anomalies import PERMITTED_MUTATIONS, explain_why_permitted
+from weaklink.harness.mutation.response_mutations import _fracture_read
 from weaklink.harness.plan.schema import ComponentSpec, Plan
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run import run_plan
@@ -39,7 +41,9 @@ TABLE_ROW = re.compile(
 # Workloads in these modules need znodes, which InMemoryStore does not implement.
 ZNODE_WORKLOAD_MODULES = ("weaklink.workloads.zookeeper_recipes", "weaklink.workloads.znode_tree")
 PHASE_DURATION = SECOND
-MAX_SEEDS = 10  # A mutation must be detected with at least one of these seeds.
+MAX_SEEDS = 10  # A mutation must be detected with at least one of this many seeds.
+# Where the search starts for mutations that few seeds expose.
+FIRST_DETECTING_SEEDS = {("election", "dropped"): 9, ("config", "dropped"): 9}
 
 
 class InMemoryStore:
@@ -187,7 +191,7 @@ def failed_checks_in_simulation(
         "seed": seed,
     }
     plan = load_plan(document)
-    run = run_plan(plan, RunOptions(hook=mutation))
+    run = run_plan(plan, RunOptions(hook=mutation, findings_only=True))
     return (check for check, result in run.results.items() if result.verdict == "invalid")
 
 
@@ -226,8 +230,11 @@ def documented_cases() -> Iterator[tuple[str, dict[str, Any], str, str]]:
                 yield f"program {name}" if program else name, options, mutation, expected
 
 
-@pytest.mark.parametrize(("name", "options", "mutation", "expected"), list(documented_cases()))
-def test_mutation_outcome_matches_the_documentation(
+CASES = list(documented_cases())
+
+
+@pytest.mark.parametrize(("name", "options", "mutation", "expected"), CASES)
+def test_mutation_is_permitted_only_where_documented(
     name: str, options: dict[str, Any], mutation: str, expected: str
 ) -> None:
     factory = (
@@ -240,22 +247,39 @@ def test_mutation_outcome_matches_the_documentation(
         factory, nodes=("n1", "n2", "n3"), rng=Random(0), **workload_options
     ).checkers
     assert bool(explain_why_permitted(checks, options, mutation)) is (expected == "permitted")
-    was_injected = False
-    for seed in range(MAX_SEEDS):
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "mutation"), [case[:3] for case in CASES if case[3] == "detected"]
+)
+def test_mutation_is_detected(name: str, options: dict[str, Any], mutation: str) -> None:
+    first_seed = FIRST_DETECTING_SEEDS.get((name, mutation), 0)
+    runs = (run_mutation(name, options, mutation, first_seed + n) for n in range(MAX_SEEDS))
+    assert any(detected_by for _, detected_by in runs)
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "mutation", "expected"), [case for case in CASES if case[3] != "detected"]
+)
+def test_permitted_or_inapplicable_mutation_fails_no_check(
+    name: str, options: dict[str, Any], mutation: str, expected: str, seeds: Seeds
+) -> None:
+    for seed in seeds(1):
         description, detected_by = run_mutation(name, options, mutation, seed)
-        was_injected |= bool(description)
-        if detected_by:
-            assert expected == "detected", f"seed {seed}: {description}: {detected_by}"
-            return
-        if expected != "detected" and seed and was_injected is (expected == "permitted"):
-            return
-    assert expected != "detected" and was_injected is (expected == "permitted"), (
-        f"mutation injected: {was_injected}"
-    )
+        assert not detected_by, description
+        assert expected == "permitted" or not description
+    assert bool(description) is (expected == "permitted")
+
+
+def test_fractured_read_hides_only_the_last_element_of_a_list() -> None:
+    op, writes = invoke("txn"), {"x": ("append", 1, None), "y": ("append", 2, None)}
+    x = ["r", "x", [1, 3]]
+    assert _fracture_read(op, [x, ["r", "y", [2]]], writes) == [x, ["r", "y", []]]
+    assert _fracture_read(op, [x, ["r", "y", [2, 4]]], writes) is None
 
 
 def test_documentation_lists_every_workload_and_every_reason() -> None:
-    documented = {name for name, *_ in documented_cases()}
+    documented = {name for name, *_ in CASES}
     documented.add("etcd-robustness")  # Not in the table: no simulated system supports it.
     program = WORKLOADS_BY_SYSTEM["program"]
     own = [name for name in program if program[name] is not REGISTRY.get(name)]

@@ -111,6 +111,10 @@ def test_misspelled_url_or_path_is_not_an_empty_result() -> None:
     assert short_code(missing.resolve(is_shape_known=True)) == "shape-mismatch"
 
 
+def test_wrapped_object_is_a_shape_mismatch() -> None:
+    assert short_code(assess({"data": {"n": 0}}, expect={"equals": {"n": 0}})) == "shape-mismatch"
+
+
 def test_missing_key_is_wrong_once_the_shape_is_known() -> None:
     missing = assess(QueryAnswer({}, path_missing=True), expect=5, value_path="total")
     assert short_code(missing) == "shape-mismatch"

@@ -31,6 +31,7 @@ from weaklink.harness.report.html.run_page import summarize_verdicts
 from weaklink.harness.report.plots import anomaly as picture
 from weaklink.harness.report.plots.swimlanes import index_calls
 from weaklink.harness.runner.plan_info import describe_system
+from weaklink.harness.store.run_directory import find_first_plot
 from weaklink.harness.store.run_result import CheckOutcome, compare_with_expected
 
 pytestmark = pytest.mark.xdist_group("drawn")  # Render the shared report only once.
@@ -161,7 +162,7 @@ def test_each_anomaly_has_its_own_plot_and_page_even_if_keys_collide(
     names = [f"{stem}.{kind}" for stem in stems for kind in ("html", "svg")]
     file_names = sorted(path.name for path in report_dir.glob("anomalies/*"))
     assert file_names == sorted([*names, "5.png", "index.html"])
-    assert report.find_first_plot(report_dir) == report_dir / "anomalies" / "5.svg"
+    assert find_first_plot(report_dir) == report_dir / "anomalies" / "5.svg"
     index = (report_dir / "anomalies" / "index.html").read_text()
     assert all(f'href="{stem}.html"' in index for stem in stems)
     assert 'href="2.html"' in (report_dir / "anomalies" / "5.html").read_text()

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import nullcontext
 from copy import deepcopy
 from functools import cache
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ import pytest
 import yaml
 from jsonschema import Draft7Validator
 
+from tests.conftest import SLOW_MARKS
 from tests.support.paths import ROOT, repository_plans
 from weaklink.harness.base.errors import PlanError
 from weaklink.harness.base.options import OptionCode, OptionPath, format_path
@@ -68,7 +70,8 @@ def test_every_option_has_a_description() -> None:
 def test_every_plan_in_the_repository_matches_the_schema() -> None:
     plans = repository_plans()
     assert len(plans) > 150
-    errors = {path: schema_errors(yaml.safe_load(path.read_text())) for path in plans}
+    loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+    errors = {path: schema_errors(yaml.load(path.read_text(), loader)) for path in plans}
     assert {path: found for path, found in errors.items() if found} == {}
 
 
@@ -189,12 +192,13 @@ def error_codes(plan: dict[str, Any]) -> set[str]:
 
 @pytest.mark.filterwarnings("ignore::weaklink.PlanDeprecationWarning")
 @pytest.mark.parametrize("section", ["", *SECTIONS])
+@pytest.mark.parametrize("step", [5, pytest.param(1, marks=SLOW_MARKS)], ids=["sample", "all"])
 def test_schema_and_validator_agree_on_mutated_plans(
-    section: str, monkeypatch: pytest.MonkeyPatch
+    step: int, section: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(ROOT)
     disagreements, rejected = [], 0
-    for label, plan in mutations(section):
+    for label, plan in islice(mutations(section), 0, None, step):
         found, is_accepted = error_codes(plan), validator().is_valid(plan)
         rejected += not is_accepted
         if not is_accepted and not found:
@@ -203,7 +207,7 @@ def test_schema_and_validator_agree_on_mutated_plans(
         if is_accepted and found & STRUCTURAL_CODES and not re.search(r"nemesis\.\d+\.to\b", label):
             disagreements.append(f"only the validator rejects {label}")
     assert disagreements == []
-    assert rejected > 20
+    assert rejected > 20 / step
 
 
 def test_schema_lists_the_usual_operations_of_a_client() -> None:
@@ -229,6 +233,8 @@ def _with_property(**keys: object) -> dict[str, Any]:
         ({"system": {**PROGRAM, "client": {"http": {}}}}, False),
         ({"system": {"name": "nats", "sync_interval": 5}, "workload": "set"}, True),
         ({"system": {"name": "nats", "sync_interval": 0}, "workload": "set"}, False),
+        ({"system": {**PROGRAM, "ports": ["client", True]}}, False),
+        ({"properties": [1.5]}, False),
         (_with_property(eventually=None), False),
         (_with_property(eventually=None, always={"sql": "a", "expect": {"min": 0}}), True),
         (_with_property(always={"sql": "a", "expect": {}}), False),

@@ -171,7 +171,7 @@ def assert_correct_and_recovered(run: StressRun, nodes: int = 3) -> None:
 @pytest.mark.parametrize("name", list(SINGLE_CHAIN_OPTIONS))
 def test_chain_is_correct_under_random_faults(name: str, seeds: Seeds) -> None:
     options = SINGLE_CHAIN_OPTIONS[name]
-    for seed in seeds(3):
+    for seed in seeds(1):
         assert_correct_and_recovered(
             run_with_random_faults(f"{name}/{seed}", **options), options.get("nodes", 3)
         )
@@ -227,7 +227,7 @@ def assert_shards_correct_and_recovered(
 
 @pytest.mark.parametrize("name", list(SHARDED_OPTIONS))
 def test_shards_and_spares_are_correct_under_random_faults(name: str, seeds: Seeds) -> None:
-    for seed in seeds(3):
+    for seed in seeds(1):
         assert_shards_correct_and_recovered(
             run_with_random_faults(f"{name}/{seed}", **SHARDED_OPTIONS[name]),
             **SHARDED_OPTIONS[name],

@@ -28,7 +28,7 @@ def run_raft(seed: int) -> StressRun:
 
 
 def test_raft_is_correct_under_random_faults(seeds: Seeds) -> None:
-    for seed in seeds(18):
+    for seed in seeds(len(CLUSTER_SIZES)):
         run = run_raft(seed)
         assert run.result.violation is None
         assert find_log_mismatches(run.history, run.dumps[0], fresh_reads=True) == []

@@ -44,7 +44,7 @@ def run_register_workload(seed: int, read_mode: str, **options: Any) -> StressRu
 @pytest.mark.parametrize("read_mode", ["plain", "sync"])
 def test_zookeeper_is_correct_under_random_faults(read_mode: str, seeds: Seeds) -> None:
     fresh_reads = read_mode == "sync"
-    for seed in seeds(12):
+    for seed in seeds(len(CLUSTER_SIZES)):
         run = run_register_workload(seed, read_mode)
         assert run.result.violation is None
         assert find_zxid_mismatches(run.history, run.dumps[0].log, fresh_reads=fresh_reads) == []

@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from tests.support.browser import Browser
-from weaklink.harness import report
 from weaklink.harness.base.run_notes import NoteCode
 from weaklink.harness.cli.commands.report import regenerate_report
 from weaklink.harness.runner import run
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.runner.run_options import RunOptions
 from weaklink.harness.store.causal_trace import TraceStep, load_causal_trace
+from weaklink.harness.store.run_directory import find_first_plot
 from weaklink.harness.store.run_result import RunResult
 from weaklink.systems.raft.raft import RaftNode
 
@@ -140,7 +140,7 @@ def test_invariant_violation_has_a_plot_and_a_readable_failure_report(
     failed_run_dir: Path, browser: Browser
 ) -> None:
     plot = failed_run_dir / "anomalies/invariants.svg"
-    assert report.find_first_plot(failed_run_dir) == plot
+    assert find_first_plot(failed_run_dir) == plot
     assert browser.find_problems(failed_run_dir / "failure.html") == []
     for path in (plot, plot.with_suffix(".png"), failed_run_dir / "failure.md"):
         path.unlink()
