@@ -105,6 +105,27 @@ def test_context_keys_of_opentelemetry_do_not_prevent_preloading(tmp_path: Path)
     assert (tmp_path / "count").read_text() == "x"
 
 
+def test_late_imports_of_a_known_library_are_preloaded_if_they_are_safe(tmp_path: Path) -> None:
+    site = install_modules(tmp_path)
+    modules = {  # The other late imports of uvicorn are missing.
+        "main": "",
+        "lifespan/on": PROCESS_DEPENDENT_MODULES["by_host"],
+        "loops/auto": IMPORT_COUNTER_TEMPLATE.format(str(tmp_path / "count")),
+    }
+    for name, text in modules.items():
+        (file := Path(site, f"uvicorn/{name}.py")).parent.mkdir(exist_ok=True)
+        file.with_name("__init__.py").touch()
+        file.write_text(text)
+    compileall.compile_dir(site, quiet=1)
+    program = (
+        "import uvicorn.main; pass\n"
+        "import uvicorn.loops.auto, uvicorn.lifespan.on; print(uvicorn.lifespan.on.value)"
+    )
+    outputs = run_python(tmp_path, "-c", program, hosts="abc", PYTHONPATH=site)
+    assert outputs == ["a\n", "b\n", "c\n"]
+    assert (tmp_path / "count").read_text() == "xx"  # By the trial import and by the fork server.
+
+
 def test_code_before_an_import_runs_before_it(tmp_path: Path) -> None:
     site = install_modules(tmp_path, library="import string; print(string.digits)", hidden="")
     program = "import string; string.digits = 'changed'; import library"

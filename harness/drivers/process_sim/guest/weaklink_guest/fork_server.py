@@ -45,6 +45,18 @@ UNAME_SAFE_MODULES = ("platform", "sysconfig", "ctypes", "ctypes.util")
 # Functions that call uuid4 for a value that must be unique only within a process, as `(module,
 # function)`. FastAPI and other instrumented libraries call this one when they are imported.
 LOCAL_UUID_CALLERS = (("opentelemetry.context", "create_key"),)
+# Widely used libraries import these modules only when they start working, which would take longer
+# than a short run's requests. They are preloaded along with the module that is their key.
+LATE_IMPORTS = {
+    "uvicorn.main": (
+        "uvicorn.lifespan.on",
+        "uvicorn.loops.auto",
+        "uvicorn.protocols.http.auto",
+        "uvicorn.protocols.websockets.auto",
+    ),
+    "fastapi": ("pydantic.v1",),
+    "starlette.concurrency": ("anyio._backends._asyncio",),
+}
 
 
 def _reset_original_dir(process: "ModuleType") -> None:
@@ -93,15 +105,18 @@ class ImportMonitor:
         self._access_count = ctypes.c_int64.in_dll(clock.shim, "weaklink_access_count")
         self._last_snapshot: tuple[object, ...] = ()
 
-    def run_imports(self, statements: list[str]) -> bool:
+    def run_imports(self, statements: list[str], *, with_late_imports: bool) -> bool:
         """Execute import statements, and return whether forked processes can share the result.
 
         They cannot if an import used process-specific state, such as the host name or randomness.
+        With `with_late_imports`, the LATE_IMPORTS of the loaded modules follow the statements.
         """
         self._install_hooks()
         try:
             for statement in statements:
                 exec(statement, {"before_main": _import_before_main})
+            if with_late_imports:
+                _run_late_imports()
         except BaseException:  # The program will get the error from its own import.
             self.process_specific |= {"", *(self.dependencies.keys() - sys.modules.keys())}
         self._attribute_side_effects()
@@ -308,6 +323,15 @@ def _import_before_main(name: str) -> None:
         importlib.import_module(name)
 
 
+def _run_late_imports() -> None:
+    """Import the LATE_IMPORTS of the loaded modules, as far as the installed versions have them."""
+    for name in [name for key in LATE_IMPORTS if key in sys.modules for name in LATE_IMPORTS[key]]:
+        try:
+            __import__(name)
+        except ImportError:
+            continue
+
+
 def _preload_modules(
     statements: list[str], withheld_variables: list[str]
 ) -> tuple[list[str], bool]:
@@ -320,11 +344,11 @@ def _preload_modules(
     Returns:
         The names of the loaded modules, and whether any had to be compiled.
     """
-    for _ in range(MAX_IMPORT_ROUNDS):
+    for attempt in range(MAX_IMPORT_ROUNDS):
         read_fd, write_fd = files._pipe()
         if not (child := clock.shim.fork()):
             monitor = ImportMonitor(withheld_variables)
-            if monitor.run_imports(statements):
+            if monitor.run_imports(statements, with_late_imports=attempt == 0):
                 channel._close(read_fd)
                 channel._close(write_fd)
                 return list(monitor.dependencies), monitor.has_compiled
