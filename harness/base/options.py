@@ -382,6 +382,10 @@ class OptionShape:
         """Return whether YAML data has this option's basic type, ignoring its contents."""
         return True
 
+    def rejects_keys(self, data: object) -> bool:
+        """Return whether `data` is a mapping with a key that this type does not allow."""
+        return False
+
     def matches_converted(self, value: object) -> bool:
         """Return whether `value` could be a result of this shape's `convert` method.
 
@@ -693,6 +697,11 @@ class StructShape(OptionShape):
         """Return whether `data` is a mapping, or already an instance of the struct class."""
         return isinstance(data, (Mapping, self.cls))
 
+    def rejects_keys(self, data: object) -> bool:
+        if not isinstance(data, Mapping) or self.extra_keys_field:
+            return False
+        return not data.keys() <= self.fields.keys()
+
     def matches_converted(self, value: object) -> bool:
         """Return whether `value` is an instance of the struct class."""
         return isinstance(value, self.cls)
@@ -813,13 +822,15 @@ class UnionShape(OptionShape):
 
         If there is none, raise the errors of the member that the user most likely meant.
         """
-        failures: list[tuple[OptionShape, OptionErrors]] = []
-        for member in self.members:
-            if member.accepts(data):
-                try:
-                    return member.convert(data)
-                except OptionErrors as error:
-                    failures.append((member, error))
+        candidates = [member for member in self.members if member.accepts(data)]
+        errors: dict[OptionShape, OptionErrors] = {}
+        # Try the members that cannot succeed last, because their spelling hints are slow to find.
+        for member in sorted(candidates, key=lambda member: member.rejects_keys(data)):
+            try:
+                return member.convert(data)
+            except OptionErrors as error:
+                errors[member] = error
+        failures = [(member, errors[member]) for member in candidates]
         if len(failures) == 1:
             raise failures[0][1]
         structs = [(shape, error) for shape, error in failures if isinstance(shape, StructShape)]
