@@ -55,8 +55,8 @@ async def poll_triggers(
                     asyncio.get_running_loop().call_exception_handler(context)
                     return
             if triggers.has_verb(CREATES, WRITES) and is_active():
-                current = await _stat_files(host, data_dir, capabilities)
-                for path, stat in current.items() if previous is not None else ():
+                current = await _stat_files(host, data_dir, capabilities, previous)
+                for path, stat in current.items() if previous not in (None, current) else ():
                     if (old_stat := (previous or {}).get(path)) != stat:
                         triggers.on_file_change(
                             node, path, is_new=old_stat is None or old_stat[0] != stat[0]
@@ -70,9 +70,18 @@ async def poll_triggers(
 
 
 async def _stat_files(
-    host: Host, directory: str, capabilities: HostCapabilities
+    host: Host,
+    directory: str,
+    capabilities: HostCapabilities,
+    previous: dict[str, list[int]] | None,
 ) -> dict[str, list[int]]:
-    """Return the result of `host_files.stat_files`, with only the sizes in a simulation."""
+    """Return the result of `host_files.stat_files`, with only the sizes in a simulation.
+
+    `previous` is the result of the last call, which spares the simulator from repeating it.
+    """
     if capabilities.exposes_file_metadata:
         return await host.call(host_files.stat_files, directory)
-    return {path: [0, 0, size] for path, size in call_simulator("file sizes", directory).items()}
+    sizes = call_simulator("file sizes", directory, previous is not None)
+    if sizes is None:
+        return previous or {}
+    return {path: [0, 0, size] for path, size in sizes.items()}

@@ -539,12 +539,12 @@ class _ControllerSession:
         self._on_file_changed(node, "", False)
         return True
 
-    def _read_file_sizes(self, directory: str) -> dict[str, int]:
-        """Return the size of each file under a directory of a node that cannot be watched."""
+    def _read_file_sizes(self, directory: str, only_if_changed: bool) -> dict[str, int] | None:
+        """Call `FileSizeTracker.read_sizes` for a directory of a node that cannot be watched."""
         if directory not in self._size_trackers:
             real_path = self._simulator.view.to_real_path(directory)
             self._size_trackers[directory] = FileSizeTracker(real_path)
-        return self._size_trackers[directory].read_sizes()
+        return self._size_trackers[directory].read_sizes(only_if_changed=only_if_changed)
 
     def _on_file_changed(self, node: str, path: str, is_new: bool) -> Nanos:
         """Check whether a node's latest file write should trigger a fault.

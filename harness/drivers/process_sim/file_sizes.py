@@ -33,8 +33,12 @@ class FileSizeTracker:
         self._directories: dict[int, str] = {}  # By watch. The key -1 means that a watch failed.
         self._sizes: dict[str, int] = {}
 
-    def read_sizes(self) -> dict[str, int]:
-        """Return each file's size by its relative path. No process may be writing meanwhile."""
+    def read_sizes(self, *, only_if_changed: bool = False) -> dict[str, int] | None:
+        """Return each file's size by its relative path. No process may be writing meanwhile.
+
+        With `only_if_changed`, return None if the result would equal the previous one.
+        """
+        previous = self._sizes.copy()
         needs_scan = not self._directories or -1 in self._directories
         changed = set()
         for watch, mask, name in self._read_events():
@@ -51,6 +55,8 @@ class FileSizeTracker:
                 self._sizes[relative_path] = os.lstat(path).st_size
             except OSError:
                 self._sizes.pop(relative_path, None)
+        if only_if_changed and self._sizes == previous:
+            return None
         return dict(sorted(self._sizes.items()))
 
     def close(self) -> None:

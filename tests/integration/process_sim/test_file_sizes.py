@@ -32,9 +32,13 @@ def test_sizes_equal_those_of_a_full_scan_after_every_kind_of_change(
         lambda: ((tmp_path / "old/file").touch(), (root / "c/b/file").write_text("1")),
         lambda: shutil.rmtree(root),
     ]
+    previous: dict[str, int] = {}
     with closing(FileSizeTracker(str(root))) as tracker:
         for change in changes:
             change()
             files = sorted(path for path in root.rglob("*") if path.is_file())
             expected = {str(path.relative_to(root)): path.stat().st_size for path in files}
+            changed = tracker.read_sizes(only_if_changed=True)
+            assert changed == (None if expected == previous else expected)
             assert tracker.read_sizes() == expected
+            previous = expected
