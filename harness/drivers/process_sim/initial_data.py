@@ -41,7 +41,7 @@ from weaklink.harness.drivers.process_sim.server_page import ServerPage
 DISABLE_VARIABLE = "WEAKLINK_NO_DATA_CACHE"
 CACHE_NAME = "initial-data"
 MAX_CACHE_BYTES = 200_000_000
-FORMAT_VERSION = 1  # Increment this when entries, or the way that they are created, change.
+FORMAT_VERSION = 2  # Increment this when entries, or the way that they are created, change.
 CHECKSUM_BYTES = 4
 PASSED_VARIABLES = ("PATH", "LD_LIBRARY_PATH", *FIXED_VARIABLES)
 KERNEL_DIRECTORIES = ("/proc", "/sys", "/dev")
@@ -49,10 +49,14 @@ BOOT_ID_PATH = Path("/proc/sys/kernel/random/boot_id")
 
 
 class _DataFile(Struct, array_like=True):
-    """A file or directory, with its path relative to the data directory."""
+    """A file or directory, with its path relative to the data directory.
+
+    `contents` omits trailing zero bytes, which are a third of what `initdb` writes.
+    """
 
     path: str
     mode: int
+    size: int
     contents: memoryview
 
 
@@ -108,6 +112,8 @@ def populate_data_directory(
             fd = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, stat.S_IMODE(file.mode))
             with open(fd, "wb") as output:
                 output.write(file.contents)
+                if len(file.contents) < file.size:
+                    output.truncate(file.size)
 
 
 def _entry_path(
@@ -156,7 +162,8 @@ def _read_files(root: Path) -> Iterator[_DataFile]:
     """Yield everything below `root`, with each directory before its contents."""
     for path in sorted(root.rglob("*")):
         contents = b"" if path.is_dir() else path.read_bytes()
-        yield _DataFile(str(path.relative_to(root)), path.stat().st_mode, memoryview(contents))
+        name, mode = str(path.relative_to(root)), path.stat().st_mode
+        yield _DataFile(name, mode, len(contents), memoryview(contents.rstrip(b"\0")))
 
 
 def _checksum(data: bytes | memoryview) -> bytes:

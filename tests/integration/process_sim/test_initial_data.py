@@ -72,6 +72,12 @@ def test_output_is_the_same_from_a_cold_warm_or_disabled_cache(
     assert len([*initializer.cache_dir.iterdir()]) == 1
 
 
+def test_trailing_zero_bytes_are_restored(initializer: Initializer) -> None:
+    script = "printf a; head -c 9 /dev/zero; printf b; head -c 9000 /dev/zero"
+    expected = "a" + "\0" * 9 + "b" + "\0" * 9000
+    assert [initializer.run(script), initializer.run(script)] == [expected] * 2
+
+
 def rewrite_keeping_size_and_mtime(inputs: Path) -> None:
     before = (inputs / "a").stat()
     (inputs / "a").write_text("new")
