@@ -5,6 +5,7 @@ The simulator, the proxy and the controller each deliver messages, and share the
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 
 from weaklink.harness.base.durations import MS, Nanos
@@ -57,11 +58,11 @@ class LinkFaults:
 
     def __init__(self) -> None:
         self.active: dict[str, LinkFault] = {}
-        self._rules: dict[DirectedLink, LinkRules] = {}
+        self._rules: defaultdict[DirectedLink, LinkRules] = defaultdict(LinkRules)
 
     def rules_for(self, source: NodeId, target: NodeId) -> LinkRules:
         """Return the rules of the link from `source` to `target`. CLIENTS stands for any client."""
-        return self._rules.setdefault((source, target), LinkRules())
+        return self._rules[source, target]
 
     def add(self, action: DropLinks | ShapeLinks) -> None:
         """Activate a link fault."""

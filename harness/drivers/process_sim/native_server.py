@@ -158,7 +158,7 @@ class NativeServer(GuestProcess):
         # done to the server since it was last quiescent.
         self._check_delay: Nanos | None = None
         self._known_sleeps = self._known_binds = 0  # The last values read from the page.
-        self._wakeups: list[Wakeup] = []  # As of the last quiescence, earliest first.
+        self._wakeups: list[Wakeup] = []  # The earliest ones, as of the last quiescence.
         self._max_steps = 0  # One of MAX_STEPS_CHOICES.
         # The earliest time to plan another suspension. None while the shim counts down to one.
         self._next_suspend_at: Nanos | None = 0
@@ -487,7 +487,7 @@ class NativeServer(GuestProcess):
         self._check_delay, self._known_sleeps = None, self._page.header.sleeps
         if self.popen.poll() is not None:  # No process is left to wake.
             self._quiescence.pids.clear()
-        self._wakeups = self._page.read_wakeups(self._quiescence.pids)
+        self._wakeups = self._page.read_next_wakeups(self._quiescence.pids)
         if self._guest_pidfd < 0 and 1 in self._quiescence.pids:
             self._guest_pidfd = pidfd_open(self._quiescence.pids[1])
 

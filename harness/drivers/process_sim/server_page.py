@@ -65,25 +65,27 @@ class ServerPage:
             timespec = struct.pack("2l", *divmod(timeout, SECOND))
             LIBC.syscall(SYS_FUTEX, self._futex, FUTEX_WAIT, known_sleeps, timespec)
 
-    def read_wakeups(self, live_pids: Container[int]) -> list[Wakeup]:
-        """Return the requested wakeups in order, and free the slots of processes that have exited.
+    def read_next_wakeups(self, live_pids: Container[int]) -> list[Wakeup]:
+        """Return the wakeups with the earliest time in order, and free the slots of dead processes.
 
         The server must be quiescent.
         """
-        wakeups, offset = [], ctypes.sizeof(PageHeader)
+        requests: list[tuple[Nanos, int, int, int]] = []  # Plain tuples are much faster to create.
+        offset = ctypes.sizeof(PageHeader)
         slots = self._memory[offset : offset + self.header.used_slots * SLOT.size]
         for pid, wake_at, alarm_at, wants_turn in SLOT.iter_unpack(slots):
             if pid in live_pids:
                 if wants_turn:
-                    wakeups.append(Wakeup(IMMEDIATELY, pid, WAKE_SIGNAL, offset + 24))
+                    requests.append((IMMEDIATELY, pid, WAKE_SIGNAL, offset + 24))
                 if wake_at:
-                    wakeups.append(Wakeup(wake_at, pid, WAKE_SIGNAL, offset + 8))
+                    requests.append((wake_at, pid, WAKE_SIGNAL, offset + 8))
                 if alarm_at:
-                    wakeups.append(Wakeup(alarm_at, pid, signal.SIGALRM, offset + 16))
+                    requests.append((alarm_at, pid, signal.SIGALRM, offset + 16))
             elif pid:
                 SLOT.pack_into(self._memory, offset, 0, 0, 0, 0)
             offset += SLOT.size
-        return sorted(wakeups)
+        requests.sort()
+        return [Wakeup(*request) for request in requests if request[0] == requests[0][0]]
 
     def clear(self, wakeup: Wakeup) -> None:
         """Remove a request from the page."""
