@@ -601,14 +601,14 @@ def _save_causal_trace(
     Return notes about any problem with the replay. Such a problem never affects the verdict.
     `results` are the checkers' full results, and `outcome` is the run's summary.
     """
-    from weaklink.harness.drivers.sim.tracer import replay_with_trace
-    from weaklink.harness.report.plots.swimlanes import find_related_observations, index_calls
-
     plan, history, driver_result = run.plan, run.history, run.driver_result
     if run.test.capabilities.runs_processes or SecretRedactor(plan):  # Messages may hold secrets.
         return []
     if outcome.replay and outcome.replay.differs:
         return []
+    from weaklink.harness.drivers.sim.tracer import replay_with_trace
+    from weaklink.harness.report.plots.swimlanes import find_related_observations, index_calls
+
     anomalies = next((results[name].anomalies for name in primary_failures(outcome.results)), ())
     op_indices = (
         [anomalies[0].violating_op, *sorted(anomalies[0].counterexample, reverse=True)]

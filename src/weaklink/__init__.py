@@ -11,9 +11,11 @@ imported lazily, so that `import weaklink` is fast and node processes do not loa
 from __future__ import annotations
 
 from importlib import import_module
-from typing import TYPE_CHECKING, Any
 
+TYPE_CHECKING = False  # Importing `typing` would slow down the helper processes of every run.
 if TYPE_CHECKING:
+    from typing import Any
+
     from weaklink.checker.api import check as check
     from weaklink.checker.bounded_staleness import (
         BoundedStalenessChecker as BoundedStalenessChecker,

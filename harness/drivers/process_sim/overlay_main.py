@@ -15,7 +15,6 @@ import ctypes
 import errno
 import fcntl
 import os
-import re
 import stat
 import sys
 
@@ -58,7 +57,17 @@ def list_mounts() -> list[tuple[str, str]]:
     """Return the path and the options of each mount."""
     with open("/proc/self/mounts", "rb") as table:
         rows = [os.fsdecode(line).split(" ") for line in table]
-    return [(re.sub(r"\\([0-7]{3})", lambda m: chr(int(m[1], 8)), row[1]), row[3]) for row in rows]
+    return [(_unescape_path(row[1]), row[3]) for row in rows]
+
+
+def _unescape_path(field: str) -> str:
+    r"""Decode a path in the mount table, where each backslash starts an octal escape.
+
+    >>> _unescape_path(r"/mnt/a\040b")
+    '/mnt/a b'
+    """
+    first, *rest = field.split("\\")
+    return first + "".join(chr(int(part[:3], 8)) + part[3:] for part in rest)
 
 
 def _unshare_namespaces() -> bool:
