@@ -38,7 +38,8 @@ PROJECT_PACKAGE = "weaklink"
 EXCLUDED_DIRECTORIES = ("checker", "workloads", "plans", "harness/report/templates")
 # These are specific to a Python version and a platform.
 COMPILED_PACKAGES = ("msgspec", "uvloop")
-EXCLUDED_SUFFIXES = (".pyc", ".pyi", ".pyx", ".pxd", ".pxi")  # Not needed at run time.
+# These are not needed at run time. The checker does read its .pxd file, to find its extensions.
+EXCLUDED_SUFFIXES = (".pyc", ".pyi", ".pyx", ".pxi")
 SITE_DIRECTORY_NAMES = {"site-packages", "dist-packages"}  # Where pip installs packages.
 MIN_PYTHON_VERSION = (3, 11)  # On the remote host.
 UPLOAD_TIMEOUT_S = 120.0  # The longest time without progress.
@@ -122,7 +123,7 @@ def _module_files(name: str) -> list[tuple[str, Path]]:
 
 
 def _walk_files(directory: Path) -> Iterator[Path]:
-    """Yield the files under a directory in sorted order, except caches, stubs and Cython files."""
+    """Yield the files under a directory in sorted order, except EXCLUDED_SUFFIXES."""
     for path in sorted(directory.iterdir()):
         if path.is_dir():
             if path.name != "__pycache__":
