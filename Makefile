@@ -5,8 +5,8 @@ PYTEST_ARGS := -q -n auto --maxprocesses 8 --dist loadgroup $(PYTEST_FLAGS)
 TESTS := $(BIN)/pytest $(PYTEST_ARGS)
 BUDGET ?= 30m
 ONLY ?= real
-# This takes hours, so `make bench` leaves it out.
-SLOW_BENCHMARKS := bench/performance/shrinking.py
+# The other benchmarks in bench/performance take hours, or need an older commit to compare with.
+BENCHMARKS := checker transaction_checker simulator live_driver
 # Installing the package compiles these, so a change to one of them installs it again.
 NATIVE_SOURCES := hatch_build.py harness/drivers/live/c_sources.py $(wildcard harness/drivers/*/native/*.c) \
 	checker/base/c_types.pxd $(shell grep -rl --include='*.py' 'from cython.cimports' checker)
@@ -42,7 +42,7 @@ docs: .venv/ready-docs
 	@echo "open build/site/index.html"
 
 bench: .venv/ready-dev
-	@for b in $(filter-out $(SLOW_BENCHMARKS) %/process_tree.py,$(wildcard bench/performance/*.py)); do echo "== $$b"; $(BIN)/python -m bench.performance.$$(basename $$b .py) || exit 1; done
+	@for b in $(BENCHMARKS); do echo "== $$b"; $(BIN)/python -m bench.performance.$$b || exit 1; done
 
 night: .venv/ready-dev
 	@mkdir -p results
