@@ -156,7 +156,7 @@ def test_turn_lasts_until_the_work_that_a_server_delegated_is_done(
 ) -> None:
     log = tmp_path / "client.log"
     with closing(ProcessSimulator(1, ["db", "client"])) as simulator:
-        server = [sys.executable, "-S", "-c", DELEGATING_SERVER, worker]
+        server = [sys.executable, "-S", "-W", "ignore", "-c", DELEGATING_SERVER, worker]
         simulator.start("db", server, ENVIRONMENT, log_path=str(log), process_class=NativeServer)
         client = [sys.executable, "-c", COUNTING_CLIENT]
         simulator.start("client", client, ENVIRONMENT, log_path=str(log))
