@@ -44,6 +44,28 @@ this page. To add Porcupine, run `go mod tidy` and `go build` in
 version of Weaklink, pass its executable with `--baseline`.
 """
 
+RECORDED_PORCUPINE_RESULTS = """\
+## Porcupine
+
+Porcupine was not part of this measurement. The following figures for version 1.3.0 are single
+samples from another machine, where U was 2.2 s, on histories of the same kind. Compare them with
+the table above by their values in U.
+
+| History | Porcupine |
+|---|---|
+| 5 operations, 5 clients, valid | 0.005 U |
+| 1,000 operations, 5 clients, stale read | 0.014 U, 8 MB |
+| 10,000 operations, 5 clients, valid | 0.08 U, 19 MB |
+| 10,000 operations, 5 clients, stale read | 0.15 U, 74 MB |
+| 10,000 operations, 10 clients, stale read | 2.9 U, 1,266 MB |
+| 100,000 operations, 5 clients, valid | 1.3 U, 1,210 MB |
+| 10,000 operations, 50 clients, valid or stale read | stopped at 15 s or 4 GB |
+| 100,000 operations, 5 clients, stale read | stopped at 15 s or 4 GB |
+| 1,000,000 operations, 5 clients, valid | stopped at 15 s or 4 GB |
+
+Porcupine starts in milliseconds, and is faster on the first four histories. Weaklink is faster on
+the longer and the more concurrent ones."""
+
 
 class CaseResult(NamedTuple):
     """The median usage of each program on one history, and Weaklink's target in CPU seconds."""
@@ -95,7 +117,7 @@ def _format_usage(usage: ProcessTreeUsage, unit_s: float) -> str:
 
 def _compare_with_porcupine(results: Sequence[CaseResult]) -> str:
     if PORCUPINE not in results[0].usages:
-        return "Porcupine was not measured. It starts much faster, and so wins on short histories."
+        return RECORDED_PORCUPINE_RESULTS
     wins = [
         f"- {result.case.name}"
         for result in results
