@@ -44,6 +44,7 @@ ENFORCEMENT_INTERVAL_S = 0.025  # CPU time between two tests for an overrun.
 # The wall-clock limit is a multiple of the CPU time limit, plus a margin.
 WALL_CLOCK_FACTOR = 10
 WALL_CLOCK_MARGIN: Nanos = 120 * SECOND
+WALL_CLOCK_GRACE: Nanos = 10 * SECOND  # For a search to stop by itself after that limit.
 MEMORY_POLL_INTERVAL: Nanos = 10 * MS  # Reading the memory usage is slower than reading a clock.
 
 _SIZE_PATTERN = re.compile(r"(\d+(?:\.\d+)?)\s*([KMGT]?)I?B?")
@@ -84,8 +85,9 @@ class TimeBudget:
         """
         self._cpu_clock, self._wall_clock = cpu_clock, wall_clock
         self.limit = limit
+        self._configured_limit = limit  # For messages. An explanation has a smaller `limit`.
         self._cpu_start = cpu_clock()
-        self.wall_deadline = wall_clock() + WALL_CLOCK_FACTOR * limit + WALL_CLOCK_MARGIN
+        self.wall_deadline = wall_clock() + wall_clock_limit(limit)
         self._memory_usage = memory_usage
         self._memory_limit = memory_limit
         self._memory_ceiling = (
@@ -106,11 +108,9 @@ class TimeBudget:
         """Return a finding for the time or memory limit that was reached, or None if none was."""
         spent = self.spent
         if spent >= self.limit:
-            return time_limit_reached(self.limit)
+            return time_limit_reached(self._configured_limit)
         if self._wall_clock() >= self.wall_deadline:
-            limit = WALL_CLOCK_FACTOR * self.limit + WALL_CLOCK_MARGIN
-            message = f"wall-clock time limit of {format_duration(limit)}"
-            return FindingCode.TIME_LIMIT.finding(message, clock="wall", limit_ns=limit)
+            return self._wall_clock_limit_reached()
         if self._memory_usage and spent >= self._next_memory_poll:
             self._next_memory_poll = spent + MEMORY_POLL_INTERVAL
             used_bytes = self._memory_usage()
@@ -123,7 +123,9 @@ class TimeBudget:
     def find_overrun(self) -> Finding | None:
         """Return a finding for a limit that is exceeded by more than its margin, or None."""
         if self.spent >= self.limit + TIME_MARGIN:
-            return time_limit_reached(self.limit)
+            return time_limit_reached(self._configured_limit)
+        if self._wall_clock() >= self.wall_deadline + WALL_CLOCK_GRACE:
+            return self._wall_clock_limit_reached()
         if self._memory_usage and self._memory_ceiling is not None:
             if self._memory_usage() > self._memory_ceiling + MEMORY_MARGIN:
                 return memory_limit_reached(self._memory_limit)
@@ -140,6 +142,11 @@ class TimeBudget:
             part._memory_ceiling += MEMORY_MARGIN // 2
         return part
 
+    def _wall_clock_limit_reached(self) -> Finding:
+        limit = wall_clock_limit(self._configured_limit)
+        message = f"wall-clock time limit of {format_duration(limit)}"
+        return FindingCode.TIME_LIMIT.finding(message, clock="wall", limit_ns=limit)
+
 
 class UnlimitedBudget:
     """A budget that never expires."""
@@ -147,6 +154,11 @@ class UnlimitedBudget:
     def exceeded_limit(self) -> Finding | None:
         """Return None, because no limit is ever reached."""
         return None
+
+
+def wall_clock_limit(cpu_limit: Nanos) -> Nanos:
+    """Return the elapsed time that a check with this CPU time limit may take."""
+    return WALL_CLOCK_FACTOR * cpu_limit + WALL_CLOCK_MARGIN
 
 
 def default_budget(

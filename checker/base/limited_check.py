@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from functools import partial
 from typing import TypeVar
@@ -46,6 +47,7 @@ def load_within_limit(
         LimitExceeded: If the history is too large to read.
     """
     reading = default_budget(time_limit, NO_MEMORY_LIMIT)
+    reading.wall_deadline = sys.maxsize  # The input may be a pipe from a slow program.
     try:
         loaded = run_within_limits(reading, load)
     except (LimitExceeded, MemoryError) as error:
@@ -101,18 +103,19 @@ def describe_crash(error: Exception) -> Finding:
     return FindingCode.CHECKER_CRASHED.finding(message, exception=stable_exception_name(error))
 
 
-def describe_omissions(result: CheckResult, time_hint: str, memory_hint: str) -> str:
+def describe_omissions(result: CheckResult, time_hint: str, memory_hint: str, *others: str) -> str:
     """Say which details a limit or an error prevented, or return "" if there are none.
 
-    Each hint tells the user how to raise that limit.
+    Each hint tells the user how to raise that limit. `others` name further omissions.
     """
     if result.omitted_because is None:
         return ""
-    details = join_with_conjunction([_DETAIL_PHRASES[detail] for detail in result.omitted], "and")
+    phrases = [_DETAIL_PHRASES[detail] for detail in result.omitted]
+    details = join_with_conjunction([*phrases, *others], "and")
     return describe_omission(details, result.omitted_because, time_hint, memory_hint)
 
 
 def describe_omission(details: str, reason: Finding, time_hint: str, memory_hint: str) -> str:
-    """Say that `details`, such as "the plots", were left out because of `reason`."""
+    """Say that `details`, such as "the evidence", were left out because of `reason`."""
     hint = format_limit_hint(reason, time_hint, memory_hint)
     return f"the verdict is final, but {details} had to be left out: {reason}{hint}"

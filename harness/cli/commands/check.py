@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -10,7 +9,7 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from traceback import extract_tb
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
@@ -51,6 +50,7 @@ from weaklink.harness.cli.layout import (
     print_indented,
     print_status_line,
 )
+from weaklink.harness.cli.limited_process import LimitedTask, call_in_limited_process
 from weaklink.harness.cli.terminal import echo, echo_json
 from weaklink.harness.contracts.checker import (
     Checker,
@@ -96,10 +96,24 @@ MAX_ANOMALIES_SHOWN = 3
 # Appended to the message of a check that reached its time or memory limit.
 LIMIT_HINTS = ("raise --timeout", "raise --memory-limit")
 DEFAULT_MEMORY_LIMIT = "1GB"
-# A larger file is checked in a child process, because parsing it cannot always be interrupted.
-LARGE_FILE_BYTES = 16 << 20
-OnVerdict = Callable[[tuple[int, dict[str, Any] | None]], None]  # See `_supervise`.
 _EXIT_CODES = {Verdict.VALID: EXIT_OK, Verdict.INVALID: EXIT_FAILED, Verdict.UNKNOWN: EXIT_UNKNOWN}
+
+
+class _CheckProgress(NamedTuple):
+    """What remains to be reported if a check is killed after its verdict.
+
+    Attributes:
+        exit_code: The exit code for the verdict.
+        document: The result for `--json`, or None if the details have been printed.
+        plot_dir: The directory to which plots are being written, if any.
+    """
+
+    exit_code: int
+    document: dict[str, Any] | None = None
+    plot_dir: Path | None = None
+
+
+OnVerdict = Callable[[_CheckProgress], None]
 
 
 class CheckOptions(Struct, frozen=True):
@@ -366,58 +380,51 @@ def check_files(
     """
     if plot_dir is not None and plot_dir.exists() and not plot_dir.is_dir():
         raise UserError(f"--plot-dir: {plot_dir} is not a directory")
-    is_user_model = options.model.partition(":")[0] in sys.modules
-    exit_codes = [
-        _supervise(
+    tasks = [
+        LimitedTask(
             partial(_check_file, file, options, as_json, plot_dir),
-            file,
-            options.model,
-            options.time_limit,
-            as_json=as_json,
-            is_user_model=is_user_model,
+            partial(_report_kill, file, options.model, as_json),
         )
         for file in files
     ]
+    exit_codes = _supervise(tasks, options.time_limit)
     if not as_json and len(files) > 1:
         echo(f"{len(files)} histories: {_format_verdict_counts(exit_codes)}")
     return combine_run_exit_codes(exit_codes)
 
 
-def _supervise(
-    check: Callable[[OnVerdict], int],
+def _supervise(tasks: Sequence[LimitedTask[_CheckProgress]], time_limit: int) -> list[int]:
+    """Run the checks in a process that can be killed, and return their exit codes."""
+    if sys.stdout is not sys.__stdout__:  # A child process cannot write to a replaced stream.
+        return [task.run(lambda _: None) for task in tasks]
+    return call_in_limited_process(tasks, time_limit)
+
+
+def _report_kill(
     name: str,
     model: str,
-    time_limit: int,
-    *,
     as_json: bool,
-    is_user_model: bool = False,
+    reason: Finding,
+    progress: _CheckProgress | None,
+    start: float,
 ) -> int:
-    """Call `check`, which checks the input `name`, and return its exit code.
-
-    A check that may get stuck in a C function runs in a process that can be killed. It calls its
-    argument with the exit code as soon as that is known, and with the JSON object to print in case
-    it is killed, or None if there is nothing more to print.
-    """
-    is_small_file = os.path.isfile(name) and os.path.getsize(name) < LARGE_FILE_BYTES
-    # A child process cannot write to a replaced `sys.stdout`.
-    if (is_small_file and not is_user_model) or sys.stdout is not sys.__stdout__:
-        return check(lambda _: None)
-    from weaklink.harness.cli.limited_process import call_in_limited_process
-
-    start = time.perf_counter()
-
-    def report_kill(reason: Finding, verdict: tuple[int, dict[str, Any] | None] | None) -> int:
-        if verdict is None:
-            return _report_limit(name, model, reason, start, as_json)
-        exit_code, document = verdict
+    """Complete the output for the input `name`, whose check was killed. Return the exit code."""
+    if progress is None:
+        return _report_limit(name, model, reason, start, as_json)
+    if (document := progress.document) is not None:
         note = describe_omission("the remaining details", reason, *LIMIT_HINTS)
-        if as_json and document is not None:
+        if as_json:
             echo_json(document | {"notes": [*document.get("notes", ()), note]})
         else:
-            echo(f"  Note: {note}", err=as_json)
-        return exit_code
+            echo(f"  Note: {note}")
+    elif progress.plot_dir is not None:
+        echo(f"  {_format_unfinished_plots(progress.plot_dir, reason)}", err=as_json)
+    return progress.exit_code
 
-    return call_in_limited_process(check, time_limit, report_kill)
+
+def _format_unfinished_plots(directory: Path, reason: Finding) -> str:
+    hint = format_limit_hint(reason, *LIMIT_HINTS)
+    return f"Note: plotting stopped early, so files may be missing from {directory}: {reason}{hint}"
 
 
 def reject_without_model(options: Mapping[str, object]) -> None:
@@ -461,12 +468,12 @@ def check_directories(
         parse_duration_option("--timeout", time_limit),
         _parse_memory_limit(memory_limit),
     )
-    exit_codes = []
+    tasks = []
     for name in names:
         model = ETCD_MODEL if _is_etcd_report(Path(name)) else ""
         check = partial(_check_directory, name, model, time_limit_ns, memory_bytes, as_json)
-        exit_codes.append(_supervise(check, name, model, time_limit_ns, as_json=as_json))
-    return combine_run_exit_codes(exit_codes)
+        tasks.append(LimitedTask(check, partial(_report_kill, name, model, as_json)))
+    return combine_run_exit_codes(_supervise(tasks, time_limit_ns))
 
 
 def _check_directory(
@@ -479,7 +486,9 @@ def _check_directory(
             return _check_etcd_report(name, time_limit, memory_limit, as_json=as_json)
         from weaklink.harness.cli.commands.report import check_saved_run
 
-        return check_saved_run(name, time_limit, on_verdict, as_json=as_json)
+        return check_saved_run(
+            name, time_limit, lambda verdict: on_verdict(_CheckProgress(*verdict)), as_json=as_json
+        )
     except LimitExceeded as error:
         return _report_limit(name, model, error.finding, start, as_json)
 
@@ -583,26 +592,23 @@ def _check_file(
         if not (as_json or is_hidden):
             _print_status(report)
         brief = replace(report, message=check.result.message, findings=check.result.findings)
-        on_verdict(
-            (
-                _EXIT_CODES[verdict],
-                to_builtins(replace(brief, omitted=check.result.omitted), enc_hook=str),
-            )
-        )
+        document = to_builtins(replace(brief, omitted=check.result.omitted), enc_hook=str)
+        on_verdict(_CheckProgress(_EXIT_CODES[verdict], document))
         check.explain()
     report = replace(check.complete_report(report), total_ms=_elapsed_ms(start))
     if as_json or not is_hidden:
         _print_details(check, report, as_json)
-    on_verdict((_EXIT_CODES[verdict], None))
     if plot_dir is not None and check.result.anomalies:
         name = sanitize_file_name(Path(file).stem) or "history"
+        on_verdict(_CheckProgress(_EXIT_CODES[verdict], plot_dir=plot_dir / name))
         plot = partial(plot_anomalies, plot_dir, name, history, check.result, check.checker_name)
         try:
             lines = run_within_limits(budget, plot)
         except LimitExceeded as error:
-            lines = [f"Note: {describe_omission('the plots', error.finding, *LIMIT_HINTS)}"]
+            lines = [_format_unfinished_plots(plot_dir / name, error.finding)]
         for line in lines:
             echo(f"  {line}", err=as_json)
+    on_verdict(_CheckProgress(_EXIT_CODES[verdict]))  # Freeing a long history takes seconds.
     return _EXIT_CODES[verdict]
 
 
@@ -748,9 +754,14 @@ def _print_details(check: _HistoryCheck, report: HistoryReport, as_json: bool) -
         report, lines = run_within_limits(check.budget, render_operations)
     except LimitExceeded as error:
         detail = Detail.COUNTEREXAMPLE if result.anomalies else Detail.LINEARIZATION
-        note = describe_omission(f"the operations of the {detail}", error.finding, *LIMIT_HINTS)
+        operations = f"the operations of the {detail}"
+        if result.omitted_because is None:
+            notes = [*report.notes, describe_omission(operations, error.finding, *LIMIT_HINTS)]
+        else:  # Extend the last note, which lists the other omissions.
+            stopped = replace(result, omitted_because=error.finding)
+            notes = [*report.notes[:-1], describe_omissions(stopped, *LIMIT_HINTS, operations)]
         omitted, lines = (*report.omitted, detail), []
-        report = replace(report, notes=[*report.notes, note], omitted=omitted, linearization=())
+        report = replace(report, notes=notes, omitted=omitted, linearization=())
     if as_json:
         echo_json(report)
     else:

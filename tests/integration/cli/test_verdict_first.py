@@ -6,6 +6,8 @@ Work that must be interrupted never ends by itself, so no test depends on the ma
 from __future__ import annotations
 
 import json
+import os
+import signal
 import subprocess
 import sys
 from contextlib import suppress
@@ -100,8 +102,18 @@ def test_endless_user_model_is_interrupted(capsys: Output) -> None:
 
 
 STUCK_MODELS = """
-import itertools, os, signal
+import itertools, os, signal, subprocess, sys, time
 from weaklink import CasRegisterModel
+
+class BusyInDaemon(CasRegisterModel):
+    def initial(self):
+        script = "(while :; do :; done) & echo $! > daemon.pid"
+        subprocess.run(["sh", "-c", script], start_new_session=True)
+        time.sleep(3600)
+
+class Sleeping(CasRegisterModel):
+    def initial(self):
+        time.sleep(3600)
 
 class StuckInC(CasRegisterModel):
     def initial(self):
@@ -135,6 +147,56 @@ def test_check_that_is_stuck_in_a_c_function_is_killed() -> None:
     process = check_with_user_model("StuckInC", "--timeout", "200ms")
     assert process.returncode == 2
     assert json.loads(process.stdout)["findings"][0]["code"] == "time-limit"
+
+
+def check_after_setup(setup: str, *arguments: str) -> list[Any]:
+    """Execute the code `setup`, run `weaklink check` in the same process, and return its JSON."""
+    script = f"{setup}\nfrom weaklink.harness.cli.main import main\nmain()"
+    command = [sys.executable, "-c", script, "check", *arguments, "--json"]
+    output = subprocess.run(command, stdout=subprocess.PIPE, check=False).stdout
+    return [json.loads(line) for line in output.splitlines()]
+
+
+def test_small_file_that_is_stuck_in_a_c_function_does_not_affect_the_others() -> None:
+    setup = (
+        "import itertools, weaklink.harness.store.history_loader as loader\n"
+        "load = loader.load\n"
+        "loader.load = lambda path, **options: (\n"
+        "    sum(itertools.repeat(0)) if path.name == 'stuck.jsonl' else load(path, **options))"
+    )
+    write_stale_read(Path("stuck.jsonl"), 50)
+    Path("empty.jsonl").touch()
+    files = ["empty.jsonl", "stuck.jsonl", "stale.jsonl"]
+    reports = check_after_setup(setup, *files, "--model", "cas-register", "--timeout", "1s")
+    assert [report["file"] for report in reports] == files
+    assert reports[1]["findings"][0]["code"] == "time-limit" and reports[2]["verdict"] == "invalid"
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+def test_process_that_a_model_starts_counts_against_the_limit_and_is_killed() -> None:
+    try:
+        process = check_with_user_model("BusyInDaemon", "--timeout", "1s")
+    finally:
+        with pytest.raises(ProcessLookupError):
+            os.kill(int(Path("daemon.pid").read_text()), signal.SIGKILL)
+    assert json.loads(process.stdout)["message"].startswith("processor time limit of 1 s")
+
+
+def test_sleeping_model_is_interrupted_at_the_wall_clock_limit() -> None:
+    Path("stuck.py").write_text(STUCK_MODELS)
+    setup = (
+        "from weaklink.checker.base import budget\n"
+        "budget.WALL_CLOCK_FACTOR = budget.WALL_CLOCK_GRACE = 0\n"
+        "budget.WALL_CLOCK_MARGIN = 10**9"
+    )
+    (report,) = check_after_setup(setup, "stale.jsonl", "--model", "stuck:Sleeping")
+    assert report["message"].startswith("wall-clock time limit of 1 s")
+
+
+def test_explanation_reports_the_configured_limit() -> None:
+    explanation = budget.TimeBudget(lambda: 0, 5 * SECOND).for_explanation(1000)
+    explanation.charge(4 * SECOND)
+    assert explanation.exceeded_limit() == budget.time_limit_reached(5 * SECOND)
 
 
 def test_verdict_survives_a_kill_during_the_explanation() -> None:
@@ -173,7 +235,7 @@ def test_interrupted_plot_keeps_the_verdict(
 ) -> None:
     monkeypatch.setattr("weaklink.harness.report.plots.anomaly.plot_anomaly", hang)
     assert main([*CHECK_STALE_READ, "--plot-dir", "plots"]) == 1
-    assert "the plots had to be left out" in capsys.readouterr().out
+    assert "files may be missing from plots/stale: processor time limit" in capsys.readouterr().out
 
 
 def test_verdict_reaches_a_pipe_before_the_explanation_starts() -> None:
