@@ -19,6 +19,7 @@ from msgspec import Struct
 from weaklink.harness.base.durations import Nanos
 from weaklink.harness.base.errors import HistoryError, SourceLocation
 from weaklink.harness.base.gc_paused import gc_paused
+from weaklink.harness.base.json_errors import describe_lone_surrogate
 from weaklink.harness.history.node_state import NodeId, NodeState
 from weaklink.harness.history.op import (
     FAIL,
@@ -517,6 +518,8 @@ def json_decode_error(
         with suppress(*JSON_DECODE_ERRORS):  # The line may also be incomplete.
             fields = msgspec.json.decode(line)
             message = f"{error}{_misspelled_field_hint(str(error), fields)}"
+    elif surrogate := describe_lone_surrogate(line):
+        message = surrogate
     return HistoryError.from_location(
         location, f"{message}: {line[:80].decode(errors='replace')!r}"
     )

@@ -7,6 +7,7 @@ their contents. Every error includes the line number.
 from __future__ import annotations
 
 import re
+import sys
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
@@ -15,7 +16,7 @@ from typing import Any
 
 from msgspec import UNSET
 
-from weaklink.harness.base.errors import HistoryError
+from weaklink.harness.base.errors import HistoryError, truncate_middle
 from weaklink.harness.history.op import Op
 
 _TOKEN = re.compile(
@@ -274,7 +275,10 @@ class EdnReader:
                 return float(atom.rstrip("M"))
             return int(atom.rstrip("N"))
         except (ValueError, ZeroDivisionError):
-            raise self._syntax_error(self._token_start, f"not a number: {atom!r}") from None
+            is_too_long = 0 < sys.get_int_max_str_digits() < sum(map(str.isdigit, atom))
+            problem = "a number with too many digits" if is_too_long else "not a number"
+            message = f"{problem}: {truncate_middle(atom, 60)!r}"
+            raise self._syntax_error(self._token_start, message) from None
 
     def _excerpt(self, offset: int) -> str:
         """Quote up to 60 characters of the input from `offset`, for an error message."""

@@ -29,6 +29,7 @@ from weaklink.harness.base.errors import (
     truncate_middle,
 )
 from weaklink.harness.base.gc_paused import gc_paused
+from weaklink.harness.base.json_errors import describe_lone_surrogate
 from weaklink.harness.history.formats.column_mapping import ColumnMapping
 from weaklink.harness.history.formats.edn import EdnKeyword, EdnReader, loads
 from weaklink.harness.history.formats.otel_spans import SPANS_FILE_START, read_spans
@@ -337,6 +338,9 @@ def _split_json_records(data: bytes, source: str) -> list[tuple[int, bytes]]:
 
 def _array_decode_error(error: Exception, data: bytes, source: str) -> HistoryError:
     """Convert an error from decoding a JSON array to a HistoryError with a line number."""
+    for line, text in enumerate(data.split(b"\n"), 1):
+        if surrogate := describe_lone_surrogate(text):
+            return HistoryError(f"{source}:{line}: {surrogate}", path=source, line=line)
     byte = re.search(r"byte (\d+)", str(error))
     line = data.count(b"\n", 0, int(byte[1]) if byte else len(data)) + 1
     message = "the file is truncated" if "truncated" in str(error) else str(error)

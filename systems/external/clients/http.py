@@ -12,6 +12,7 @@ from msgspec import UNSET, Struct
 
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError, truncate_middle
+from weaklink.harness.base.json_errors import describe_lone_surrogate
 from weaklink.harness.base.json_path import PathNotFoundError, parse_body, select_path
 from weaklink.harness.base.options import OptionError, OptionPath
 from weaklink.harness.contracts.external_system import (
@@ -307,7 +308,7 @@ def _extract_value(
             return None
         body = truncate_middle(raw.text, 200)
         description = f"{raw.request.method} {raw.request.url.path}: {body!r}"
-        raise InfrastructureError(
-            f"{path!r} is missing from the response to {description}",
-            code=ErrorCode.INVALID_RESPONSE,
-        ) from None
+        message = f"{path!r} is missing from the response to {description}"
+        if surrogate := describe_lone_surrogate(raw.content):
+            message = f"cannot decode the response to {description}: {surrogate}"
+        raise InfrastructureError(message, code=ErrorCode.INVALID_RESPONSE) from None

@@ -151,6 +151,8 @@ def test_http_response_maps_to_op_outcome() -> None:
     assert run_op(KV_CLIENT, b"")[0] == "fail"
     malformed = ["odd-answer", """'data.0' is missing from the response to GET /3: '{"date": 1}'"""]
     assert run_op(KV_CLIENT, http_response(200, '{"date": 1}')) == ("fail", malformed)
+    _, (_, message) = run_op(KV_CLIENT, http_response(200, r'{"data": ["\ud800"]}'))
+    assert "unpaired surrogate" in message and "missing" not in message
     # An empty body, as from a file whose contents were lost.
     assert run_op(KV_CLIENT, http_response(200)) == ("ok", None)
     truncated = b"HTTP/1.1 200 X\r\n\r\n"
