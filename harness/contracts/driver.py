@@ -237,10 +237,12 @@ class DriverStatus(Struct, frozen=True):
     Attributes:
         now: The time since the start of the run, in nanoseconds.
         view: The current state of the cluster.
+        has_node_failures: Whether the driver's result will have `node_failures`, such as a crash.
     """
 
     now: Nanos
     view: ClusterView
+    has_node_failures: bool = False
 
 
 class Driver(Protocol):

@@ -302,7 +302,8 @@ def _drive_test(
         def handle_status(status: DriverStatus) -> None:
             if monitor:
                 monitor.poll(status.now)
-            if health_check:
+            # A crash explains failing operations, and aborting the run would hide it.
+            if health_check and not status.has_node_failures:
                 health_check.poll(ops, status.now)
             if on_status:
                 on_status(status, ops)

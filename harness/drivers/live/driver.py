@@ -140,7 +140,7 @@ class _LiveRun:
             if missed_time > STALL_THRESHOLD:
                 metrics["stood_still_s"] = round(missed_time / SECOND, 1)
             await cluster.sync_remote_logs()
-            self._on_status(DriverStatus(self._clock.now(), cluster.view()))
+            self._report_status()
             errors = tuple(cluster.node_failures), tuple(cluster.infrastructure_errors)
             return DriverResult(
                 node_states, None, metrics, *errors, notes=await cluster.collect_notes()
@@ -179,7 +179,7 @@ class _LiveRun:
         self._cluster.poll_triggers()
         self._execute_commands(self._interpreter.start(self._clock.now()))
         while not self._finished.done():
-            self._on_status(DriverStatus(self._clock.now(), self._cluster.view()))
+            self._report_status()
             self._cluster.stalled_time = self._clock.stalled_time
             await asyncio.wait(
                 [self._finished, self._cluster.failed],
@@ -189,6 +189,12 @@ class _LiveRun:
             if self._cluster.failed.done():
                 self._cluster.failed.result()
         self._finished.result()
+
+    def _report_status(self) -> None:
+        cluster = self._cluster
+        self._on_status(
+            DriverStatus(self._clock.now(), cluster.view(), bool(cluster.node_failures))
+        )
 
     def _execute_commands(self, commands: Sequence[DriverCommand]) -> None:
         """Execute the generator interpreter's commands in order.

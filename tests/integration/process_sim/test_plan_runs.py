@@ -106,6 +106,12 @@ def test_node_crash_fails_the_run_and_its_log_is_saved() -> None:
     assert read_node_log(result) == "bye"
 
 
+def test_crash_before_any_operation_succeeds_is_not_blamed_on_the_plan() -> None:
+    result = run_without_report(make_store_plan(on_request="os._exit(3)", time_limit="11s", rate=8))
+    assert result.exit_code == 1 and "node-crashes" in result.signature
+    assert "n1 exited unexpectedly (exit code 3)" in str(result.results["node-crashes"].message)
+
+
 def test_node_that_stays_unavailable_after_kill_fails_the_run() -> None:
     stuck = "is_new = not os.path.exists(file)", "is_new or time.sleep(1000)"
     result = run_without_report(
