@@ -26,6 +26,17 @@ def spawn_module(module: str, pass_fds: Sequence[int] = ()) -> subprocess.Popen[
     )
 
 
+def take_over_stdout() -> int:
+    """Return a descriptor for a worker's messages, and send all other output to standard error.
+
+    Output from a custom model thus cannot corrupt the messages.
+    """
+    fd = os.dup(1)
+    os.dup2(2, 1)
+    sys.stdout = sys.stderr  # The worker is killed, so buffered output would be lost.
+    return fd
+
+
 @contextmanager
 def running_worker(
     stdin_data: bytes, module: str, pass_fds: Sequence[int] = ()

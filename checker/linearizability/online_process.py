@@ -8,7 +8,7 @@ import sys
 
 import msgspec
 
-from weaklink.checker.base.subprocesses import spawn_module
+from weaklink.checker.base.subprocesses import spawn_module, take_over_stdout
 from weaklink.checker.linearizability.online import OnlineLinearizabilityChecker
 from weaklink.harness.contracts.checker import ViolationAlarm
 from weaklink.harness.history.history import encode_jsonl_line
@@ -72,11 +72,12 @@ class OnlineCheckerProcess:
 
 def main() -> None:
     """Read a pickled checker and then JSON ops from stdin, and write any alarm to stdout."""
+    alarm_fd = take_over_stdout()
     checker: OnlineLinearizabilityChecker = pickle.load(sys.stdin.buffer)
     decoder = msgspec.json.Decoder(Op)
     for line in sys.stdin.buffer:
         checker.feed(decoder.decode(line))
         if checker.alarm is not None:
-            sys.stdout.buffer.write(msgspec.json.encode(checker.alarm) + b"\n")
-            sys.stdout.buffer.flush()
+            with open(alarm_fd, "wb") as pipe:
+                pipe.write(msgspec.json.encode(checker.alarm) + b"\n")
             return

@@ -82,7 +82,20 @@ results_dir_option = click.option(
     metavar="DIRECTORY",
     help="Directory for saved runs and reports.",
 )
-json_option = click.option("--json", is_flag=True, help="Print JSON, one object per line.")
+
+
+def _reserve_stdout(context: click.Context, _option: click.Parameter, as_json: bool) -> bool:
+    if as_json and not context.resilient_parsing:
+        from weaklink.harness.cli.terminal import reserve_stdout_for_json
+
+        # The command's own context is not closed if a later option is invalid.
+        context.find_root().with_resource(reserve_stdout_for_json())
+    return as_json
+
+
+json_option = click.option(
+    "--json", is_flag=True, callback=_reserve_stdout, help="Print JSON, one object per line."
+)
 jobs_option = click.option(
     "--jobs",
     type=click.IntRange(min=1),

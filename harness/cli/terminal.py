@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import sys
 import threading
 import traceback
@@ -11,7 +12,7 @@ import warnings
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from types import ModuleType
-from typing import Any
+from typing import Any, TextIO
 
 import click
 import msgspec
@@ -28,6 +29,8 @@ from weaklink.harness.base.safe_paths import ensure_inside
 from weaklink.harness.history.formatting import strip_control_chars
 
 HISTORY_LENGTH = 1000
+
+_json_stream: TextIO | None = None  # The original standard output, while it is reserved for JSON.
 
 
 def echo(text: str, *, err: bool = False, color: str = "") -> None:
@@ -70,7 +73,33 @@ def echo_json(value: Any) -> None:
     text = msgspec.json.encode(value).decode()
     if not text.isprintable():
         text = "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
-    click.echo(text)
+    click.echo(text, file=_json_stream)
+
+
+@contextlib.contextmanager
+def reserve_stdout_for_json() -> Iterator[None]:
+    """Send everything but the output of `echo_json` to standard error.
+
+    This keeps a `print()` in the user's code from corrupting the JSON. The file descriptor itself
+    is redirected, so that worker processes and C libraries are covered too.
+    """
+    global _json_stream
+    flush_stdout = sys.stdout.flush
+    with contextlib.ExitStack() as stack:
+        if sys.stdout is sys.__stdout__:
+            flush_stdout()
+            stream: TextIO = stack.enter_context(open(os.dup(1), "w", encoding="utf-8"))
+            os.dup2(2, 1)
+            stack.callback(os.dup2, stream.fileno(), 1)
+            stack.callback(flush_stdout)
+        else:
+            stream = sys.stdout
+            stack.enter_context(contextlib.redirect_stdout(sys.stderr))
+        _json_stream = stream
+        try:
+            yield
+        finally:
+            _json_stream = None
 
 
 class ShellTerminal:

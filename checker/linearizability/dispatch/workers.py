@@ -34,7 +34,7 @@ from weaklink.checker.base.budget import (
     resume_budget,
     run_within_limits,
 )
-from weaklink.checker.base.subprocesses import running_worker
+from weaklink.checker.base.subprocesses import running_worker, take_over_stdout
 from weaklink.checker.linearizability.dispatch.portfolio import KeyVerdict
 from weaklink.checker.linearizability.dispatch.scheduler import (
     KeyProgress,
@@ -238,8 +238,7 @@ def _open_connection(file: Any) -> Connection:
 
 def main() -> None:
     """Run a worker process: read keys from stdin, check them, and write verdicts to stdout."""
-    send = _open_connection(sys.stdout).send
-    sys.stdout = sys.stderr  # Output from a custom model must not corrupt the messages.
+    send = Connection(take_over_stdout()).send
     try:
         job = pickle.load(sys.stdin.buffer)
         key_jobs = make_key_jobs(job.model, job.ops_by_key)

@@ -132,6 +132,12 @@ class Interrupted(CasRegisterModel):
         finally:
             open("cleaned-up", "w").close()
 
+class Noisy(CasRegisterModel):
+    def initial(self):
+        print("from print")
+        os.system("echo from a subprocess")
+        return super().initial()
+
 class Working(CasRegisterModel):
     pass
 """
@@ -197,6 +203,12 @@ def test_explanation_reports_the_configured_limit() -> None:
     explanation = budget.TimeBudget(lambda: 0, 5 * SECOND).for_explanation(1000)
     explanation.charge(4 * SECOND)
     assert explanation.exceeded_limit() == budget.time_limit_reached(5 * SECOND)
+
+
+def test_output_of_a_model_does_not_corrupt_the_json() -> None:
+    process = check_with_user_model("Noisy")
+    assert json.loads(process.stdout)["verdict"] == "invalid"
+    assert "from print" in process.stderr and "from a subprocess" in process.stderr
 
 
 def test_verdict_survives_a_kill_during_the_explanation() -> None:
