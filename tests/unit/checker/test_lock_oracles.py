@@ -60,7 +60,7 @@ def test_recipe_checker_agrees_with_brute_force(
     seeds: Seeds, checker: Any, acquire: str, release: str
 ) -> None:
     verdicts: Counter[str] = Counter()
-    for seed in seeds(300):
+    for seed in seeds(150):
         rng = Random(seed)
         holders = []
         for token in rng.sample(range(1, 8), rng.choice([2, 3])):

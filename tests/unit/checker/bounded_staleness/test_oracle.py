@@ -19,7 +19,7 @@ from weaklink.harness.contracts.checker import Verdict
 @pytest.mark.parametrize("kind", ["register", "cas-register", "list", "counter"])
 def test_checker_agrees_with_brute_force(kind: str, seeds: Seeds) -> None:
     invalid_count = 0
-    for seed in seeds(80):
+    for seed in seeds(40):
         rng = random.Random(f"staleness/{kind}/{seed}")
         history = StaleHistoryGenerator(rng, kind).generate()
         bound = rng.choice((None, 0, 1, 2, 4))

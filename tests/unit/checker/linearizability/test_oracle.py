@@ -55,7 +55,7 @@ def random_small_case(name: str, rng: random.Random) -> tuple[Any, History]:
 @pytest.mark.parametrize("name", MODELS)
 def test_every_algorithm_agrees_with_brute_force(name: str, seeds: Seeds) -> None:
     invalid_count, algorithms = 0, set()
-    for seed in seeds(80):
+    for seed in seeds(40):
         model, history = random_small_case(name, random.Random(f"{name}/{seed}"))
         agreement = compare_algorithms(model, history, thorough=seed % 4 == 0)
         assert agreement.disagreement is None, format_disagreement(

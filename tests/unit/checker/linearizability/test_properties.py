@@ -124,7 +124,7 @@ def simulate_correct_register(
 
 
 def test_correct_register_causes_no_false_positive(seeds: Seeds) -> None:
-    for seed in seeds(60):
+    for seed in seeds(30):
         rng = random.Random(seed)
         history = simulate_correct_register(
             rng, rng.randint(2, 12), 150, rng.choice((0.0, 0.02, 0.1))

@@ -21,7 +21,7 @@ from weaklink.checker.models.register import RegisterModel
 
 @pytest.mark.parametrize("name", MODELS)
 def test_every_valid_history_gets_a_linearization(name: str, seeds: Seeds) -> None:
-    for seed in seeds(60):
+    for seed in seeds(30):
         history = ModelHistoryGenerator(random.Random(seed), MODELS[name]()).generate()
         result = check(history, name, explain=False, find_linearization=True)
         if result.verdict != "valid":

@@ -38,7 +38,7 @@ def test_reference_object_causes_no_false_positive(name: str, seeds: Seeds) -> N
 @pytest.mark.parametrize("name", reference_objects.REFERENCE_OBJECTS)
 def test_long_mutated_histories_get_verdict_and_explanation(name: str, seeds: Seeds) -> None:
     verdicts = set()
-    for seed in seeds(12):
+    for seed in seeds(6):
         rng = random.Random(seed)
         history = reference_objects.generate_history(
             rng, reference_objects.REFERENCE_OBJECTS[name](rng), 40

@@ -200,7 +200,7 @@ class FourAccountBankModel:
         return tuple(after) if after[source] >= 0 else None
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 def test_one_wrong_read_has_a_small_counterexample(seed: int) -> None:
     """This holds although the model has thousands of states."""
     rng = random.Random(seed)

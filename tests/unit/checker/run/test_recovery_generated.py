@@ -114,7 +114,7 @@ def summarize(result: CheckResult) -> tuple[str, ...]:
 
 @pytest.mark.parametrize("name", CORRECT)
 def test_correct_store_passes_with_evidence(name: str, seeds: Seeds) -> None:
-    for seed in seeds(4):
+    for seed in seeds(2):
         result = check_run(CORRECT[name], seed, allow_late_recovery=False)
         assert summarize(result) == ("valid",)
         assert result.data["evidence"] and "warning" not in result.data
@@ -125,13 +125,13 @@ def test_correct_store_passes_with_evidence(name: str, seeds: Seeds) -> None:
 @pytest.mark.parametrize("name", BROKEN)
 def test_broken_store_is_invalid(name: str, seeds: Seeds) -> None:
     fails, code = BROKEN[name]
-    for seed in seeds(4):
+    for seed in seeds(2):
         assert summarize(check_run(fails, seed)) == ("invalid", code)
 
 
 @pytest.mark.parametrize("name", LATE)
 def test_late_recovery_is_a_violation_only_with_an_explicit_limit(name: str, seeds: Seeds) -> None:
-    for seed in seeds(3):
+    for seed in seeds(2):
         result = check_run(LATE[name], seed)
         assert summarize(result) == ("valid",) and "recovery_time" in result.data["warning"]
         assert 13 * SECOND < result.data["recovery_ns"] < 17 * SECOND

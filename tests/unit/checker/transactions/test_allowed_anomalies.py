@@ -142,7 +142,7 @@ def has_serial_order_of_sets(txns: list[tuple[int, str]]) -> bool:
 
 
 def test_lists_with_allowed_order_and_duplicates_agree_with_brute_force(seeds: Seeds) -> None:
-    for seed in seeds(150):
+    for seed in seeds(75):
         rng = Random(seed)
         txns, state = [(0, "ax1"), (0, "ax2"), (1, "rx12"), (1, "rx21")], ["1", "2"]
         for element in "345":

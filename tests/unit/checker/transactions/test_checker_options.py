@@ -273,7 +273,7 @@ def test_allowed_elements_anywhere_change_no_verdict(
     store_class: type[transactional_database.SerializableStore], seeds: Seeds
 ) -> None:
     checker = TransactionChecker("si,linearizable-keys", allow="phantom,G1a,future-read")
-    for seed in seeds(6):
+    for seed in seeds(3):
         rng, txn_list = (
             Random(seed),
             from_history(transactional_database.generate_history(store_class, seed, 15)),

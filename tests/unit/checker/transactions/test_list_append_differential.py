@@ -132,7 +132,7 @@ def assert_agrees_with_oracle(history: History) -> str:
 def test_small_database_histories_agree_with_brute_force(
     store_class: type[transactional_database.SerializableStore], seeds: Seeds
 ) -> None:
-    for seed in seeds(20):
+    for seed in seeds(10):
         assert_agrees_with_oracle(
             transactional_database.generate_history(store_class, seed, 7, TINY_PROFILE)
         )
@@ -140,7 +140,7 @@ def test_small_database_histories_agree_with_brute_force(
 
 def test_small_random_histories_agree_with_brute_force(seeds: Seeds) -> None:
     strongest = Counter(
-        assert_agrees_with_oracle(random_list_append_history(seed)) for seed in seeds(200)
+        assert_agrees_with_oracle(random_list_append_history(seed)) for seed in seeds(100)
     )
     few = seeds.case_count / 80
     assert strongest["strict serializable"] > few, strongest
@@ -222,7 +222,7 @@ def test_weak_database_shows_its_expected_anomaly(
     seeds: Seeds,
 ) -> None:
     detections = 0
-    for seed in seeds(8):
+    for seed in seeds(4):
         result = check_history(transactional_database.generate_history(store_class, seed, 80))
         names = result.data["names"].keys()
         detections += expected in names

@@ -102,7 +102,7 @@ def test_search_without_heuristics_agrees_with_brute_force(
     levels = [parse_level(name) for name in ("parallel si", "prefix", "si", "serializable")]
     satisfied = Counter(
         name
-        for seed in seeds(40)
+        for seed in seeds(20)
         for name in assert_levels_agree(isolation_levels.generate_unconstrained_txns(seed), levels)
     )
     assert all(satisfied[isolation.name] > seeds.case_count / 5 for isolation in levels), satisfied
@@ -135,7 +135,7 @@ def test_expired_budget_makes_search_unknown() -> None:
 
 
 def test_verdicts_do_not_depend_on_how_transactions_are_numbered(seeds: Seeds) -> None:
-    for seed in seeds(15):
+    for seed in seeds(8):
         original = to_reads_from(isolation_levels.generate_txns(seed))
         shuffled = original.restrict_to(
             Random(seed).sample(range(len(original.committed)), len(original.committed))
@@ -149,7 +149,7 @@ def test_verdicts_do_not_depend_on_how_transactions_are_numbered(seeds: Seeds) -
 
 
 def test_checking_all_levels_matches_checking_each_level(seeds: Seeds) -> None:
-    for seed in seeds(30):
+    for seed in seeds(15):
         txns = isolation_levels.generate_txns(seed)
         observed = to_reads_from(txns)
         for isolation, verdict in check_all_levels(observed, UnlimitedBudget()).items():

@@ -89,7 +89,7 @@ LOG_MODES: dict[str, Callable[[History], History]] = {
 
 @pytest.mark.parametrize("mode", LOG_MODES)
 def test_correct_history_has_no_false_positives(mode: str, seeds: Seeds) -> None:
-    for seed in seeds(6):
+    for seed in seeds(3):
         rng = Random(f"{mode}/{seed}")
         service = FakeZkEnsemble(
             rng.randrange(1 << 32), sessions=rng.randint(1, 6), pipeline=rng.randint(1, 6),

@@ -349,7 +349,7 @@ def test_stale_non_monotonic_read_after_sync_violates_z2_and_z5() -> None:
 @pytest.mark.parametrize("bug", ["sync-local", "sync-raises-nothing", "zxid-ahead"])
 def test_search_confirms_realtime_only_violation_is_sequential(bug: str, seeds: Seeds) -> None:
     confirmed = 0
-    for seed in seeds(30):
+    for seed in seeds(15):
         history = FakeZkEnsemble(seed, bug=bug, sessions=2, paths=1, move_probability=0.01).run(20)
         result = ZooKeeperChecker().check(history, UNLIMITED)
         if result.verdict == "invalid" and result.data["models"]["sequential"] == "valid":

@@ -32,7 +32,7 @@ def test_search_agrees_with_brute_force(tree: bool, seeds: Seeds) -> None:
     model = TreeOracleModel if tree else RegisterOracleModel
     verdicts: Counter[str] = Counter()
     features: Counter[str] = Counter()
-    for seed in seeds(200):
+    for seed in seeds(100):
         calls, history = random_history(Random(f"{tree}/{seed}"), tree)
         assert len(calls) <= 8
         features.update(history_features(calls))

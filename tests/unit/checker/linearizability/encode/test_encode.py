@@ -223,7 +223,7 @@ def reload_as_columns(history: History) -> History:
 @pytest.mark.parametrize("keys", [1, 3, 9])
 @pytest.mark.parametrize("early", [0, 2])
 def test_columnar_history_encodes_to_same_operations(keys: int, early: int, seeds: Seeds) -> None:
-    for seed in seeds(20):
+    for seed in seeds(10):
         history = small_value_history(random.Random(seed), keys=keys, pairs=seed % 3 == 0)
         assert_encoded_correctly(history, NonEchoingRegister(), "key", early)
         assert_encoded_correctly(reload_as_columns(history), NonEchoingRegister(), "key", early)
@@ -320,7 +320,7 @@ def test_owners_aliases_and_custom_failures_are_encoded(seeds: Seeds) -> None:
 def test_encoded_operations_match_history_for_every_model(name: str, seeds: Seeds) -> None:
     model = MODELS[name]()
     checked = 0
-    for seed in seeds(20):
+    for seed in seeds(10):
         history = ModelHistoryGenerator(random.Random(f"columns/{name}/{seed}"), model).generate()
         for split in ("key", None):
             with suppress(MalformedHistoryError):

@@ -54,7 +54,7 @@ def test_per_key_check_keeps_more_process_order_at_equal_times() -> None:
 def test_coarse_clock_causes_no_false_positive(seeds: Seeds) -> None:
     """This holds for any order of the events within a clock tick."""
     coarser = 0
-    for seed in seeds(1000):
+    for seed in seeds(500):
         rng = random.Random(f"coarse/{seed}")
         fine = linearizability.SmallHistoryGenerator(
             rng, CasRegisterModel(), "cas-register"

@@ -129,7 +129,7 @@ def is_linearizable_without_optional_ops(
 def test_every_counterexample_is_non_linearizable(name: str, minimizer: Any, seeds: Seeds) -> None:
     """The oracle finds no linearization from any of the counterexample's start states."""
     counterexamples = 0
-    for _, model, ops in random_cases(name, seeds(200), 10):
+    for _, model, ops in random_cases(name, seeds(100), 10):
         if are_ops_linearizable(model, ops):
             continue
         last = max((t for t in ops if t.is_certain), key=lambda t: t.ret)

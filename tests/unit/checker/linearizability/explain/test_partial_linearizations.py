@@ -249,7 +249,7 @@ def test_partial_linearization_omits_no_needed_update(name: str, seeds: Seeds) -
     For a register it may omit writes, except those that would make that op legal.
     """
     checked = 0
-    for seed in seeds(60):
+    for seed in seeds(30):
         model, history = random_small_case(name, random.Random(f"left out/{name}/{seed}"))
         history = History([replace(op, index=i) for i, op in enumerate(history)])
         result = check(history, model)

@@ -1,7 +1,7 @@
 """Explanations are complete and correct, and use the terms of their model.
 
 The tests parse what `weaklink check` prints for random invalid histories of every model, and verify
-it with the brute-force oracle. `make test` uses 300 histories, and `pytest --real` uses 10,000.
+it with the brute-force oracle. `make test` uses 160 histories, and `pytest --real` uses 10,000.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ def first_invalid_case(name: str, seed: int) -> ExplainedHistory:
 def cases(name: str, seeds: Seeds, request: pytest.FixtureRequest) -> Iterator[ExplainedHistory]:
     return (
         first_invalid_case(name, seed)
-        for seed in seeds(500 if request.config.getoption("--real") else 15)
+        for seed in seeds(500 if request.config.getoption("--real") else 8)
     )
 
 

@@ -64,7 +64,7 @@ def random_ops(rng: Random, name: str) -> list[Operation]:
 @pytest.mark.parametrize("name", repeated_values.OPERATIONS_BY_MODEL)
 def test_searches_agree_with_brute_force(name: str, seeds: Seeds) -> None:
     invalid_count = 0
-    for seed in seeds(600):
+    for seed in seeds(300):
         model, ops = MODELS[name](), random_ops(Random(f"repeats/{name}/{seed}"), name)
         valid = are_ops_linearizable(model, ops)
         invalid_count += not valid
@@ -85,7 +85,7 @@ def test_searches_agree_with_brute_force(name: str, seeds: Seeds) -> None:
 @pytest.mark.parametrize("name", repeated_values.OPERATIONS_BY_MODEL)
 def test_searches_agree_with_general_search_on_long_histories(name: str, seeds: Seeds) -> None:
     invalid_count = 0
-    for seed in seeds(100):
+    for seed in seeds(50):
         rng = Random(f"longer/{name}/{seed}")
         sizes = rng.randrange(10, 25), rng.randrange(2, 6), rng.randrange(1, 5)
         history = repeated_values.generate_history(

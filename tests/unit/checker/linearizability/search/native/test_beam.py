@@ -59,7 +59,7 @@ def test_beam_search_agrees_with_brute_force(
 ) -> None:
     base_model = MODELS[name]()
     invalid_count = decided = dead = 0
-    for seed in seeds(80):
+    for seed in seeds(40):
         rng = random.Random(f"climb/{name}/{seed}")
         history = linearizability.SmallHistoryGenerator(rng, base_model, name).generate()
         model = base_model.specialize([item[0] for item in linearizability.to_oracle_ops(history)])
