@@ -94,6 +94,16 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.fixture
+def skip_plots(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Write reports without drawing their plots, which takes seconds for each run."""
+    monkeypatch.setattr("weaklink.harness.report._list_plotters", lambda *_: {})
+    monkeypatch.setattr(
+        "weaklink.harness.report.plots.anomaly.plot_anomaly",
+        lambda path, *_, **__: path.write_text('<svg viewBox="0 0 1 1"></svg>'),
+    )
+
+
+@pytest.fixture
 def in_process_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     """Execute runs in the test's own process, and skip plotting."""
 

@@ -27,7 +27,7 @@ from weaklink.harness.store.run_result import RunResult
 from weaklink.harness.store.triage import load_triage
 
 PLAN = (
-    "system: toy\nworkload: {name: register, keys: 2}\ntime_limit: 8s\nconcurrency: 6\nrate: 90\n"
+    "system: toy\nworkload: {name: register, keys: 2}\ntime_limit: 8s\nconcurrency: 6\nrate: 30\n"
 )
 PARTITION = "nodes: 2\nnemesis: [{fault: partition, targets: [n1], at: 1s, duration: 6s}]\n"
 
@@ -107,7 +107,7 @@ def test_shrinking_uses_at_most_a_quarter_of_campaign_time(monkeypatch: pytest.M
         results: Path, retention: Retention, task: fuzz.RunTask | fuzz.ShrinkTask
     ) -> RunResult | None:
         if isinstance(task, fuzz.RunTask):
-            now[0] += 3
+            now[0] += 6
             return replace(first, signature=f"failure {next(runs)}")
         shrink_times_s.append(task.time_limit / SECOND + 1)
         now[0] += shrink_times_s[-1]

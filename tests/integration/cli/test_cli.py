@@ -675,13 +675,24 @@ def test_run_is_found_by_plan_name_with_or_without_model(
     assert capsys.readouterr().err == "lates: No such file or directory\n"
 
 
+LOST_VOTE_PLAN = """
+system: {name: raft, bug: vote-not-persisted}
+workload: register
+nemesis: {fault: kill, targets: all, at: 1s, duration: 100ms}
+time_limit: 2s
+rate: 20
+driver_options: {check_every: 1}
+"""
+
+
 def test_recheck_of_run_stopped_by_invariant_gives_same_verdict(
     capsys: Output, skip_rendering: list[Path]
 ) -> None:
-    bug = ["--set", "system.bug=elect-shorter-log", "--set", "expect={}", "--seed", "3"]
-    assert main(["run", "raft-votes", *bug]) == 1
+    Path("lost-vote.yaml").write_text(LOST_VOTE_PLAN)
+    assert main(["run", "lost-vote.yaml"]) == 1
     assert main(["check", "latest"]) == 1
-    assert "convergence" not in capsys.readouterr().out
+    out = capsys.readouterr().out
+    assert "forgot" in out and "convergence" not in out
 
 
 def test_invalid_workload_causes_no_spurious_expect_error(capsys: Output) -> None:

@@ -17,7 +17,9 @@ from weaklink.harness.base.log import LOGGER, log_command, log_to_stderr, redact
 from weaklink.harness.cli.main import main
 from weaklink.harness.contracts.external_system import database_password
 
-PLAN = "{system: toy, nodes: 1, workload: register, time_limit: 1s, recovery_time: 0s}"
+PLAN = "{system: toy, nodes: 1, workload: register, time_limit: 1s, recovery_time: 0s, rate: 99}"
+
+pytestmark = pytest.mark.usefixtures("skip_plots")
 
 
 @pytest.fixture(autouse=True)

@@ -52,7 +52,7 @@ def test_command_imports_only_what_it_needs(
 ) -> None:
     (tmp_path / "history.jsonl").write_text(HISTORY)
     (tmp_path / "plan.yaml").write_text(
-        "{system: toy, workload: register, driver: sim, time_limit: 1s}"
+        "{system: toy, workload: register, driver: sim, time_limit: 1s, rate: 100}"
     )
     code = "from weaklink.harness.cli.main import main; assert main() == 0"
     assert list_imports(code, tmp_path, *command.split()) & (unwanted | LARGE_LIBRARIES) == set()

@@ -80,12 +80,14 @@ def test_report_replaces_the_old_failure_report_and_keeps_its_trace() -> None:
     assert trace and [step["input"] for step in steps] == [step.input for step in trace.steps]
 
 
+@pytest.mark.usefixtures("skip_plots")
 def test_report_keeps_a_users_file_with_an_old_name() -> None:
     (RUN / "brief.md").write_text("my notes")
     assert main(["report", str(RUN)]) == 0
     assert report_files() == ["brief.md", *NEW_REPORT]
 
 
+@pytest.mark.usefixtures("skip_plots")
 def test_report_reads_an_old_shrink_summary() -> None:
     old = {"gain": "1 of 2 faults", "removed": [], "first": "a", "smallest": RUN.name}
     (RUN / "shrunk.json").write_text(json.dumps(old))

@@ -31,10 +31,12 @@ def test_report_replaces_its_own_files_in_a_copy_of_a_failed_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("weaklink.harness.drivers.sim.tracer.TRACED_EVENTS", 200)  # For speed.
     plan = ROOT / "plans/demo/demo-zookeeper.yaml"
-    main(["run", str(plan), "--driver=sim", "--time-limit=4s", "--set=expect.linearizable=valid"])
+    settings = ["--set=expect.linearizable=valid", "--set=workload.keys=2", "--set=rate=40"]
+    main(["run", str(plan), "--driver=sim", "--time-limit=3s", *settings])
     copy = shutil.copytree("results/latest", tmp_path / "copy")
-    assert (copy / "failure.md").exists() and any(copy.glob("anomalies/*.html"))
+    assert (copy / "failure.md").exists() and (copy / "anomalies/index.html").exists()
     assert main(["report", str(copy)]) == EXIT_OK
 
 

@@ -99,6 +99,7 @@ def patch_adapter(monkeypatch: pytest.MonkeyPatch, **attributes: Any) -> None:
 
 
 @pytest.mark.live
+@pytest.mark.usefixtures("skip_plots")
 def test_docs_example_is_linearizable_under_kill_and_pause(
     tiny_plan: Plan,
     tmp_path: Path,
@@ -130,6 +131,7 @@ def test_docs_example_is_linearizable_under_kill_and_pause(
 
 
 @pytest.mark.live
+@pytest.mark.usefixtures("skip_plots")
 def test_port_taken_during_restart_gives_unknown_verdict(
     tiny_plan: Plan, tmp_path: Path, ports: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:

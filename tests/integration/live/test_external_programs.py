@@ -29,7 +29,7 @@ from weaklink.harness.plan.schema import ComponentSpec
 from weaklink.harness.runner.build import load_plan
 from weaklink.harness.testing.scenario import GetView, InjectActions, WaitFor, run_scenario
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.usefixtures("skip_plots")]
 
 PLAN = ROOT / "docs/examples/kvd.yaml"
 CLIENTS_DIR = ROOT / "docs/examples/clients"

@@ -25,7 +25,7 @@ from weaklink.harness.drivers.live.stdio_cluster import InFlightMessage, InMemor
 from weaklink.harness.plan.schema import ComponentSpec, Plan, Thresholds
 from weaklink.harness.store.run_result import RunResult
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.usefixtures("skip_plots")]
 PROGRAMS_DIR = ROOT / "docs/examples/maelstrom"
 PARTITION = ComponentSpec("partition", {"interval": "1s"})
 

@@ -17,7 +17,7 @@ from weaklink.harness.runner.run import run_plan
 from weaklink.harness.runner.run_options import Retention, RunOptions
 from weaklink.harness.store.run_result import RunResult
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.usefixtures("skip_plots")]
 
 PLAN = ROOT / "docs/examples/kvd.yaml"  # A three-node store.
 
@@ -28,9 +28,9 @@ def chdir_to_root(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def run_with_fault(
-    results: Path, fault: dict[str, Any], seed: int = 0, **options: Any
+    results: Path, fault: dict[str, Any], seed: int = 0, time_limit: str = "8s", **options: Any
 ) -> RunResult:
-    plan = load_plan(PLAN)
+    plan = load_plan(PLAN, [f"time_limit={time_limit}"])
     system = ComponentSpec(plan.system.name, {**plan.system.options, **options})
     name = fault.pop("fault")
     return run_until_conclusive(
@@ -84,7 +84,7 @@ def test_restore_loses_only_writes_after_backup(
 def test_failed_exec_command_is_reported(tmp_path: Path) -> None:
     script = "echo {n1}: no such table; exit 3"
     fault = {"fault": "exec", "command": ["sh", "-c", script], "at": "1s"}
-    result = run_with_fault(tmp_path, fault)
+    result = run_with_fault(tmp_path, fault, time_limit="3s")
     assert result.results["node-crashes"].verdict == "invalid"
     assert "exited with code 3" in str(result.results["node-crashes"].message)
     assert result.results["linearizable"].verdict == "valid"
@@ -95,7 +95,8 @@ def test_exec_command_inherits_user_pythonpath(
 ) -> None:
     monkeypatch.setenv("PYTHONPATH", "theirs")
     command = ["sh", "-c", 'echo "<$PYTHONPATH>"; exit 3']
-    result = run_with_fault(tmp_path, {"fault": "exec", "command": command, "at": "100ms"})
+    fault = {"fault": "exec", "command": command, "at": "100ms"}
+    result = run_with_fault(tmp_path, fault, time_limit="1s")
     assert "<theirs>" in str(result.results["node-crashes"].message)
 
 

@@ -21,7 +21,14 @@ from weaklink.harness.base.exit_codes import EXIT_ERROR, EXIT_INTERRUPTED, EXIT_
 from weaklink.harness.drivers.live.hosts import shared_memory, unshare
 from weaklink.harness.drivers.live.hosts.scratch_directory import ScratchDirectory
 
-WEAKLINK = [sys.executable, "-m", "weaklink.harness.cli.main"]
+WEAKLINK_WITH_PLOTS = (sys.executable, "-m", "weaklink.harness.cli.main")
+# Plotting a live run takes more CPU time than the run itself.
+WEAKLINK = (
+    sys.executable,
+    "-c",
+    "from weaklink.harness import report; report._list_plotters = lambda *_: {}\n"
+    "from weaklink.harness.cli.main import main; raise SystemExit(main())",
+)
 DRIVERS = ("live", "sim")
 SECRET = "invented-key-4711"
 
@@ -87,9 +94,13 @@ def write_plan(
 
 
 def run_plan(
-    driver: str, *options: str, prefix: tuple[str, ...] = (), **variables: str
+    driver: str,
+    *options: str,
+    prefix: tuple[str, ...] = (),
+    program: tuple[str, ...] = WEAKLINK,
+    **variables: str,
 ) -> subprocess.CompletedProcess[str]:
-    command = [*prefix, *WEAKLINK, "run", "plan.yaml", "--driver", driver, *options]
+    command = [*prefix, *program, "run", "plan.yaml", "--driver", driver, *options]
     process = subprocess.run(
         command, env={**os.environ, **variables}, capture_output=True, text=True
     )
@@ -101,7 +112,7 @@ def wait_until(condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + 90
     while not condition():
         assert time.monotonic() < deadline
-        time.sleep(0.05)
+        time.sleep(0.1)
 
 
 @pytest.mark.parametrize("driver", DRIVERS)
@@ -168,7 +179,7 @@ def test_a_run_leaves_no_shared_memory_or_temporary_files(
         segments = [row[1] for row in rows if row[0] == str(key)]
         return [*segments, *Path("/dev/shm").glob(name), *short_tmpdir.iterdir()]
 
-    command = [*prefix, *WEAKLINK, "run", "plan.yaml", "--driver", driver]
+    command = [*prefix, *WEAKLINK_WITH_PLOTS, "run", "plan.yaml", "--driver", driver]
     with subprocess.Popen(command, env={**os.environ, "TMPDIR": str(short_tmpdir)}) as controller:
         try:
             wait_until(lambda: log.exists() and "leaked" in log.read_text())
@@ -274,10 +285,10 @@ def test_postgres_ignores_pg_variables_and_skips_missing_tables() -> None:
 def find_sleep_pids(duration: str) -> list[int]:
     """Return the pids of the processes `sleep DURATION`."""
     pids = []
-    for path in Path("/proc").glob("[0-9]*/cmdline"):
-        with suppress(OSError):
-            if path.read_bytes() == f"sleep\0{duration}\0".encode():
-                pids.append(int(path.parent.name))
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError), open(f"/proc/{pid}/cmdline", "rb", buffering=0) as cmdline:
+            if cmdline.read() == f"sleep\0{duration}\0".encode():
+                pids.append(int(pid))
     return pids
 
 
@@ -370,7 +381,7 @@ def test_braces_in_a_variable_reach_every_program_unchanged_and_are_redacted() -
         rate=20,
     )
 
-    process = run_plan("live", "-v", TOKEN=value, SET="set")
+    process = run_plan("live", "-v", program=WEAKLINK_WITH_PLOTS, TOKEN=value, SET="set")
 
     seen = {path.stem: path.read_text() for path in Path().glob("*.seen")}
     call_sites = ("environment", "file", "post_start", "request", "client", "query", "fault")

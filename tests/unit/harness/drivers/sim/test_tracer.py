@@ -62,6 +62,15 @@ def test_lost_vote_is_traced_from_the_request_to_the_restart(
     assert vote.cause and "RaftElection._start_election" in steps[vote.cause - 1].functions
 
 
+def test_only_steps_shortly_before_the_failure_are_traced(
+    tmp_path: Path, no_plots: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("weaklink.harness.drivers.sim.tracer.TRACED_EVENTS", 10)
+    steps = load_trace_steps(run_test_plan(tmp_path, **LOST_VOTE_PLAN))
+    assert "starts from its disk" in min(steps, key=lambda step: step.rank).input
+    assert not any("RaftNode.grant_vote" in step.functions for step in steps)
+
+
 def test_trace_blames_the_step_that_waited_for_the_disk(tmp_path: Path, no_plots: None) -> None:
     plan_keys = {
         "system": {"name": "craq", "chains": 2, "bug": "move-twice"},
