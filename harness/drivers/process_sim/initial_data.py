@@ -189,13 +189,13 @@ def _store(path: Path, entry: _CacheEntry) -> None:
     These include the temporary files of processes that were killed while writing an entry.
     """
     data = msgpack.encode(entry)
-    room = MAX_CACHE_BYTES - CHECKSUM_BYTES - len(data)
-    if room < 0:
+    free_bytes = MAX_CACHE_BYTES - CHECKSUM_BYTES - len(data)
+    if free_bytes < 0:
         return
     others = [(other.stat(), other) for other in path.parent.iterdir() if other != path]
     for status, other in sorted(others, key=lambda item: -item[0].st_mtime_ns):
-        room -= status.st_size
-        if room < 0:
+        free_bytes -= status.st_size
+        if free_bytes < 0:
             other.unlink(missing_ok=True)
     fd, temporary = tempfile.mkstemp(dir=path.parent)  # Only the owner can read it.
     try:
