@@ -472,7 +472,7 @@ def mutate(
     "--plot-dir",
     type=Path,
     metavar="DIRECTORY",
-    help="Write an SVG plot and an interactive page for each invalid key.",
+    help="Write an SVG plot and an interactive page for the first five invalid keys.",
 )
 @json_option
 def check(

@@ -211,7 +211,8 @@ def parse_check_options(
         initial_value,
         allowed_anomalies,
     )
-    _find_model(model, checker_options)
+    if not _is_custom_model(model):  # User code runs only within the limits.
+        _find_model(model, checker_options)
     column_mapping = ColumnMapping(columns) if columns else None
     if model == ZOOKEEPER_MODEL and partition_by:
         raise UserError("--partition-by: zookeeper checks all znodes as one object")
@@ -300,6 +301,14 @@ def _parse_memory_limit(text: str | None) -> int:
         return parse_size(DEFAULT_MEMORY_LIMIT if text is None else text)
     except ValueError as error:
         raise UserError(f"--memory-limit: {error}") from error
+
+
+def _is_custom_model(model: str) -> bool:
+    """Return whether `model` is a user's "module:name", without importing it."""
+    from weaklink.checker.models import MODELS
+
+    name, has_argument, _ = model.partition(":")
+    return bool(has_argument) and name not in MODELS and not _build_workload_checker(model)
 
 
 def _find_model(model: str, options: Mapping[str, str], value_format: str = "json") -> Any:
@@ -563,6 +572,14 @@ def _check_file(
     from weaklink.harness.cli.progress import show_count_progress
 
     start = time.perf_counter()
+    if _is_custom_model(options.model):
+        try:
+            run_within_limits(
+                default_budget(options.time_limit, options.memory_limit),
+                partial(_find_model, options.model, options.checker_options),
+            )
+        except LimitExceeded as error:
+            return _report_limit(file, options.model, error.finding, start, as_json)
     try:
         (history, notes), budget = load_within_limit(
             partial(_load_history, file, options), options.time_limit, options.memory_limit

@@ -115,6 +115,11 @@ class Sleeping(CasRegisterModel):
     def initial(self):
         time.sleep(3600)
 
+class EndlessConstructor(CasRegisterModel):
+    def __init__(self):
+        while True:
+            pass
+
 class StuckInC(CasRegisterModel):
     def initial(self):
         sum(itertools.repeat(0))
@@ -153,6 +158,14 @@ def test_check_that_is_stuck_in_a_c_function_is_killed() -> None:
     process = check_with_user_model("StuckInC", "--timeout", "200ms")
     assert process.returncode == 2
     assert json.loads(process.stdout)["findings"][0]["code"] == "time-limit"
+
+
+@pytest.mark.parametrize("model", ["stuck:EndlessConstructor", "endless_import:Model"])
+def test_loading_a_custom_model_counts_against_the_limit(model: str) -> None:
+    Path("stuck.py").write_text(STUCK_MODELS)
+    Path("endless_import.py").write_text("while True: pass")
+    (report,) = check_after_setup("", "stale.jsonl", "--model", model, "--timeout", "300ms")
+    assert report["findings"][0]["code"] == "time-limit"
 
 
 def check_after_setup(setup: str, *arguments: str) -> list[Any]:
