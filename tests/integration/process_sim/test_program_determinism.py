@@ -158,10 +158,10 @@ def test_busy_program_exits_after_simulator_is_killed(tmp_path: Path) -> None:
         while not (tmp_path / "spinning").exists():
             assert world.poll() is None
             time.sleep(0.01)
+        assert find_processes(marker)
     finally:
         world.kill()
         world.wait()
-    assert find_processes(marker)
     (tmp_path / "resume").touch()
     leaked = wait_for_leaked_processes(marker, 30)
     for pid in leaked:
