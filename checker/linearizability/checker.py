@@ -299,7 +299,8 @@ class _KeyDecider:
             self._on_progress(len(self.verdicts), len(self._ops_by_key))
 
     def _pending_keys(self) -> dict[int, OperationTable]:
-        indices = range(len(self._ops_by_key))
+        """Return the undecided keys, smallest first, so that a hard key cannot starve them."""
+        indices = sorted(range(len(self._ops_by_key)), key=lambda i: len(self._ops_by_key[i]))
         return {i: self._ops_by_key[i] for i in indices if i not in self.verdicts}
 
     def _schedule_pending_keys(self) -> KeyScheduler[KeyVerdict]:
