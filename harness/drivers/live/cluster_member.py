@@ -33,6 +33,8 @@ class ClusterMember:
         self.killed = False  # A fault stopped the process, so its exit is not a crash.
         self.write_rejected = False  # Its full disk rejected a write.
         self.out_of_space = False  # It exited because a fault had filled its disk.
+        # Set when the process exits unexpectedly, and resolved once its exit code is known.
+        self.crash_error: asyncio.Future[InfrastructureError] | None = None
         self.peak_mb = 0.0
         self.sync_count = 0
         self._inspected_log_size = 0
@@ -56,6 +58,7 @@ class ClusterMember:
             InfrastructureError: If the host cannot start the process.
         """
         self.incarnation += 1
+        self.crash_error = None
         self._log_start = self._inspected_log_size
         self.killed = self.paused = self.out_of_space = self.write_rejected = False
         variables = {
@@ -81,6 +84,8 @@ class ClusterMember:
             InfrastructureError: If the node is down, or exits before it responds.
             TimeoutError: If the node does not respond in time.
         """
+        if self.crash_error is not None:
+            raise await asyncio.wait_for(asyncio.shield(self.crash_error), timeout_s)
         if self.process is None:
             raise await self.make_error(ErrorCode.NODE_CRASHED, "exited unexpectedly")
         response = self._response = asyncio.get_running_loop().create_future()

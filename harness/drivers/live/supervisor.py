@@ -166,12 +166,14 @@ class NodeSupervisor:
         await process.exited.wait()
         if self._closed or member.killed or member.process is not process:
             return
+        crash_error = member.crash_error = asyncio.get_running_loop().create_future()
         code = await self.reap(member)
         member.out_of_space = await launcher.ran_out_of_space(member, code)
         status = f"signal {-code}" if code < 0 else f"exit code {code}"
         error = await member.make_error(
             ErrorCode.NODE_CRASHED, f"exited unexpectedly ({status})", exit_status=code
         )
+        crash_error.set_result(error)
         is_accounted_for = member.fail_request(error) or member.out_of_space
         await self._on_exit(member, None if is_accounted_for else error)
 
