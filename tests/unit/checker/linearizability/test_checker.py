@@ -487,6 +487,19 @@ def test_time_limit_gives_unknown_with_progress_and_hard_operations() -> None:
     assert all(history.ops[i].f == "cas" for i in undecided["hard"])
 
 
+def test_hard_keys_do_not_hide_a_violation_in_a_small_key() -> None:
+    hard = [
+        (op.time / 1e6, op.process + 10_000 * key, op.type, op.f, op.value, {"key": key})
+        for key in range(20)
+        for op in hard_history()
+    ]
+    write, read = ok_op(900, 901, 9999, "write", 1, key=99), ok_op(902, 903, 9999, "read", 2, key=99)
+    history = build_history([*hard], write, read)
+    ticks = iter(range(10**9))
+    checker = LinearizabilityChecker(CasRegisterModel(), explain=False)
+    assert checker.check(history, TimeBudget(lambda: next(ticks), 10)).verdict == Verdict.INVALID
+
+
 def test_a_prefix_that_is_proved_is_linearizable_by_itself() -> None:
     history = hard_history()
     checker = LinearizabilityChecker(CasRegisterModel(), memory_limit=100_000)
