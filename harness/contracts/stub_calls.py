@@ -1,0 +1,76 @@
+"""The calls that a stub service receives, and their format in a history."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec import Struct, ValidationError, convert
+from msgspec.structs import asdict
+
+from weaklink.harness.base.durations import Nanos
+from weaklink.harness.history.op import STUB_CALL_F, Op, observation
+
+
+class StubCall(Struct, frozen=True, kw_only=True):
+    """One HTTP request that a stub service received, and the stub's response.
+
+    Attributes:
+        service: The name of the stub service.
+        method: The HTTP method, in upper case.
+        path: The path of the URL, without the query string.
+        route: The route that matched, as written in the plan. None if no route matched.
+        params: The values of the route's path parameters.
+        query: The query parameters. A parameter that occurs several times has a list of values.
+        headers: The request headers, with names in lower case. Credentials are redacted.
+        json: The body, if it is JSON. Otherwise None.
+        form: The fields of the body, if it is a form. Otherwise None.
+        text: The body as text.
+        status: The status of the response.
+        response: The body of the response, as JSON data or text.
+        idempotency_key: The request's idempotency key, or None.
+        is_applied: Whether the call took effect. It did not if it repeated an idempotency key, if
+            no route matched, or if the status is 400 or higher.
+        caller: The node that sent the request, or None if that is not known.
+        time: When the stub received the request, in nanoseconds since the start of the workload.
+            It is 0 for calls that arrived while the system was starting.
+    """
+
+    service: str
+    method: str
+    path: str
+    route: str | None = None
+    params: dict[str, str] = {}
+    query: dict[str, Any] = {}
+    headers: dict[str, str] = {}
+    json: Any = None
+    form: dict[str, Any] | None = None
+    text: str = ""
+    status: int = 200
+    response: Any = None
+    idempotency_key: str | None = None
+    is_applied: bool = True
+    caller: str | None = None
+    time: Nanos = 0
+
+
+def encode_stub_call(call: StubCall) -> Op:
+    """Return the history event that records a call. The event's time is set when it is recorded."""
+    record = asdict(call)
+    del record["time"]
+    return observation(STUB_CALL_F, record)
+
+
+def decode_stub_call(op: Op) -> StubCall | None:
+    """Return the call that an event records, or None for any other event.
+
+    >>> from msgspec.structs import replace
+    >>> call = StubCall(service="payments", method="POST", path="/charges", time=5)
+    >>> decode_stub_call(replace(encode_stub_call(call), time=5)) == call
+    True
+    """
+    if op.f != STUB_CALL_F or op.is_client or not isinstance(op.value, dict):
+        return None
+    try:
+        return convert(op.value | {"time": op.time}, StubCall)
+    except ValidationError:  # A history from another tool may use the same name.
+        return None
