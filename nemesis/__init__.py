@@ -14,6 +14,7 @@ from weaklink.nemesis import (
     clock,
     disk,
     exec_command,
+    http_requests,
     membership,
     network,
     process,
@@ -29,6 +30,7 @@ REGISTRY: dict[str, Callable[[Any], FaultDefinition]] = {
     "partition": network.partition_fault,
     "packet": network.packet_fault,
     "slow": network.packet_fault,  # A delay is the default of `packet`.
+    "http": http_requests.http_fault,
     "kill": membership.kill_fault,
     "pause": process.pause_fault,
     "restart": rolling_restart.restart_fault,

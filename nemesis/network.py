@@ -32,8 +32,8 @@ from weaklink.nemesis.options import FaultDefinition, FaultOptions, NodeTargets
 PARTITION_SHAPES = ("majorities-ring", "bridge", "one-way")
 
 
-class _LinkNemesis:
-    """A fault that is one DropLinks or ShapeLinks action, tagged with its package name."""
+class LinkNemesis:
+    """A fault that is one action on links, tagged with its package name."""
 
     kind: str
     required_operations: frozenset[str] = frozenset()
@@ -97,7 +97,7 @@ def _explain_no_links(spec: Any, view: ClusterView) -> str:
     return f"{n} node{'s are' if n != 1 else ' is'} too few for {spec}"
 
 
-class PartitionNemesis(_LinkNemesis):
+class PartitionNemesis(LinkNemesis):
     """Partitions the network according to a grudge, or cuts exactly the given `links`.
 
     With `clients`, the isolated side is also cut off from the clients.
@@ -196,7 +196,7 @@ def _isolate_each(
     return {n: tuple(sorted(blocked[n])) for n in all_nodes if blocked[n]}, tuple(nodes)
 
 
-class PacketNemesis(_LinkNemesis):
+class PacketNemesis(LinkNemesis):
     """Applies packet faults to the given `links`, or else to all links of the targets."""
 
     kind = "packet"
@@ -272,7 +272,7 @@ class LinkFaultOptions(FaultOptions):
         links: The links to affect, in both directions, as pairs of nodes, services or `clients`.
             Cannot be combined with `targets` or `clients`.
         clients: Whether the links between the targets and the clients are affected too. The
-            default is false for `partition` and true for `packet`.
+            default is false for `partition`, and true for `packet` and `http`.
     """
 
     links: Annotated[list[tuple[str, str]], Meta(min_length=1)] | UnsetType = UNSET

@@ -28,9 +28,13 @@ INSTALLED = "installed"
 # when they start. `unused` counts links that the program never uses, and `synced` counts files that
 # had nothing to lose because the program had correctly synced them.
 _NO_PACKET_EFFECT = "did not delay, drop, duplicate or reorder any message"
+_NO_REQUEST_EFFECT = (
+    "affected no request (check its links, method and path; only plain HTTP/1 is recognized)"
+)
 REQUIRED_EVIDENCE: dict[str, tuple[str, ...]] = {
     "partition": ("dropped no message", "dropped", "unused"),
     "packet": (_NO_PACKET_EFFECT, "delayed", "lost", "duplicated", "reordered", "unused"),
+    "http": (_NO_REQUEST_EFFECT, "requests"),
     "restore": ("restored no node", "restored"),
     "bump-clock": ("moved no clock", "moved_ms"),
     "strobe-clock": ("moved no clock", "moved_ms"),

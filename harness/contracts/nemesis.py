@@ -16,11 +16,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from weaklink.harness.base.durations import SECOND, Nanos
+from weaklink.harness.contracts.request_faults import RequestEffect
 from weaklink.harness.history.node_state import NodeId
 from weaklink.harness.history.op import Op
 
 CUT, DELAY, LOSS, DUPLICATE, REORDER = "cut", "delay", "loss", "duplicate", "reorder"
 LINK_EFFECTS = frozenset({CUT, DELAY, LOSS, DUPLICATE, REORDER})  # The effects of network faults.
+# A further effect, which a driver prepares for only if the nemesis declares it.
+HTTP_REQUESTS = "http"
 
 # Fault targets that select nodes by their reported role, or by count; see nemesis/target.py.
 ROLE_TARGETS = ("leader", "head", "tail", "middle", "manager", "follower")
@@ -171,8 +174,34 @@ class ShapeLinks(Struct, frozen=True, tag=True):
     late: Nanos = 0
 
 
+class DisruptRequests(Struct, frozen=True, tag=True):
+    """An action that fails or delays HTTP requests, until it is healed.
+
+    The nemesis must have `HTTP_REQUESTS` in its attribute `disturbs`.
+
+    Attributes:
+        tag: Identifies the fault, so that `HealLinks` can remove it independently of others.
+        links: The links, as `(sender of the request, server)`. "clients" represents all clients.
+        effect: What happens to a request.
+        status: The status of the response, for the effect STATUS.
+        delay: How long a response is held back, in nanoseconds, for the effect DELAY.
+        method: The method of the affected requests, in upper case, or "" for any.
+        path: Their path, or "" for any. `*` matches any text, and `{name}` matches one segment.
+        probability: The probability that a matching request is affected.
+    """
+
+    tag: str
+    links: tuple[DirectedLink, ...]
+    effect: RequestEffect
+    status: int = 0
+    delay: Nanos = 0
+    method: str = ""
+    path: str = ""
+    probability: float = 1.0
+
+
 class HealLinks(Struct, frozen=True, tag=True):
-    """An action that removes the `DropLinks` or `ShapeLinks` fault with this `tag`.
+    """An action that removes the `DropLinks`, `ShapeLinks` or `DisruptRequests` with this `tag`.
 
     Other faults on the same links remain active.
     """
@@ -297,7 +326,9 @@ ClockAction = BumpClock | StrobeClock | ResetClock
 # These affect only the disk. `PowerFailure` also kills the node.
 DiskAction = SlowDisk | FillDisk | HealDisk | CorruptRecord
 # These do not apply to state machine systems.
-ExternalSystemAction = Reconfigure | Backup | RestoreBackup | StartCommand | AwaitCommand
+ExternalSystemAction = (
+    Reconfigure | Backup | RestoreBackup | StartCommand | AwaitCommand | DisruptRequests
+)
 Action = (
     StartNode | KillNode | TerminateNode | PowerFailure | PauseNode | ResumeNode | WipeNode
     | DropLinks | ShapeLinks | HealLinks | RunAdminOp | ClockAction | DiskAction
@@ -324,7 +355,8 @@ class ActionResult(Struct, frozen=True):
     - `AwaitCommand`: `{"exit": 0}`.
     - `PauseNode`: `{"state": "stopped"}`.
     - `WipeNode`: `{"records": n}`, or `{"files": n}` for an external program.
-    - `HealLinks`: the nonzero counts "dropped", "delayed", "lost", "duplicated" and "reordered".
+    - `HealLinks`: the nonzero counts "dropped", "delayed", "lost", "duplicated" and "reordered",
+      or "requests" after `DisruptRequests`.
     - `BumpClock` and `StrobeClock`: `{"moved_ms": n}`, as measured on the node's clock.
     - `ResetClock`: `{"off_ms": n}`, the offset before the reset.
     - `PowerFailure`: `{"signal": 9, "lost": records}`, and `{"torn": 1}` for a torn write.
@@ -430,7 +462,7 @@ class Nemesis(Protocol):
     """Translates the operations of one kind of fault into actions, without side effects.
 
     A network nemesis may also have the attribute `disturbs`: the subset of `LINK_EFFECTS` that it
-    uses. The default is all of them.
+    uses, and `HTTP_REQUESTS`. The default is `LINK_EFFECTS`.
 
     Attributes:
         required_actions: The `Action` types that the driver must support.
@@ -478,6 +510,11 @@ def has_clock_faults(nemesis: Nemesis) -> bool:
     return not nemesis.required_actions.isdisjoint((BumpClock, StrobeClock))
 
 
+def has_request_faults(nemesis: Nemesis) -> bool:
+    """Return whether a nemesis can disrupt HTTP requests. If so, connections must be parsed."""
+    return HTTP_REQUESTS in getattr(nemesis, "disturbs", ())
+
+
 class FaultReport(Struct, frozen=True, omit_defaults=True):
     """The value of a nemesis completion: a report of what the operation did.
 
@@ -523,6 +560,7 @@ class FaultKind(Struct, frozen=True):
 FAULT_KINDS: tuple[FaultKind, ...] = (
     FaultKind("partition", ("start-partition",), ("stop-partition",)),
     FaultKind("packet", ("start-packet",), ("stop-packet",)),
+    FaultKind("http", ("start-http",), ("stop-http",)),
     FaultKind("kill", ("kill",), ("start",)),
     FaultKind("pause", ("pause",), ("resume",)),
     FaultKind("restart", ("restart",), ("restarted",)),

@@ -28,6 +28,7 @@ from weaklink.harness.contracts.nemesis import (
     ClusterView,
     CorruptRecord,
     DiskAction,
+    DisruptRequests,
     DropLinks,
     ExternalSystemAction,
     FillDisk,
@@ -214,7 +215,7 @@ def skip_reason(
     if isinstance(action, StartCommand | AwaitCommand):
         return ""
     all_nodes = {*view.nodes, *view.managers}
-    if isinstance(action, DropLinks | ShapeLinks):
+    if isinstance(action, DropLinks | ShapeLinks | DisruptRequests):
         return _link_fault_skip_reason(action, all_nodes, active_tags)
     node = action.node
     if node not in all_nodes:
@@ -256,7 +257,9 @@ def _node_fault_skip_reason(action: Any, view: ClusterView) -> str:
 
 
 def _link_fault_skip_reason(
-    action: DropLinks | ShapeLinks, all_nodes: set[NodeId], active_tags: Collection[str]
+    action: DropLinks | ShapeLinks | DisruptRequests,
+    all_nodes: set[NodeId],
+    active_tags: Collection[str],
 ) -> str:
     """Return why a network fault cannot be applied now, or "" if it can."""
     if action.tag in active_tags:

@@ -11,6 +11,7 @@ from weaklink.harness.base.durations import MS, US, parse_duration, serialize_du
 from weaklink.harness.contracts.driver import select_driver
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.nemesis import REPLACE_NODE, TRIGGER_NODE, fault_history_name
+from weaklink.harness.contracts.request_faults import RequestEffect
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.sim.options import SimOptions
 from weaklink.harness.faults.triggers import SCHEDULE_KEYS, candidate_triggers, rare_triggers
@@ -25,15 +26,16 @@ from weaklink.harness.runner.validation import fault_kind
 CLUSTER_SPECIFIC_KINDS = frozenset({"clock", "disk"})
 STANDARD_KINDS = ("partition", "kill", "pause", "packet", "restart")
 # Sampled more often than the others.
-FAVORED_KINDS = ("partition", "partition", "kill", "membership")
+FAVORED_KINDS = ("partition", "partition", "kill", "membership", "http", "http")
 # The kinds of base plan faults that may be given a new schedule.
-RESCHEDULABLE_KINDS = frozenset({*STANDARD_KINDS, "member", "move"})
+RESCHEDULABLE_KINDS = frozenset({*STANDARD_KINDS, "member", "move", "http"})
 # The range of fault durations. Programs take longer than state machines to start and to time out.
 FAULT_DURATIONS_MS = {
     DriverKind.SIM: (20, 3000),
     DriverKind.PROCESS_SIM: (300, 8000),
     DriverKind.LIVE: (1000, 8000),
 }
+HTTP_SCOPE_KEYS = frozenset({"links", "targets", "clients", "method", "path"})
 WEIGHTED_PARTITION_SHAPES = ("one-way", "one-way", "bridge", "majorities-ring")
 
 
@@ -117,7 +119,23 @@ class FaultSampler:
         options = {
             name: value for name, value in fault.options.items() if name not in SCHEDULE_KEYS
         }
+        if kind == "http":
+            return self._vary_http_fault(options)
         return ComponentSpec(kind, options | self._sample_schedule())
+
+    def _vary_http_fault(self, options: Mapping[str, Any]) -> ComponentSpec:
+        """Sample an effect, a probability and a schedule for the requests that `options` select."""
+        rng = self._rng
+        scope = {name: value for name, value in options.items() if name in HTTP_SCOPE_KEYS}
+        effect = rng.choice([*RequestEffect])
+        varied: dict[str, Any] = {"effect": effect.value, "probability": rng.choice((0.1, 0.5, 1))}
+        if effect is RequestEffect.STATUS:
+            varied["status"] = rng.choice((429, 500, 503))
+        elif effect is RequestEffect.DELAY:
+            varied["delay"] = _format_ms(self._sample_duration_ms(50, 10_000))
+        schedule = self._sample_schedule()
+        schedule.pop("targets", None)  # The node of a trigger may not serve HTTP.
+        return ComponentSpec("http", scope | varied | schedule)
 
     def sample_isolation(self) -> ComponentSpec:
         """Sample a fault that repeatedly isolates one node for long enough to cause a failover.

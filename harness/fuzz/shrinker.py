@@ -647,6 +647,7 @@ def _generate_simpler_plans(plan: Plan) -> Iterable[Plan]:
     fuzzable = sorted(workload.options.keys() & FUZZABLE_WORKLOAD_OPTIONS - {"keys"})
     yield _round_times(plan)
     yield replace(plan, burst_on_role_change=0)
+    yield replace(plan, nemesis=tuple(map(_affect_every_request, plan.nemesis)))
     yield replace(
         plan,
         pinned_clients=PinnedClients(),
@@ -683,6 +684,13 @@ def _generate_simpler_plans(plan: Plan) -> Iterable[Plan]:
         yield replace(
             plan, workload=ComponentSpec(workload.name, _omit_keys(workload.options, name))
         )
+
+
+def _affect_every_request(fault: ComponentSpec) -> ComponentSpec:
+    """Remove the `probability` of an `http` fault, so that fewer requests suffice to fail."""
+    if fault.name != "http":
+        return fault
+    return ComponentSpec(fault.name, _omit_keys(fault.options, "probability"))
 
 
 # Time helpers.

@@ -389,6 +389,9 @@ def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Optio
         if kind == "clock" and (reason := system.capabilities.clock_faults_unsupported_reason):
             message = f"the clock of {name!r} cannot be moved: {reason}"
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
+        if kind == "http" and (problem := _explain_no_relays(plan, system)):
+            message = f"in a live run, this fault needs TCP relays, which {problem}"
+            yield OptionError(path, message, OptionCode.UNSUPPORTED)
         if fault.name == "corrupt":
             problem = f"the record format and recovery procedure of {name!r} are unknown"
             message = (
@@ -400,6 +403,21 @@ def _check_external_system(plan: Plan, system: ExternalSystem) -> Iterator[Optio
                 f"the {disk_backend} backend cannot inject {fault.name}: use `disk_backend: fuse`"
             )
             yield OptionError(path, message, OptionCode.UNSUPPORTED)
+
+
+def _explain_no_relays(plan: Plan, system: ExternalSystem) -> str:
+    """Return why a live run of the plan cannot use TCP relays, or "" if it can or is simulated."""
+    if plan.driver.deterministic:
+        return ""
+    if not system.capabilities.supports_relays:
+        return f"{system.name!r} would bypass"
+    if plan.hosts not in ("local", "namespaces"):
+        return "work only on this machine: use `hosts: local`"
+    if plan.driver_options.get("network_backend") == "nft":
+        return "`network_backend: nft` disables"
+    if any(f.options.get("duplicate") or f.options.get("reorder") for f in plan.nemesis):
+        return "cannot duplicate or reorder packets, as another fault of the plan requires"
+    return ""
 
 
 def _check_stdio_system(plan: Plan, system: System) -> Iterator[OptionError]:

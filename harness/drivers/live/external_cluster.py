@@ -38,6 +38,7 @@ from weaklink.harness.contracts.nemesis import (
     ClockAction,
     CorruptRecord,
     DiskAction,
+    DisruptRequests,
     ExternalSystemAction,
     KillNode,
     Reconfigure,
@@ -45,7 +46,9 @@ from weaklink.harness.contracts.nemesis import (
     StartNode,
     TerminateNode,
     command_ended_state,
+    has_request_faults,
 )
+from weaklink.harness.contracts.request_faults import encode_affected_request
 from weaklink.harness.contracts.state_machine import make_node_state
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.adapter_calls import AdapterFailures
@@ -143,6 +146,11 @@ class ExternalCluster(LiveCluster):
         )
         await self.fabric.open()
         await network.open(self.fabric)
+        if has_request_faults(config.nemesis):
+            network.separate_client_routes()
+            self.fabric.intercept_http(
+                lambda request: self.roles.on_observation(encode_affected_request(request))
+            )
         self._launcher.operator.check_upgrade_commands(self._nodes)
         startup = StartupSequence(system, network, self._supervisor, self._launcher, self._probe)
         await startup.run(self._nodes, self.hosts.controller_host)
@@ -350,7 +358,11 @@ class ExternalCluster(LiveCluster):
         return await super().apply_disk_fault(action)
 
     async def run_admin_action(self, action: ExternalSystemAction) -> ActionResult:
-        """Run a command, back up, restore or reconfigure a node, or raise InfrastructureError."""
+        """Apply an action that only external systems support, or raise InfrastructureError."""
+        if isinstance(action, DisruptRequests):
+            self.fabric.disrupt_requests(action)
+            self.link_fault_tags.add(action.tag)
+            return ActionResult(True)
         operator = self._launcher.operator
         if isinstance(action, StartCommand):
             urls = self.system.url_placeholders(self.network.get_advertised_addresses(CLIENTS))

@@ -115,6 +115,23 @@ class ExternalNetwork:
                 await self._install_loopback_nat()
             await self._port_forwarder.open(self._hosts.netns_fds)
 
+    def separate_client_routes(self) -> None:
+        """Let request-level faults distinguish the clients from queries and health checks.
+
+        In a simulation, all of these connect from the same host, so the clients get other ports for
+        the same nodes. In a live run, only the clients connect through TCP relays anyway.
+        """
+        if not isinstance(self._hosts, SimulatedHosts):
+            return
+        routes = {
+            node: replace(
+                address,
+                ports={name: self._hosts.alias_port(port) for name, port in address.ports.items()},
+            )
+            for node, address in self.addresses.items()
+        }
+        self.routes = {**self.routes, CLIENTS: routes}
+
     async def close(self) -> None:
         """Stop forwarding ports. Call `release_ports` once the nodes have exited."""
         await self._port_forwarder.close()

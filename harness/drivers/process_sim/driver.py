@@ -31,7 +31,14 @@ from weaklink.harness.contracts.driver import (
 )
 from weaklink.harness.contracts.driver_kind import DriverKind
 from weaklink.harness.contracts.external_system import ExternalSystem
-from weaklink.harness.contracts.nemesis import ALL_ACTIONS, CLIENTS, DropLinks, ShapeLinks
+from weaklink.harness.contracts.nemesis import (
+    ALL_ACTIONS,
+    CLIENTS,
+    DisruptRequests,
+    DropLinks,
+    ShapeLinks,
+)
+from weaklink.harness.contracts.request_faults import AffectedRequest
 from weaklink.harness.contracts.system import System, all_node_ids
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.hosts.capability_probe import check_can_drop_root
@@ -243,6 +250,8 @@ class _ControllerSession:
             "reap": self._reap,
             "disturb": self._apply_link_fault,
             "mend": simulator.network.heal,
+            "intercept http": lambda: simulator.network.intercept_http(self._report_request),
+            "alias port": simulator.network.alias_port,
             "passed": lambda: simulator.network.message_count,
             "has connected": lambda host: host in simulator.network.connected_hosts,
             "lead": self._route_port,
@@ -591,8 +600,19 @@ class _ControllerSession:
     # Links
 
     def _apply_link_fault(self, action: bytes) -> None:
-        """Add a msgpack-encoded `DropLinks` or `ShapeLinks` fault to the simulated network."""
-        self._simulator.network.add(msgspec.msgpack.decode(action, type=DropLinks | ShapeLinks))
+        """Add a msgpack-encoded link fault to the simulated network."""
+        network = self._simulator.network
+        fault = msgspec.msgpack.decode(action, type=DropLinks | ShapeLinks | DisruptRequests)
+        if isinstance(fault, DisruptRequests):
+            assert network.request_faults is not None
+            network.request_faults.add(fault)
+        else:
+            network.add(fault)
+
+    def _report_request(self, request: AffectedRequest) -> None:
+        """Tell the controller that a fault has affected an HTTP request."""
+        simulator, event = self._simulator, ("affected request", msgspec.msgpack.encode(request))
+        simulator.call_at(simulator.now, simulator.deliver, self._controller, [event])
 
     def _route_port(self, port: int, host: str) -> None:
         """Route connections to 127.0.0.1:`port` from other hosts to `host`."""

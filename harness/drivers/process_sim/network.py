@@ -11,9 +11,11 @@ import errno
 from collections import deque
 from collections.abc import Callable, Hashable
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from weaklink.harness.base.durations import MS, SECOND, US, Nanos
+from weaklink.harness.contracts.nemesis import CLIENTS
+from weaklink.harness.contracts.request_faults import AffectedRequest
 from weaklink.harness.drivers.process_sim.host import (
     BoundPort,
     GuestMessage,
@@ -23,6 +25,9 @@ from weaklink.harness.drivers.process_sim.host import (
 )
 from weaklink.harness.drivers.process_sim.scheduler import SeededScheduler
 from weaklink.harness.faults.link_rules import LinkFault, LinkFaults, LinkRules, apply_link_faults
+
+if TYPE_CHECKING:
+    from weaklink.harness.faults.http_interceptor import Forwarding, HttpInterceptor, RequestFaults
 
 LOOPBACK = "127.0.0.1"
 # The minimum latency and the maximum jitter between processes on one host.
@@ -34,6 +39,7 @@ TIME_WAIT = 60 * SECOND  # How long a port stays reserved after the server close
 SEGMENT_SPLIT_ODDS = 4  # One in this many back-to-back writes arrives separately.
 WINDOW_UPDATE_BYTES = 1 << 16  # The sender is notified after this many bytes have been read.
 EPHEMERAL_PORTS = range(32768, 61000)
+FIRST_ALIAS_PORT = EPHEMERAL_PORTS.stop
 STREAM, DATAGRAM = "stream", "datagram"
 
 
@@ -53,6 +59,8 @@ class TcpEndpoint:
         # Bytes that are delivered but not read, and bytes that are read but not acknowledged.
         self.unread_bytes = self.unacked_bytes = 0
         self.listener: BoundPort | None = None  # The port that accepted the connection.
+        self.is_client = False
+        self.interceptor: HttpInterceptor | None = None  # Both ends have the same one.
 
 
 class SocketNetwork(LinkFaults):
@@ -71,6 +79,8 @@ class SocketNetwork(LinkFaults):
         self._unix_ports: dict[str | bytes, int] = {}
         self._last_datagram_arrival: dict[tuple[VirtualHost, VirtualHost], Nanos] = {}
         self._last_ephemeral_port = EPHEMERAL_PORTS.stop
+        self.request_faults: RequestFaults | None = None
+        self._aliased_ports: dict[int, int] = {}  # By alias.
         self.message_count = 0
         self.connected_hosts: set[str] = set()  # Those that have connected to another host.
         self.handlers: dict[str, Callable[..., Any]] = {
@@ -158,6 +168,59 @@ class SocketNetwork(LinkFaults):
             return self.loopback_routes.get(port) or self._ephemeral_routes.get(port, source)
         return next((h for h in self._simulator.hosts.values() if h.address == address), None)
 
+    # Request-level faults
+
+    def intercept_http(self, on_affected: Callable[[AffectedRequest], object]) -> None:
+        """Parse the connections that are opened from now on, so that faults can affect requests.
+
+        A connection from the clients' host is parsed only if it uses a port from `alias_port`.
+        """
+        from weaklink.harness.faults.http_interceptor import RequestFaults
+
+        self.request_faults = RequestFaults(on_affected)
+
+    def alias_port(self, port: int) -> int:
+        """Return a new TCP port that leads to the same listener as `port`."""
+        alias = FIRST_ALIAS_PORT + len(self._aliased_ports)
+        self._aliased_ports[alias] = port
+        return alias
+
+    def heal(self, tag: str) -> dict[str, int]:
+        """Remove the link fault or request-level fault with this tag, and return its evidence."""
+        if self.request_faults is not None and tag in self.request_faults.active:
+            return self.request_faults.heal(tag)
+        return super().heal(tag)
+
+    def _intercept(self, sender: TcpEndpoint, data: bytes) -> None:
+        """Pass data, or b"" for EOF, through the interceptor of a connection."""
+        assert sender.interceptor is not None
+        if sender.is_client:
+            client, output = sender, sender.interceptor.on_client_data(data)
+        else:
+            client, output = sender.peer, sender.interceptor.on_server_data(data)
+        if output.discarded and data:
+            self._send_to(sender, ("taken", sender.endpoint_id, len(data)))
+        self._forward(client, output)
+
+    def _forward(self, client: TcpEndpoint, output: Forwarding) -> None:
+        """Execute the output of the interceptor of `client`'s connection."""
+        for receiver, data, is_eof in (
+            (client.peer, output.to_server, output.eof_to_server),
+            (client, output.to_client, output.eof_to_client),
+        ):
+            if data:
+                self._send_to(receiver, ("data", receiver.endpoint_id, data))
+            if is_eof:
+                self._send_to(receiver, ("over", receiver.endpoint_id, not receiver.peer.holders))
+        if output.reset_client:
+            self._send_reset(client.peer)
+        if output.delay:
+            self._simulator.call_at(self._simulator.now + output.delay, self._end_delay, client)
+
+    def _end_delay(self, client: TcpEndpoint) -> None:
+        assert client.interceptor is not None
+        self._forward(client, client.interceptor.on_delay_elapsed())
+
     # Ports
 
     def _allocate_port(self, process: GuestProcess) -> int:
@@ -237,6 +300,7 @@ class SocketNetwork(LinkFaults):
         `endpoint_id` identifies the client's end of the new connection.
         """
         address, port = target[0], self._port_number(target[1])
+        is_alias, port = port in self._aliased_ports, self._aliased_ports.get(port, port)
         host = self._resolve_host(process.host, STREAM, address, port)
         target_host = host or VirtualHost(address, address)
         if host is None:
@@ -246,6 +310,12 @@ class SocketNetwork(LinkFaults):
             TcpEndpoint(endpoint_id ^ 1, target_host, (address, port)),
         )
         client.peer, server.peer = server, client
+        client.is_client = True
+        is_exempt = target_host is process.host or (process.host.name == CLIENTS and not is_alias)
+        if self.request_faults is not None and not is_exempt:
+            client.interceptor = server.interceptor = self.request_faults.create_interceptor(
+                (process.host.name, target_host.name), self._fault_random(process.host, target_host)
+            )
         client.holders.add(process.sim_pid)
         self._endpoints[client.endpoint_id], self._endpoints[server.endpoint_id] = client, server
         when = self._simulator.now + self._transit_time(server)
@@ -351,7 +421,11 @@ class SocketNetwork(LinkFaults):
 
     def _send_data(self, process: GuestProcess, endpoint_id: int, data: bytes) -> None:
         """Send data from one end of a TCP connection to the other."""
-        self._send_to(self._endpoints[endpoint_id].peer, ("data", endpoint_id ^ 1, data))
+        endpoint = self._endpoints[endpoint_id]
+        if endpoint.interceptor is None:
+            self._send_to(endpoint.peer, ("data", endpoint_id ^ 1, data))
+        elif data:
+            self._intercept(endpoint, data)
 
     def _acknowledge_read(self, process: GuestProcess, endpoint_id: int, size: int) -> None:
         """Record that a process has read `size` bytes, and send a window update if one is due."""
@@ -375,7 +449,10 @@ class SocketNetwork(LinkFaults):
                     self._simulator.now + TIME_WAIT,
                     endpoint.listener.reuse_addr,
                 )
-            self._send_to(endpoint.peer, ("over", endpoint_id ^ 1, is_closed))
+            if endpoint.interceptor is None:
+                self._send_to(endpoint.peer, ("over", endpoint_id ^ 1, is_closed))
+            else:
+                self._intercept(endpoint, b"")
 
     def _close(self, process: GuestProcess, endpoint_id: int, is_reset: bool = False) -> None:
         """Close `process`'s handle on one end of a TCP connection.

@@ -7,6 +7,7 @@ OUTCOME_COLORS = {"ok": "#6DB6FE", "info": "#FFAA26", "fail": "#FEB5DA"}
 _FAULT_COLORS = {  # By fault kind; see contracts.nemesis.FAULT_KINDS.
     "partition": "#E9DCA0",
     "packet": "#D1E8A0",
+    "http": "#F2CE8F",
     "kill": "#E9A4A0",
     "pause": "#A0B1E9",
     "restart": "#E9B9A0",

@@ -21,6 +21,7 @@ from weaklink.harness.contracts.external_system import (
     decode_stored_value,
     format_client_error,
 )
+from weaklink.harness.contracts.request_faults import INJECTED_RESPONSE_HEADER
 from weaklink.harness.contracts.requests import HttpRequest
 from weaklink.harness.history.op import Op, ok
 from weaklink.systems.external.clients.http_transport import NodeHttpConnection
@@ -227,6 +228,8 @@ class HttpTemplateClient:
             except httpx.HTTPError as error:
                 raise ConnectionError(format_client_error(error)) from error
             status = response.status_code
+            if INJECTED_RESPONSE_HEADER in response.headers:  # `ok_on` and the like do not apply.
+                raise DefiniteFailureError("unavailable", f"a fault responded with status {status}")
             parsed = parse_response(response)
             is_success = response.is_success or (status == SEE_OTHER and not template.get)
             if outcome := classify_response(template, parsed, is_success=is_success):

@@ -21,6 +21,7 @@ from weaklink.harness.contracts.nemesis import (
     BumpClock,
     ClusterView,
     CorruptRecord,
+    DisruptRequests,
     DropLinks,
     FaultReport,
     HealDisk,
@@ -112,7 +113,7 @@ class FakeFaultCluster:
         if reason:
             return ActionResult(False, reason)
         self.actions.append(action)
-        if isinstance(action, DropLinks | ShapeLinks):
+        if isinstance(action, DropLinks | ShapeLinks | DisruptRequests):
             self.link_faults[action.tag] = action
         elif isinstance(action, HealLinks):
             link_fault = self.link_faults.pop(action.tag)

@@ -20,7 +20,8 @@ import msgspec
 from weaklink.harness.base.error_codes import ErrorCode
 from weaklink.harness.base.errors import InfrastructureError
 from weaklink.harness.base.log import log_command
-from weaklink.harness.contracts.nemesis import CLIENTS, DropLinks, ShapeLinks
+from weaklink.harness.contracts.nemesis import CLIENTS, DisruptRequests, DropLinks, ShapeLinks
+from weaklink.harness.contracts.request_faults import AffectedRequest
 from weaklink.harness.drivers.live import host_files
 from weaklink.harness.drivers.live.control_channel import ControlChannel
 from weaklink.harness.drivers.live.hosts.child_env import (
@@ -158,6 +159,11 @@ class SimulatedHosts:
         for port, node in ports.items():
             call_simulator("lead", port, node)
 
+    def alias_port(self, port: int) -> int:
+        """Return a new port on 127.0.0.1 that leads to the same listener as `port`."""
+        alias: int = call_simulator("alias port", port)
+        return alias
+
     def has_connected(self, node: NodeId) -> bool:
         """Return whether a process of a node has ever established a connection."""
         return bool(call_simulator("has connected", node))
@@ -249,6 +255,20 @@ class SimulatedFabric(NetworkFabric):
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
         """Ask the simulator to drop or disturb the traffic on the action's links."""
+        call_simulator("disturb", msgspec.msgpack.encode(action))
+
+    def intercept_http(self, on_affected: Callable[[AffectedRequest], object]) -> None:
+        """Ask the simulator to parse connections, and to report the requests that faults affect."""
+        from weaklink_guest import sockets
+
+        loop = asyncio.get_running_loop()
+        sockets.event_handlers["affected request"] = lambda data: loop.call_soon_threadsafe(
+            on_affected, msgspec.msgpack.decode(data, type=AffectedRequest)
+        )
+        call_simulator("intercept http")
+
+    def disrupt_requests(self, action: DisruptRequests) -> None:
+        """Ask the simulator to fail or delay the HTTP requests on the action's links."""
         call_simulator("disturb", msgspec.msgpack.encode(action))
 
     async def heal_fault(self, tag: str) -> dict[str, int]:

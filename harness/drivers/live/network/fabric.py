@@ -10,9 +10,10 @@ A live run uses one of these:
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
-from weaklink.harness.contracts.nemesis import DropLinks, ShapeLinks
+from weaklink.harness.contracts.nemesis import DisruptRequests, DropLinks, ShapeLinks
+from weaklink.harness.contracts.request_faults import AffectedRequest
 from weaklink.harness.drivers.live.network.connections import SocketAddress
 from weaklink.harness.history.node_state import NodeId
 
@@ -56,6 +57,17 @@ class NetworkFabric:
 
     async def apply_fault(self, action: DropLinks | ShapeLinks) -> None:
         """Drop or disturb the traffic on the action's links, or raise InfrastructureError."""
+        raise NotImplementedError
+
+    def intercept_http(self, on_affected: Callable[[AffectedRequest], object]) -> None:
+        """Prepare for `disrupt_requests`. This must precede the first connection.
+
+        `on_affected` is called with each request that a fault affects.
+        """
+        raise NotImplementedError
+
+    def disrupt_requests(self, action: DisruptRequests) -> None:
+        """Start failing or delaying the HTTP requests on the action's links."""
         raise NotImplementedError
 
     async def heal_fault(self, tag: str) -> dict[str, int]:

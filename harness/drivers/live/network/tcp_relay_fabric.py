@@ -12,6 +12,8 @@ serves all sources, and peer_identity.py identifies each of them. That happens t
 that ignore LD_PRELOAD and share the machine's network: they can connect across a partition, but no
 data passes.
 
+If the plan has request-level faults, each connection also passes through an `HttpInterceptor`.
+
 A program that learns the real addresses of its peers bypasses the relays. The run then reports that
 the partition had no effect.
 """
@@ -21,21 +23,41 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import struct
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from random import Random
+from typing import TYPE_CHECKING
 
 from weaklink.harness.base.durations import SECOND
 from weaklink.harness.base.install_hints import NETEM_HINT
 from weaklink.harness.contracts.external_system import NodeAddress, NodeAddresses
-from weaklink.harness.contracts.nemesis import CLIENTS, DirectedLink, DropLinks, ShapeLinks
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    DirectedLink,
+    DisruptRequests,
+    DropLinks,
+    ShapeLinks,
+)
+from weaklink.harness.contracts.request_faults import AffectedRequest
 from weaklink.harness.drivers.live.network import peer_identity
 from weaklink.harness.drivers.live.network.connections import SocketAddress as Address
 from weaklink.harness.drivers.live.network.fabric import NetworkFabric
+from weaklink.harness.drivers.live.network.http_relay import (
+    CHUNK_BYTES,
+    InjectedResetError,
+    InterceptedConnection,
+    InterceptedStream,
+)
 from weaklink.harness.history.node_state import NodeId
 
-CHUNK_BYTES = 1 << 16
+if TYPE_CHECKING:
+    from weaklink.harness.faults.http_interceptor import RequestFaults
+
+RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # The value of SO_LINGER.
 LISTEN_BACKLOG = 128
+
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class TcpRelay:
@@ -129,6 +151,7 @@ class TcpRelayFabric(NetworkFabric):
         self._drop_baselines: dict[str, dict[TcpRelay, int]] = {}
         self._healed = asyncio.Condition()
         self._forwarded_chunks = 0
+        self._request_faults: RequestFaults | None = None
 
     def create_relays(
         self,
@@ -248,20 +271,47 @@ class TcpRelayFabric(NetworkFabric):
             try:
                 await self._wait_until_healed(link)
                 upstream_reader, upstream_writer = await asyncio.open_connection(*target)
-                reverse = (link[1], link[0])
-                pumps = [
-                    self._forward_stream(link, reader, upstream_writer),
-                    self._forward_stream(reverse, upstream_reader, writer),
-                ]
                 try:
-                    await asyncio.gather(*pumps)
+                    await self._forward_streams(
+                        link, (reader, writer), (upstream_reader, upstream_writer)
+                    )
                 finally:
                     upstream_writer.transport.abort()
+            except InjectedResetError:
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
             finally:
                 writer.transport.abort()  # The closest equivalent of a refused connection.
 
+    async def _forward_streams(self, link: DirectedLink, client: Streams, server: Streams) -> None:
+        """Forward both directions of a connection, until both have ended or one fails."""
+        from_client: asyncio.StreamReader | InterceptedStream = client[0]
+        from_server: asyncio.StreamReader | InterceptedStream = server[0]
+        pumps = []
+        if self._request_faults is not None:
+            connection = InterceptedConnection(
+                self._request_faults.create_interceptor(link, self._rng.random)
+            )
+            pumps += [connection.read_client(client[0]), connection.read_server(server[0])]
+            from_client, from_server = connection.to_server, connection.to_client
+        pumps += [
+            self._forward_stream(link, from_client, server[1]),
+            self._forward_stream((link[1], link[0]), from_server, client[1]),
+        ]
+        tasks = [asyncio.create_task(pump) for pump in pumps]
+        try:
+            await asyncio.gather(*tasks)
+        finally:
+            for task in tasks:
+                task.cancel()
+        for _, writer in (client, server):  # Send the data that is still buffered.
+            writer.close()
+            await writer.wait_closed()
+
     async def _forward_stream(
-        self, link: DirectedLink, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+        self,
+        link: DirectedLink,
+        reader: asyncio.StreamReader | InterceptedStream,
+        writer: asyncio.StreamWriter,
     ) -> None:
         """Forward one direction of a connection in order, applying the link's faults."""
         loop = asyncio.get_running_loop()
@@ -350,8 +400,21 @@ class TcpRelayFabric(NetworkFabric):
         self._update_relays()
         self._drop_baselines[action.tag] = {relay: relay.dropped for relay in self._relays}
 
+    def intercept_http(self, on_affected: Callable[[AffectedRequest], object]) -> None:
+        """Parse the connections that are opened from now on, so that faults can affect requests."""
+        from weaklink.harness.faults.http_interceptor import RequestFaults
+
+        self._request_faults = RequestFaults(on_affected)
+
+    def disrupt_requests(self, action: DisruptRequests) -> None:
+        """Start failing or delaying the HTTP requests on the action's links."""
+        assert self._request_faults is not None
+        self._request_faults.add(action)
+
     async def heal_fault(self, tag: str) -> dict[str, int]:
-        """Heal a link fault, and return how often it "dropped", "delayed" or "lost" traffic."""
+        """Heal a link fault, and return how much traffic or how many requests it affected."""
+        if self._request_faults is not None and tag in self._request_faults.active:
+            return self._request_faults.heal(tag)
         baselines, action = self._drop_baselines.pop(tag), self._active_faults[tag]
         if isinstance(action, DropLinks):
             for relay, count in baselines.items():

@@ -1,0 +1,80 @@
+"""Run an `HttpInterceptor` on a connection that a TCP relay forwards."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from weaklink.harness.base.durations import SECOND
+
+if TYPE_CHECKING:
+    from weaklink.harness.faults.http_interceptor import Forwarding, HttpInterceptor
+
+CHUNK_BYTES = 1 << 16
+
+
+class InjectedResetError(ConnectionResetError):
+    """A fault resets the client's connection."""
+
+
+class InterceptedStream:
+    """The bytes that an interceptor lets through in one direction."""
+
+    def __init__(self) -> None:
+        self.chunks: asyncio.Queue[bytes | None] = asyncio.Queue()  # None stands for a reset.
+
+    async def read(self, size: int) -> bytes:
+        """Return the next chunk, whatever its `size`, or b"" at the end of the stream.
+
+        Raises:
+            InjectedResetError: If a fault resets the connection.
+        """
+        chunk = await self.chunks.get()
+        self.chunks.task_done()
+        if chunk is None:
+            raise InjectedResetError
+        return chunk
+
+
+class InterceptedConnection:
+    """Feeds both directions of a connection to an interceptor, and provides its output."""
+
+    def __init__(self, interceptor: HttpInterceptor) -> None:
+        self._interceptor = interceptor
+        self.to_server, self.to_client = InterceptedStream(), InterceptedStream()
+
+    async def read_client(self, reader: asyncio.StreamReader) -> None:
+        """Intercept what the client sends, until the end of its stream."""
+        await self._read(reader, self._interceptor.on_client_data, self.to_server)
+
+    async def read_server(self, reader: asyncio.StreamReader) -> None:
+        """Intercept what the server sends, until the end of its stream."""
+        await self._read(reader, self._interceptor.on_server_data, self.to_client)
+
+    async def _read(
+        self,
+        reader: asyncio.StreamReader,
+        on_data: Callable[[bytes], Forwarding],
+        stream: InterceptedStream,
+    ) -> None:
+        while data := await reader.read(CHUNK_BYTES):
+            self._execute(on_data(data))
+            await stream.chunks.join()  # Do not read faster than the other end does.
+        self._execute(on_data(b""))
+
+    def _execute(self, output: Forwarding) -> None:
+        for stream, data, is_eof in (
+            (self.to_server, output.to_server, output.eof_to_server),
+            (self.to_client, output.to_client, output.eof_to_client),
+        ):
+            if data:
+                stream.chunks.put_nowait(data)
+            if is_eof:
+                stream.chunks.put_nowait(b"")
+        if output.reset_client:
+            self.to_client.chunks.put_nowait(None)
+        if output.delay:
+            asyncio.get_running_loop().call_later(
+                output.delay / SECOND, lambda: self._execute(self._interceptor.on_delay_elapsed())
+            )

@@ -1,0 +1,158 @@
+"""Request-level faults on HTTP links: error statuses, resets, and delayed or lost responses."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from random import Random
+from typing import Annotated, Any
+
+from msgspec import UNSET, Meta, UnsetType
+from msgspec.structs import replace
+
+from weaklink.harness.base.durations import SECOND, format_duration
+from weaklink.harness.base.options import OptionCode, OptionError, PositiveDuration
+from weaklink.harness.contracts.nemesis import (
+    CLIENTS,
+    HTTP_REQUESTS,
+    Action,
+    ClusterView,
+    DisruptRequests,
+    HealLinks,
+)
+from weaklink.harness.contracts.request_faults import RequestEffect
+from weaklink.harness.history.node_state import NodeId
+from weaklink.harness.history.op import Op
+from weaklink.nemesis import target
+from weaklink.nemesis.network import LinkFaultOptions, LinkNemesis
+from weaklink.nemesis.options import FaultDefinition, NodeTargets
+
+DEFAULT_STATUS, DEFAULT_DELAY = 503, SECOND
+# The statuses below 500 that say nothing about the data. A client would take 404 for a missing
+# value, or 409 for a failed comparison, and the checker would blame the system.
+TRANSIENT_STATUSES = (408, 429)
+
+
+class HttpNemesis(LinkNemesis):
+    """Disrupts the HTTP requests on given links, or else those that the targets receive.
+
+    Args:
+        action: The fault, without a tag. If it has no links, each operation's target selects them.
+        clients: Whether the requests to the targets include those from the clients.
+    """
+
+    kind = "http"
+    required_actions: frozenset[type] = frozenset({DisruptRequests, HealLinks})
+    disturbs = frozenset({HTTP_REQUESTS})
+
+    def __init__(self, action: DisruptRequests, *, clients: bool) -> None:
+        super().__init__()
+        self._action, self._clients = action, clients
+
+    def _plan_start(self, op: Op, tag: str, view: ClusterView, rng: Random) -> Sequence[Action]:
+        """Return the action that starts the fault, or nothing if no link is selected."""
+        nodes: tuple[NodeId, ...] = ()
+        links = self._action.links
+        if not links:
+            nodes, _ = target.select_nodes(op, view, rng)
+            sources = [*view.nodes, *view.managers, *([CLIENTS] if self._clients else [])]
+            links = tuple((source, node) for node in nodes for source in sources if source != node)
+        if not links:
+            return []
+        pairs = dict.fromkeys(" - ".join(sorted(link)) for link in links)
+        scope = " ".join(nodes) or ", ".join(pairs)
+        self._targets, self._description = nodes, f"{scope}: {_describe_effect(self._action)}"
+        return [replace(self._action, tag=tag, links=links)]
+
+
+def _describe_effect(action: DisruptRequests) -> str:
+    """Describe a fault for a report, such as "status 503 for 50% of POST /charges"."""
+    effect = {
+        RequestEffect.STATUS: f"status {action.status}",
+        RequestEffect.RESET: "reset",
+        RequestEffect.DELAY: f"delay {format_duration(action.delay)}",
+        RequestEffect.LOSE_RESPONSE: "lost response",
+    }[action.effect]
+    requests = f"{action.method} {action.path}".strip()
+    if action.probability < 1:
+        requests = f"{100 * action.probability:g}% of {requests or 'requests'}"
+    return f"{effect} for {requests}" if requests else effect
+
+
+class HttpFaultOptions(LinkFaultOptions):
+    """Fail or delay HTTP requests. The default is to respond to all of them with status 503.
+
+    Attributes:
+        targets: The nodes whose incoming requests are affected, as for other faults.
+        effect: `status` responds with an error and `reset` resets the connection, both without
+            forwarding the request. `delay` holds the response back. `lose-response` lets the
+            server process the request, and resets the connection instead of responding.
+        status: The status of the injected response. It implies `effect: status`.
+        delay: How long a response is held back; 1s by default. It implies `effect: delay`.
+        method: Affect only requests with this method, such as POST.
+        path: Affect only requests with this path. `*` matches any text, and `{name}` one segment.
+        probability: The probability that a matching request is affected.
+    """
+
+    targets: NodeTargets | UnsetType = UNSET
+    effect: RequestEffect | UnsetType = UNSET
+    status: Annotated[int, Meta(ge=400, le=599)] | UnsetType = UNSET
+    delay: PositiveDuration | UnsetType = UNSET
+    method: str = ""
+    path: str = ""
+    probability: Annotated[float, Meta(gt=0, le=1)] = 1.0
+
+    def find_errors(self) -> Iterator[OptionError]:
+        """Yield an error for each invalid or conflicting option of an HTTP fault."""
+        yield from super().find_errors()
+        yield from self._check_links(self.targets)
+        if self.targets is not UNSET:
+            yield from target.find_errors(self.targets)
+        effect = self.effective_effect()
+        for name, value in (("status", self.status), ("delay", self.delay)):
+            if value is not UNSET and effect != name:
+                message = f"does not apply to the effect `{effect}`: use a separate fault"
+                yield OptionError((name,), message, OptionCode.CONFLICT)
+        if self.method and not (self.method.isascii() and self.method.isalpha()):
+            message = f"expected one method such as POST, got {self.method!r}"
+            yield OptionError(("method",), message)
+        if self.path and (self.path[0] not in "/*" or "?" in self.path):
+            message = f"expected a path without a query, such as /orders/*, got {self.path!r}"
+            yield OptionError(("path",), message)
+        status = self.status or DEFAULT_STATUS
+        if status < 500 and status not in TRANSIENT_STATUSES and self._affects_clients():
+            message = (
+                f"a client would take {status} for the system's answer: use 408, 429 or 5xx, or "
+                "exclude the clients with `links` or `clients: false`"
+            )
+            yield OptionError(("status",), message, OptionCode.CONFLICT)
+
+    def _affects_clients(self) -> bool:
+        if self.links is UNSET:
+            return self.clients is not False
+        return any(CLIENTS in link for link in self.links)
+
+    def effective_effect(self) -> RequestEffect:
+        """Return the `effect` option, or else the effect that the other options imply."""
+        is_delay = self.delay is not UNSET and self.status is UNSET
+        return self.effect or (RequestEffect.DELAY if is_delay else RequestEffect.STATUS)
+
+    def effective_targets(self) -> Any:
+        """Return what the fault targets: its `links` as text, or else its `targets` option."""
+        return self._links_or_targets(self.targets)
+
+
+def http_fault(options: HttpFaultOptions) -> FaultDefinition:
+    """Define the `http` fault, which fails or delays individual HTTP requests."""
+    effect = options.effective_effect()
+    action = DisruptRequests(
+        tag="",
+        links=tuple(options.directed_links()),
+        effect=effect,
+        status=(options.status or DEFAULT_STATUS) if effect is RequestEffect.STATUS else 0,
+        delay=(options.delay or DEFAULT_DELAY) if effect is RequestEffect.DELAY else 0,
+        method=options.method.upper(),
+        path=options.path,
+        probability=options.probability,
+    )
+    nemesis = HttpNemesis(action, clients=options.clients is not False)
+    return FaultDefinition(nemesis, "start-http", "stop-http")

@@ -1,0 +1,106 @@
+"""Tests of the `http` fault: its options, its links, and how it is fuzzed and shrunk."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from tests.support.fakes.nemesis_cluster import FakeFaultCluster, make_fault_package
+from tests.support.options import option_errors
+from weaklink.harness.base.durations import SECOND
+from weaklink.harness.base.errors import PlanError
+from weaklink.harness.contracts.nemesis import CLIENTS, DisruptRequests
+from weaklink.harness.contracts.request_faults import RequestEffect
+from weaklink.harness.fuzz.fault_schedules import FaultSampler
+from weaklink.harness.fuzz.shrinker import _generate_simpler_plans
+from weaklink.harness.plan.schema import Plan
+from weaklink.harness.runner.build import find_plan_errors, load_built_plan
+
+SCOPE = {"links": [["api", "store"]], "method": "POST", "path": "/items"}
+
+
+def start_fault(**options: Any) -> DisruptRequests:
+    cluster = FakeFaultCluster(2)
+    cluster.inject_fault(make_fault_package("http", **options).nemesis, "start-http", ["n1"])
+    (action,) = cluster.actions
+    assert isinstance(action, DisruptRequests)
+    return action
+
+
+def load_plan(**keys: Any) -> Plan:
+    service = {"command": ["python3", "app.py", "{client}"]}
+    plan = {
+        "system": {"services": {"api": service, "store": service}},
+        "workload": {"operations": {"order": {"post": "/", "service": "api"}}},
+        "nemesis": [{"fault": "http", "probability": 0.3, **SCOPE}],
+    }
+    return load_built_plan(plan | keys).plan
+
+
+def test_targets_select_incoming_requests() -> None:
+    assert set(start_fault().links) == {("n2", "n1"), (CLIENTS, "n1")}
+    assert start_fault(clients=False, status=404).links == (("n2", "n1"),)
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({}, ("status", 503, 0)),
+        ({"status": 429}, ("status", 429, 0)),
+        ({"delay": "2s"}, ("delay", 0, 2 * SECOND)),
+        ({"effect": "delay"}, ("delay", 0, SECOND)),
+        ({"effect": "lose-response"}, ("lose-response", 0, 0)),
+    ],
+)
+def test_options_imply_the_effect(options: dict[str, Any], expected: tuple[str, int, int]) -> None:
+    action = start_fault(**options)
+    assert (action.effect, action.status, action.delay) == expected
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ({"status": 200}, ("status", "out-of-range")),
+        ({"status": 404}, ("status", "conflict")),
+        ({"status": 409, "links": [["n1", CLIENTS]]}, ("status", "conflict")),
+        ({"status": 500, "effect": "reset"}, ("status", "conflict")),
+        ({"status": 500, "delay": "1s"}, ("delay", "conflict")),
+        ({"probability": 0}, ("probability", "out-of-range")),
+        ({"method": "POST /orders"}, ("method", "invalid-value")),
+        ({"path": "orders"}, ("path", "invalid-value")),
+        ({"path": "/orders?id=1"}, ("path", "invalid-value")),
+    ],
+)
+def test_invalid_options_are_rejected(options: dict[str, Any], error: tuple[str, str]) -> None:
+    assert option_errors(make_fault_package, "http", **options) == [error]
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        {"driver_options": {"network_backend": "nft"}},
+        {"hosts": ["ssh://a", "ssh://b"]},
+        {"nemesis": [{"fault": "http"}, {"fault": "packet", "reorder": 0.5}]},
+        {"system": "etcd", "workload": "register", "nemesis": [{"fault": "http"}]},
+    ],
+)
+def test_live_plan_that_cannot_use_relays_is_rejected(keys: dict[str, Any]) -> None:
+    with pytest.raises(PlanError, match="needs TCP relays"):
+        load_plan(driver="live", **keys)
+
+
+def test_fuzzer_varies_the_effect_and_keeps_the_scope() -> None:
+    plan = load_plan(driver="sim")
+    sampler = FaultSampler(plan, [plan], Random(0))
+    sampled = [fault for _ in range(200) if (fault := sampler.sample_any()).name == "http"]
+    assert not find_plan_errors(replace(plan, nemesis=tuple(sampled)))
+    faults = [fault.options for fault in sampled]
+    assert {options.get("effect") for options in faults} == {None, *RequestEffect}
+    assert all({key: options[key] for key in SCOPE} == SCOPE for options in faults)
+
+
+def test_shrinker_tries_to_affect_every_request() -> None:
+    assert SCOPE in [plan.nemesis[0].options for plan in _generate_simpler_plans(load_plan())]
